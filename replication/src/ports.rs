@@ -1,17 +1,27 @@
 //! The traits through which replication uses the clock, the network and the disk. `server`
 //! implements them with tokio and real files, and `sim` with turmoil and injected faults. This
 //! crate has no simulation switch, so the simulator runs the production code.
+//!
+//! The traits are used as trait objects, so that this crate is compiled once and not for each
+//! implementation. The cost is one indirect call per system call, and one allocation per sync.
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// A boxed future that stays on its thread.
+///
+/// The body of an `async fn` is compiled again in every codegen unit that awaits it, with that
+/// unit's optimization level. Large functions that other crates call return this type instead.
+pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 /// A source of time. The monotonic clock drives leases, log time and timeouts, and must keep
 /// counting while the machine is suspended.
-pub trait Clock: Clone + Send + 'static {
+pub trait Clock: Send + Sync {
     /// Time since an arbitrary origin. It never goes backwards.
     fn monotonic(&self) -> Duration;
     /// Wall-clock microseconds since the Unix epoch. May jump.
@@ -22,44 +32,44 @@ pub trait Clock: Clone + Send + 'static {
     }
 }
 
-/// TCP, optionally with TLS. With TLS, a `PermissionDenied` error from any operation, including a
-/// read, means that the remote end is not trusted.
-pub trait Net: Clone + Send + 'static {
-    /// A connected byte stream.
-    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
-    /// A bound listener.
-    type Listener: 'static;
+/// A connected byte stream.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+/// The network between nodes: TCP, optionally with TLS. With TLS, a `PermissionDenied` error from
+/// any operation, including a read, means that the remote end is not trusted.
+pub trait Net: Send {
     /// Binds `host:port`.
-    fn bind(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Listener>>;
-    /// Accepts one connection.
-    fn accept(
-        &self,
-        listener: &mut Self::Listener,
-    ) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>>;
-    /// Returns the local address of an accepted stream, if it is available.
-    fn local_address(&self, _stream: &Self::Stream) -> Option<SocketAddr> {
-        None
-    }
-    /// Enables TCP keepalive on an accepted stream after the given idle time. Zero disables it.
-    ///
-    /// # Errors
-    /// Returns the OS error.
-    fn keep_alive(&self, _stream: &Self::Stream, _idle: Duration) -> io::Result<()> {
-        Ok(())
-    }
+    fn bind<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>>;
     /// Resolves the host on every call, then connects. Callers apply a timeout.
-    fn connect(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>>;
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>>;
 }
+
+/// A port that [`Net::bind`] has bound.
+pub trait Listener {
+    /// Accepts one connection.
+    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>>;
+}
+
+/// An accepted connection and its remote address.
+pub type Accepted = (Box<dyn Stream>, SocketAddr);
 
 /// The data directory: a flat set of named files, locked by this process and shared by two of its
 /// threads.
 pub trait Disk: Send + Sync + 'static {
-    /// An open file.
-    type File: File;
     /// Opens an existing file for reading and writing.
-    fn open(&self, name: &str) -> io::Result<Self::File>;
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
     /// Creates a file that must not exist. Its name is durable only after `sync_directory`.
-    fn create(&self, name: &str) -> io::Result<Self::File>;
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
     /// Returns the names of all files, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Renames, replacing `to`. Durable only after `sync_directory`.
@@ -77,7 +87,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file. Durable only after `sync_directory`.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all earlier creations, renames and removals durable.
-    fn sync_directory(&self) -> impl Future<Output = io::Result<()>>;
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>>;
     /// Returns the free space in bytes. Used to maintain the reserve that lets a node recover from
     /// a full disk.
     fn free_bytes(&self) -> io::Result<u64>;
@@ -113,9 +123,7 @@ pub trait File: Send + 'static {
     ///
     /// # Errors
     /// Fails if too many files are open.
-    fn try_clone(&self) -> io::Result<Self>
-    where
-        Self: Sized;
+    fn try_clone(&self) -> io::Result<Box<dyn File>>;
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Evicts the file's clean pages from the page cache, so that the next read comes from the
@@ -137,5 +145,5 @@ pub trait File: Send + 'static {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Calls `fdatasync`. A failure may drop dirty pages, so it is never retried and the node
     /// stops.
-    fn sync(&mut self) -> impl Future<Output = io::Result<()>>;
+    fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>>;
 }

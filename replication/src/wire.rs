@@ -530,7 +530,7 @@ impl PeerFrame {
     pub fn from_raft(
         message: RaftMessage,
         time_sample: Option<TimeSample>,
-        clock: &impl Clock,
+        clock: &dyn Clock,
     ) -> Self {
         use eraftpb::MessageType::{
             MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse,

@@ -73,8 +73,8 @@ async fn archive(args: &ArchiveArgs) -> Result<(), Box<dyn Error>> {
 async fn update<'a>(
     args: &ArchiveArgs,
     source: &FileDisk,
-    archive: Archive<'a, FileDisk>,
-) -> Result<Archive<'a, FileDisk>, Box<dyn Error>> {
+    archive: Archive<'a>,
+) -> Result<Archive<'a>, Box<dyn Error>> {
     let reader = HistoryReader::open(source).map_err(HistoryError::from)?;
     let reader =
         reader.ok_or_else(|| HistoryError::NoData(args.dir.path().display().to_string()))?;

@@ -26,6 +26,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::ports::Disk;
@@ -187,7 +188,13 @@ fn start(mut config: Config) -> Result<(), Box<dyn Error>> {
         config.scrub_pause = NEVER; // no files to scrub
         let rdb_directory = RdbDirectory::new(&config.dir, None);
         let initial_import = import::start_in_memory_import(&config, &rdb_directory)?;
-        return run_on(NullDisk::default(), config, credentials, rdb_directory, initial_import);
+        return run_on(
+            Arc::new(NullDisk::default()),
+            config,
+            credentials,
+            rdb_directory,
+            initial_import,
+        );
     }
     let disk = FileDisk::open(&config.dir)?;
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
@@ -195,12 +202,12 @@ fn start(mut config: Config) -> Result<(), Box<dyn Error>> {
     let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
     let initial_import = import::start_initial_import(&config, &disk, &rdb_directory)?;
-    run_on(disk, config, credentials, rdb_directory, initial_import)
+    run_on(Arc::new(disk), config, credentials, rdb_directory, initial_import)
 }
 
 /// Runs the node on `disk` until it stops.
 fn run_on(
-    disk: impl Disk,
+    disk: Arc<dyn Disk>,
     config: Config,
     credentials: Credentials,
     rdb_directory: RdbDirectory,
@@ -218,9 +225,9 @@ fn run_on(
     let stop = stop_signal(config.dir.clone().into());
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
-        peers: PeerNet::new(credentials, config.bind_source_addr),
+        peers: Box::new(PeerNet::new(credentials, config.bind_source_addr)),
         disk,
-        clock: SystemClock,
+        clock: Arc::new(SystemClock),
         process: Rc::new(SystemProcess),
         seed,
         observer: tracker.clone(),

@@ -78,7 +78,7 @@ impl Throttle {
 /// Opens the history, prints its warnings, and runs `work` on it.
 pub(crate) fn with_history<T, E: From<HistoryError>>(
     dir: &DirArgs,
-    work: impl FnOnce(&History<'_, FileDisk>) -> Result<T, E>,
+    work: impl FnOnce(&History<'_>) -> Result<T, E>,
 ) -> Result<T, E> {
     let (disk, lock) = (dir.open()?, dir.path().join(LOCK_FILE));
     // An archiver locks its archive in the same way.

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -98,9 +99,9 @@ impl fmt::Display for Skip {
 }
 
 /// Opens a data directory for reading. The directory stays locked until the result is dropped.
-pub(crate) fn open(dir: &Path) -> Result<Salvage<FileDisk>, ReplayError> {
+pub(crate) fn open(dir: &Path) -> Result<Salvage, ReplayError> {
     let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
-    let log = Salvage::read(FileDisk::existing(name)?)?;
+    let log = Salvage::read(Arc::new(FileDisk::existing(name)?))?;
     log.ok_or_else(|| ReplayError::NoData(dir.into()))
 }
 
@@ -123,7 +124,7 @@ pub(crate) struct ReplayResult {
 
 /// Rebuilds the state as of entry `to`. All skips must be at or before `to`.
 pub(crate) fn replay(
-    log: &Salvage<FileDisk>,
+    log: &Salvage,
     to: u64,
     skips: &BTreeSet<Skip>,
 ) -> Result<ReplayResult, ReplayError> {
@@ -143,7 +144,7 @@ pub(crate) fn replay(
     }))
 }
 
-fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, Box<dyn Error>> {
+fn restore(log: &Salvage, index: u64) -> Result<StateMachine, Box<dyn Error>> {
     if index == 0 {
         return Ok(StateMachine::new());
     }
@@ -155,7 +156,7 @@ fn restore(log: &Salvage<FileDisk>, index: u64) -> Result<StateMachine, Box<dyn 
 }
 
 fn apply(
-    log: &Salvage<FileDisk>,
+    log: &Salvage,
     mut machine: StateMachine,
     to: u64,
     skips: &BTreeSet<Skip>,

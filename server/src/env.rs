@@ -2,6 +2,7 @@
 //! way to request a flush.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::ports::Clock;
@@ -14,14 +15,14 @@ use crate::ports::Process;
 /// The environment of the event loop.
 pub(crate) struct Env {
     config: Config,
-    clock: BoxedClock,
+    clock: Arc<dyn Clock>,
     process: Rc<dyn Process>,
     flush: Rc<Notify>,
 }
 
 impl Env {
-    pub(crate) fn new(config: Config, clock: impl Clock, process: Rc<dyn Process>) -> Self {
-        Self { config, clock: BoxedClock(Box::new(clock)), process, flush: Rc::default() }
+    pub(crate) fn new(config: Config, clock: Arc<dyn Clock>, process: Rc<dyn Process>) -> Self {
+        Self { config, clock, process, flush: Rc::default() }
     }
 
     pub(crate) const fn config(&self) -> &Config {
@@ -39,8 +40,8 @@ impl Env {
         self.config.reload_configured_values()
     }
 
-    pub(crate) const fn clock(&self) -> &impl Clock {
-        &self.clock
+    pub(crate) fn clock(&self) -> &dyn Clock {
+        &*self.clock
     }
 
     /// The time on the monotonic clock.
@@ -73,46 +74,5 @@ impl Env {
     /// Returns the notifier that [`Self::request_flush`] signals.
     pub(crate) fn flush_requested(&self) -> Rc<Notify> {
         Rc::clone(&self.flush)
-    }
-}
-
-/// A type-erased clock. Command handlers are function pointers, so the types that they use cannot
-/// be generic.
-struct BoxedClock(Box<dyn DynClock>);
-
-trait DynClock: Send {
-    fn read_monotonic(&self) -> Duration;
-    fn read_wall_us(&self) -> u64;
-    fn boxed(&self) -> BoxedClock;
-}
-
-impl<C: Clock> DynClock for C {
-    fn read_monotonic(&self) -> Duration {
-        self.monotonic()
-    }
-
-    fn read_wall_us(&self) -> u64 {
-        self.wall_us()
-    }
-
-    fn boxed(&self) -> BoxedClock {
-        BoxedClock(Box::new(self.clone()))
-    }
-}
-
-impl Clone for BoxedClock {
-    fn clone(&self) -> Self {
-        self.0.boxed()
-    }
-}
-
-impl Clock for BoxedClock {
-    #[inline]
-    fn monotonic(&self) -> Duration {
-        self.0.read_monotonic()
-    }
-
-    fn wall_us(&self) -> u64 {
-        self.0.read_wall_us()
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
-use steadfast_replication::ports::Net;
+use steadfast_replication::ports::Stream;
 
 use crate::config::{Config, TlsError, TlsSettings};
 
@@ -117,7 +117,31 @@ pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
 
 /// The client-facing network. Plain TCP is required. TLS, Unix sockets and I/O that bypasses the
 /// event loop are optional, and the simulator does not implement them.
-pub trait Listeners: Net {
+///
+/// This trait is a type parameter and not a trait object, because every request passes through it.
+pub trait Listeners: Clone + 'static {
+    /// A client's connection.
+    type Stream: Stream + 'static;
+    /// A bound listener.
+    type Listener: 'static;
+    /// Binds `host:port`.
+    fn bind(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Listener>>;
+    /// Accepts one connection, and returns it with the client's address.
+    fn accept(
+        &self,
+        listener: &mut Self::Listener,
+    ) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>>;
+    /// Returns the local address of an accepted stream, if it is available.
+    fn local_address(&self, _stream: &Self::Stream) -> Option<SocketAddr> {
+        None
+    }
+    /// Enables TCP keepalive on an accepted stream after the given idle time. Zero disables it.
+    ///
+    /// # Errors
+    /// Returns the OS error.
+    fn keep_alive(&self, _stream: &Self::Stream, _idle: Duration) -> io::Result<()> {
+        Ok(())
+    }
     /// Like `bind`, but for TLS clients. An accepted stream performs its handshake on first use,
     /// and fails if the handshake times out.
     fn bind_tls(

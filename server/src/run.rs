@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Status};
 use steadfast_replication::driver::{self, LogWriterTask};
-use steadfast_replication::ports::{Clock, Disk, Net};
+use steadfast_replication::ports::{Clock, Disk, LocalBoxFuture, Net};
 use steadfast_replication::storage::StorageWorkers;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
@@ -31,15 +31,15 @@ use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{Origin, RaftHandle};
 
 /// The real or simulated dependencies of a node.
-pub struct NodeDependencies<N, P, D, C> {
+pub struct NodeDependencies<N> {
     /// The network for client connections.
     pub net: N,
     /// The network for connections between nodes.
-    pub peers: P,
+    pub peers: Box<dyn Net>,
     /// The data directory.
-    pub disk: D,
+    pub disk: Arc<dyn Disk>,
     /// The clock.
-    pub clock: C,
+    pub clock: Arc<dyn Clock>,
     /// The operating system's interface to this process.
     pub process: Rc<dyn Process>,
     /// The seed for all of the node's randomness: the cluster ID, the hash key, election jitter,
@@ -74,9 +74,9 @@ pub enum Placement {
 ///
 /// # Errors
 /// See `RunError`.
-pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
+pub async fn run<N: Listeners>(
     config: Config,
-    parts: NodeDependencies<N, P, D, C>,
+    parts: NodeDependencies<N>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let NodeDependencies {
@@ -104,7 +104,7 @@ pub async fn run<N: Listeners, P: Net, D: Disk, C: Clock>(
     let (event_sender, event_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (workers, writer, driver) = opened.into_parts();
     let drive = {
-        let (clock, status) = (clock.clone(), Arc::clone(&status));
+        let (clock, status) = (Arc::clone(&clock), Arc::clone(&status));
         move || driver.run(peers, clock, request_receiver, event_sender, status)
     };
     spawn_replication(placement, is_single_node, workers, writer, drive)?;
@@ -154,12 +154,12 @@ async fn wait_for_panic(mut tasks: JoinSet<()>) {
 /// Starts the storage workers, the log writer and the replication driver according to `placement`.
 /// They shut down in sequence: the driver stops when the event loop ends, followed by the writer
 /// and then the workers.
-fn spawn_replication<D: Disk, F: Future<Output = ()> + 'static>(
+fn spawn_replication(
     placement: Placement,
     is_single_node: bool,
-    workers: StorageWorkers<D>,
-    writer: LogWriterTask<D>,
-    drive: impl FnOnce() -> F + Send + 'static,
+    workers: StorageWorkers,
+    writer: LogWriterTask,
+    drive: impl FnOnce() -> LocalBoxFuture<'static, ()> + Send + 'static,
 ) -> Result<(), RunError> {
     match placement {
         Placement::Tasks => drop(spawn_local(workers.run())),

@@ -220,7 +220,7 @@ impl Status {
     /// elect another leader. The clock is read last. If the lease has not expired by then, there
     /// was no other leader when the lease was loaded. The commit index, which is loaded in between,
     /// therefore covers every write acknowledged up to that point.
-    pub fn lease_index(&self, clock: &impl Clock) -> Option<u64> {
+    pub fn lease_index(&self, clock: &dyn Clock) -> Option<u64> {
         let until = self.lease_until_us.load(Ordering::Acquire);
         if until == 0 {
             return None;
@@ -249,7 +249,7 @@ impl Status {
     }
 
     /// Returns this node's estimate of the current log time, in milliseconds.
-    pub fn log_time_ms(&self, clock: &impl Clock) -> u64 {
+    pub fn log_time_ms(&self, clock: &dyn Clock) -> u64 {
         self.log_time_ms_at(clock.monotonic())
     }
 

@@ -10,16 +10,15 @@ use crate::api::{DriverRequest, FatalError, Status};
 use crate::membership::MemberList;
 use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrapper};
 use crate::membership::voters::VoterSet;
-use crate::ports::Net;
 use crate::secret::ClusterSecret;
 use crate::storage::RejoinState;
 use crate::transport::{Links, PeerEvent};
 
 impl Driver {
     /// Waits for the cluster to form. Returns `false` if the node is shut down first.
-    pub(super) async fn bootstrap_cluster<N: Net>(
+    pub(super) async fn bootstrap_cluster(
         &mut self,
-        links: &mut Links<N>,
+        links: &mut Links,
         peer_events: &mut mpsc::Receiver<PeerEvent>,
         requests: &mut mpsc::Receiver<DriverRequest>,
         status: &Status,
@@ -84,9 +83,9 @@ impl Driver {
     /// Persists a generated secret, then starts using it. A cluster forms only from nodes that have
     /// proven that they know the secret. A member therefore never needs to send the secret after
     /// bootstrap, even if the other members crash.
-    async fn store_generated_secret<N: Net>(
+    async fn store_generated_secret(
         &mut self,
-        links: &Links<N>,
+        links: &Links,
         secret: ClusterSecret,
     ) -> Result<(), FatalError> {
         self.meta.secret = secret.clone();
@@ -107,9 +106,9 @@ impl Driver {
     }
 
     /// Records the cluster durably, then announces it to the peers.
-    async fn enter_cluster<N: Net>(
+    async fn enter_cluster(
         &mut self,
-        links: &mut Links<N>,
+        links: &mut Links,
         record: &BootstrapRecord,
         peer_list: &MemberList,
     ) -> Result<(), FatalError> {

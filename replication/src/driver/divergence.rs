@@ -7,11 +7,10 @@ use tokio::sync::mpsc;
 use super::RunningDriver;
 use crate::api::{DriverEvent, FatalError};
 use crate::node::io::Input;
-use crate::ports::{Clock, Net};
 use crate::types::{SnapshotMeta, StateHealth, StateReport};
 use crate::wire::{PeerFrame, StateDigest};
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     /// Publishes the state's health, and persists the start or end of a divergence. Runs in each
     /// iteration before any entry is sent to the event loop.
     pub(super) fn update_divergence(&mut self) -> Result<(), FatalError> {

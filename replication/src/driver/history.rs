@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::RunningDriver;
 use crate::api::FatalError;
 use crate::node::io::Input;
-use crate::ports::{Clock, Net};
+use crate::ports::Clock;
 use crate::storage::{HistoryLimits, HistoryPolicy, LogRequest};
 use crate::types::{Checkpoint, RecordedDigests};
 
@@ -32,7 +32,7 @@ impl HistoryState {
     }
 }
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     pub(super) fn tick_history(&mut self) -> Result<(), FatalError> {
         // Only confirmed digests are recorded, so a diverged state can never match them.
         let confirmed = self.node.confirmed_checkpoint();

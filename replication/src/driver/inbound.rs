@@ -9,13 +9,13 @@
 use std::time::Duration;
 
 use super::RunningDriver;
-use crate::ports::{Clock, Net};
+use crate::ports::Clock;
 
 /// The limit on the wait, so that a voter with a lasting fault cannot keep the other nodes from
 /// becoming ready. It is twice the time for which Kubernetes caches DNS records by default.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     /// Publishes the voter that this node is waiting for. Ends the wait at its deadline, or when no
     /// voter is missing and this node has registered in the log.
     pub(super) fn publish_awaited_voter(&mut self) {

@@ -3,11 +3,10 @@
 
 use super::RunningDriver;
 use crate::api::DriverEvent;
-use crate::ports::{Clock, Net};
 use crate::types::Role;
 use crate::wire::{MatchIndex, MatchIndexReply, PeerFrame};
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     /// Handles a query from the event loop.
     pub(super) fn request_match_indexes(&mut self, query_id: u64) {
         let leader = self.node.leader_id();

@@ -13,7 +13,6 @@ use crate::membership::voters::VoterSet;
 use crate::membership::{ChangeError, LearnerGoal, Member, MemberChange, MemberEntry, MemberList};
 use crate::node::LostEntries;
 use crate::node::io::Input;
-use crate::ports::{Clock, Net};
 use crate::secret::ClusterSecret;
 use crate::storage::{DamagePolicy, FenceReason, LogRequest, RejoinState};
 
@@ -97,7 +96,7 @@ pub(super) fn peers(member_list: &MemberList, members: &[Member], local_id: u64)
     peers.filter(|peer| !peer.host.is_empty()).collect()
 }
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     /// Handles the cluster state that a peer reported in a handshake.
     pub(super) fn handle_peer_state(
         &mut self,

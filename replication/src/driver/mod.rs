@@ -51,7 +51,7 @@ use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::{Member, MemberList};
 use crate::node::io::{Input, Output};
 use crate::node::{InitialState, Node, NodeConfig};
-use crate::ports::{Clock, Net};
+use crate::ports::{Clock, LocalBoxFuture, Net};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
     CHUNKS_MAX, EntryBatches, LogConfig, LogEvent, LogRequest, NodeMeta, RejoinState,
@@ -150,7 +150,7 @@ pub struct Driver {
 }
 
 /// The driver's state after bootstrap.
-struct RunningDriver<N: Net, C: Clock> {
+struct RunningDriver {
     node: Node,
     meta: NodeMeta,
     /// Member addresses from the configuration.
@@ -159,8 +159,8 @@ struct RunningDriver<N: Net, C: Clock> {
     /// list received when this node joined.
     member_list: MemberList,
     member_state: MembershipState,
-    links: Links<N>,
-    clock: C,
+    links: Links,
+    clock: Arc<dyn Clock>,
     log: WalQueue,
     outbound: EventQueue,
     status: Arc<Status>,
@@ -183,27 +183,29 @@ struct RunningDriver<N: Net, C: Clock> {
 
 impl Driver {
     /// Runs the node until it is shut down or a fatal error occurs.
-    pub async fn run<N: Net, C: Clock>(
+    pub fn run(
         self,
-        net: N,
-        clock: C,
+        net: Box<dyn Net>,
+        clock: Arc<dyn Clock>,
         mut requests: mpsc::Receiver<DriverRequest>,
         event_sender: mpsc::Sender<DriverEvent>,
         status: Arc<Status>,
-    ) {
-        let fatal = event_sender.clone();
-        if let Err(error) =
-            self.run_until_stopped(net, clock, &mut requests, event_sender, status).await
-        {
-            // This fails only if the event loop has already stopped.
-            let _ = fatal.send(DriverEvent::Fatal(error)).await;
-        }
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let fatal = event_sender.clone();
+            if let Err(error) =
+                self.run_until_stopped(net, clock, &mut requests, event_sender, status).await
+            {
+                // This fails only if the event loop has already stopped.
+                let _ = fatal.send(DriverEvent::Fatal(error)).await;
+            }
+        })
     }
 
-    async fn run_until_stopped<N: Net, C: Clock>(
+    async fn run_until_stopped(
         mut self,
-        net: N,
-        clock: C,
+        net: Box<dyn Net>,
+        clock: Arc<dyn Clock>,
         requests: &mut mpsc::Receiver<DriverRequest>,
         event_sender: mpsc::Sender<DriverEvent>,
         status: Arc<Status>,
@@ -316,12 +318,12 @@ impl Driver {
         }
     }
 
-    async fn start_links<N: Net>(
+    async fn start_links(
         &self,
-        net: N,
-        clock: impl Clock,
+        net: Box<dyn Net>,
+        clock: Arc<dyn Clock>,
         events: mpsc::Sender<PeerEvent>,
-    ) -> Result<Links<N>, FatalError> {
+    ) -> Result<Links, FatalError> {
         let local = self.config.members.iter().find(|member| member.id == self.meta.node_id);
         let mut listener = None;
         if let Some(Member { host, port, .. }) = local.cloned() {
@@ -359,7 +361,7 @@ impl Driver {
     }
 }
 
-impl<N: Net, C: Clock> RunningDriver<N, C> {
+impl RunningDriver {
     fn step(&mut self, input: Input) {
         self.node.step(self.clock.monotonic(), self.clock.wall_us(), input);
     }
@@ -700,7 +702,7 @@ impl<N: Net, C: Clock> RunningDriver<N, C> {
             }
             Output::Send { message, time_sample } => {
                 self.links
-                    .send(message.to, &PeerFrame::from_raft(message, time_sample, &self.clock));
+                    .send(message.to, &PeerFrame::from_raft(message, time_sample, &*self.clock));
             }
             // On a slow link, resending proposals that are still queued would delay new proposals.
             Output::Forward { to, is_repeat: true, .. } if self.links.has_queued_ops(to) => {}

@@ -1,5 +1,7 @@
 //! Recovers a data directory and builds the driver and the log writer.
 
+use std::sync::Arc;
+
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
@@ -13,7 +15,7 @@ use crate::membership::{LearnerGoal, Member, MemberList, Membership};
 use crate::node::dedup::GatewaySessions;
 use crate::node::io::KnownVoters;
 use crate::node::{InitialState, ReplayedEntries};
-use crate::ports::Disk;
+use crate::ports::{Disk, LocalBoxFuture};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
     self, CopyPolicy, DamagePolicy, EntryBatches, FenceReason, LogEvent, LogRequest, LogStore,
@@ -77,9 +79,9 @@ fn advice_on_damage(error: &StoreError) -> String {
 }
 
 /// A recovered data directory.
-pub struct RecoveredNode<D: Disk> {
+pub struct RecoveredNode {
     config: ReplicationConfig,
-    store: LogStore<D>,
+    store: LogStore,
     meta: NodeMeta,
     random: SecureRng,
     hard_state: HardState,
@@ -100,9 +102,9 @@ struct LogSummary {
 }
 
 /// The log writer. It must run on a thread where `fdatasync` may block.
-pub struct LogWriterTask<D: Disk> {
-    store: LogStore<D>,
-    worker: WorkerHandle<D::File>,
+pub struct LogWriterTask {
+    store: LogStore,
+    worker: WorkerHandle,
     requests: mpsc::Receiver<LogRequest>,
     done: mpsc::Sender<LogEvent>,
 }
@@ -111,88 +113,95 @@ pub struct LogWriterTask<D: Disk> {
 ///
 /// # Errors
 /// See `OpenError`.
-pub async fn open<D: Disk>(
+pub fn open(
     config: ReplicationConfig,
-    disk: D,
-) -> Result<RecoveredNode<D>, OpenError> {
-    // Run these checks before modifying the directory, because their error messages state that
-    // nothing was changed.
-    let mut log = config.log;
-    if let Some(meta) = storage::read_meta(&disk).map_err(store_error)? {
-        check_owner(&config, &meta)?;
-        log.copies = copy_policy(&config, &meta);
-        log.damage = damage_policy(&meta);
-        // A member of a multi-node cluster may become the leader before replay ends, so it keeps
-        // the log in memory unless memory is limited.
-        let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
-        log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
-    }
-    log.keep_snapshot_in_memory = false;
-    let (random_id, entropy) = (disk.random_id(), disk.random_id());
-    let (mut store, mut recovered) = storage::open(disk, log).await.map_err(store_error)?;
-    if is_injected(Canary::RecoverySkipped) {
-        recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
-    }
-    recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
-    let mut meta = if let Some(meta) = recovered.meta {
-        meta
-    } else {
-        // Anyone who knows the storage id can impersonate this node. The id should therefore not be
-        // derived from the seed, which clients can infer from the cluster id.
-        let from_seed =
-            || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
-        let storage_id = random_id.unwrap_or_else(from_seed);
-        NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
-    };
-    if meta.formation.is_empty() {
-        meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
-    }
-    // `check_owner` allows the id to change until the node belongs to a cluster
-    meta.node_id = config.node_id;
-    meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
-    let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
-    if is_new || !kept {
-        meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
-    }
-    // Only a standalone node forms its cluster here. Peers may know a networked node from before it
-    // lost its disk, so such a node must go through bootstrap.
-    if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
-        form_standalone_cluster(&mut meta, &config);
-    }
-    let random = SecureRng::new(entropy, config.seed, meta.incarnation);
-    update_secret(&mut meta, &config, &random);
-    if is_new || !is_injected(Canary::IncarnationNotSaved) {
-        store.save_meta(meta.clone()).await.map_err(store_error)?;
-    }
-    store.refill_reserve().await.map_err(store_error)?;
-    let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
-    let snapshot = snapshot.map(|(meta, _)| meta);
-    let mut summary = LogSummary::default();
-    // A single node does not need the summary. It has no peers to validate, and it becomes the
-    // leader only after it has read the log time from its restored state.
-    if meta.has_peers() {
-        for chunk in store.entries(&span).map_err(store_error)? {
-            summary.observe(&chunk.map_err(store_error)?);
+    disk: Arc<dyn Disk>,
+) -> LocalBoxFuture<'static, Result<RecoveredNode, OpenError>> {
+    Box::pin(async move {
+        // Run these checks before modifying the directory, because their error messages state that
+        // nothing was changed.
+        let mut log = config.log;
+        if let Some(meta) = storage::read_meta(&*disk).map_err(store_error)? {
+            check_owner(&config, &meta)?;
+            log.copies = copy_policy(&config, &meta);
+            log.damage = damage_policy(&meta);
+            // A member of a multi-node cluster may become the leader before replay ends, so it keeps
+            // the log in memory unless memory is limited.
+            let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
+            log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
         }
-    }
-    let replayed = span.last().map(|last| {
-        let (terms, bytes) = (span.terms().clone(), span.bytes());
-        let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
-        Ok((replayed, store.entries(&span)?))
-    });
-    let replayed = replayed.transpose().map_err(store_error)?;
-    summary.observe(&entries);
-    let incarnations = summary.sessions.incarnations().collect();
-    Ok(RecoveredNode {
-        config,
-        store,
-        meta,
-        random,
-        hard_state,
-        snapshot,
-        replayed,
-        entries,
-        incarnations,
+        log.keep_snapshot_in_memory = false;
+        let (random_id, entropy) = (disk.random_id(), disk.random_id());
+        let (mut store, mut recovered) = storage::open(disk, log).await.map_err(store_error)?;
+        if is_injected(Canary::RecoverySkipped) {
+            recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
+        }
+        recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        let mut meta = if let Some(meta) = recovered.meta {
+            meta
+        } else {
+            // Anyone who knows the storage id can impersonate this node. The id should therefore not be
+            // derived from the seed, which clients can infer from the cluster id.
+            let from_seed = || {
+                (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5)
+            };
+            let storage_id = random_id.unwrap_or_else(from_seed);
+            NodeMeta {
+                node_id: config.node_id,
+                storage_id: storage_id.max(1),
+                ..NodeMeta::default()
+            }
+        };
+        if meta.formation.is_empty() {
+            meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
+        }
+        // `check_owner` allows the id to change until the node belongs to a cluster
+        meta.node_id = config.node_id;
+        meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
+        let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
+        if is_new || !kept {
+            meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
+        }
+        // Only a standalone node forms its cluster here. Peers may know a networked node from before it
+        // lost its disk, so such a node must go through bootstrap.
+        if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
+            form_standalone_cluster(&mut meta, &config);
+        }
+        let random = SecureRng::new(entropy, config.seed, meta.incarnation);
+        update_secret(&mut meta, &config, &random);
+        if is_new || !is_injected(Canary::IncarnationNotSaved) {
+            store.save_meta(meta.clone()).await.map_err(store_error)?;
+        }
+        store.refill_reserve().await.map_err(store_error)?;
+        let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
+        let snapshot = snapshot.map(|(meta, _)| meta);
+        let mut summary = LogSummary::default();
+        // A single node does not need the summary. It has no peers to validate, and it becomes the
+        // leader only after it has read the log time from its restored state.
+        if meta.has_peers() {
+            for chunk in store.entries(&span).map_err(store_error)? {
+                summary.observe(&chunk.map_err(store_error)?);
+            }
+        }
+        let replayed = span.last().map(|last| {
+            let (terms, bytes) = (span.terms().clone(), span.bytes());
+            let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
+            Ok((replayed, store.entries(&span)?))
+        });
+        let replayed = replayed.transpose().map_err(store_error)?;
+        summary.observe(&entries);
+        let incarnations = summary.sessions.incarnations().collect();
+        Ok(RecoveredNode {
+            config,
+            store,
+            meta,
+            random,
+            hard_state,
+            snapshot,
+            replayed,
+            entries,
+            incarnations,
+        })
     })
 }
 
@@ -346,7 +355,7 @@ pub(super) fn bootstrap_membership(
     Membership { member_list, ..Membership::with_voters(&record.voters()) }
 }
 
-impl<D: Disk> RecoveredNode<D> {
+impl RecoveredNode {
     /// Returns the incarnation of this run, unless `DriverEvent::IncarnationRaised` replaces it.
     pub fn incarnation(&self) -> u64 {
         self.meta.incarnation
@@ -359,7 +368,7 @@ impl<D: Disk> RecoveredNode<D> {
 
     /// Returns the loops to run. The workers can block for longer than the log writer does, so each
     /// worker needs its own thread, even if the other loops share a thread.
-    pub fn into_parts(mut self) -> (StorageWorkers<D>, LogWriterTask<D>, Driver) {
+    pub fn into_parts(mut self) -> (StorageWorkers, LogWriterTask, Driver) {
         let (worker, link) = self.store.create_workers();
         let (log, requests) = mpsc::channel(LOG_MESSAGES_MAX);
         let (done, log_done) = mpsc::channel(LOG_MESSAGES_MAX);
@@ -403,7 +412,7 @@ impl<D: Disk> RecoveredNode<D> {
     }
 }
 
-impl<D: Disk> LogWriterTask<D> {
+impl LogWriterTask {
     /// Runs until the driver closes the log.
     pub async fn run(self) {
         write_loop(self.store, self.worker, self.requests, self.done).await;

@@ -24,7 +24,7 @@ pub struct CheckReport {
 ///
 /// # Errors
 /// Returns an error if the directory cannot be listed.
-pub fn check_directory(disk: &impl Disk) -> Result<CheckReport, StoreError> {
+pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
     let mut names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     names.sort();
     let loaded_meta = NodeMeta::load(disk, &names);
@@ -60,7 +60,7 @@ pub fn check_directory(disk: &impl Disk) -> Result<CheckReport, StoreError> {
 ///
 /// # Errors
 /// Returns the error that would prevent the node from starting.
-pub fn dry_run_recovery(disk: &impl Disk) -> Result<Recovered, StoreError> {
+pub fn dry_run_recovery(disk: &dyn Disk) -> Result<Recovered, StoreError> {
     let mut names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     names.sort();
     let Some((meta, group)) = NodeMeta::load(disk, &names)? else {
@@ -71,7 +71,7 @@ pub fn dry_run_recovery(disk: &impl Disk) -> Result<Recovered, StoreError> {
 }
 
 /// Verifies a single segment. `describe_recovery` checks that it continues from the previous one.
-fn describe_segment(disk: &impl Disk, name: &str, segment: u64) -> Result<String, StoreError> {
+fn describe_segment(disk: &dyn Disk, name: &str, segment: u64) -> Result<String, StoreError> {
     let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);
     let damaged = |offset, reason: &str| StoreError::damaged(disk.describe(name), offset, reason);
     let header = header.ok_or_else(|| damaged(0, "header checksum mismatch"))?;
@@ -89,7 +89,7 @@ fn describe_segment(disk: &impl Disk, name: &str, segment: u64) -> Result<String
 }
 
 fn describe_log_end(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: Option<u128>,
     names: &[String],
 ) -> Result<String, StoreError> {
@@ -98,7 +98,7 @@ fn describe_log_end(
 }
 
 fn describe_snapshot(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: Option<u128>,
     index: u64,
 ) -> Result<String, StoreError> {
@@ -110,7 +110,7 @@ fn describe_snapshot(
 }
 
 fn describe_recovery(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     meta: &NodeMeta,
     group: u64,
     names: &[String],

@@ -6,13 +6,14 @@
 //! empty or a complete directory.
 
 use std::io;
+use std::sync::Arc;
 
 use super::wal::segment::AppendError;
 use super::{IoContext, LogConfig, LogStore, NodeMeta, StoreError, backup, open, snapshot};
 use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
-use crate::ports::{Disk, File};
+use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::types::{HardState, SnapshotMeta};
 
 /// The id of the new node. This is the default id, so the node can be started without flags.
@@ -27,51 +28,53 @@ const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// # Errors
 /// Returns an error if a file cannot be written or `state` yields an error. A node refuses to start
 /// from the partially written directory.
-pub async fn create<D: Disk>(
-    disk: D,
+pub fn create(
+    disk: Arc<dyn Disk>,
     config: LogConfig,
     storage_id: u128,
     (index, wall_ms): (u64, u64),
-    state: impl Iterator<Item = io::Result<Vec<u8>>>,
-) -> Result<(), StoreError> {
-    let (mut store, _) = open(disk, config).await?;
-    let record = BootstrapRecord::single_node(NODE_ID, storage_id);
-    let member_list = MemberList::initial(&record, &[], &MemberList::default());
-    let membership = Membership { member_list, ..Membership::with_voters(&[NODE_ID]) };
-    let meta = NodeMeta {
-        node_id: NODE_ID,
-        storage_id,
-        formation: record.encode(),
-        member_list: membership.member_list.encode(),
-        voter_set: VoterSet::from_membership(&membership),
-        ..NodeMeta::default()
-    };
-    store.meta = meta.clone();
-    let snapshot = SnapshotMeta { index, term: TERM, membership, bytes: 0, checksum: 0 };
-    write_snapshot(&store, snapshot, wall_ms, state).await?;
+    state: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
+) -> LocalBoxFuture<'_, Result<(), StoreError>> {
+    Box::pin(async move {
+        let (mut store, _) = open(disk, config).await?;
+        let record = BootstrapRecord::single_node(NODE_ID, storage_id);
+        let member_list = MemberList::initial(&record, &[], &MemberList::default());
+        let membership = Membership { member_list, ..Membership::with_voters(&[NODE_ID]) };
+        let meta = NodeMeta {
+            node_id: NODE_ID,
+            storage_id,
+            formation: record.encode(),
+            member_list: membership.member_list.encode(),
+            voter_set: VoterSet::from_membership(&membership),
+            ..NodeMeta::default()
+        };
+        store.meta = meta.clone();
+        let snapshot = SnapshotMeta { index, term: TERM, membership, bytes: 0, checksum: 0 };
+        write_snapshot(&store, snapshot, wall_ms, state).await?;
 
-    // The log records the snapshot as its base, so that a node can detect a missing snapshot.
-    store.new_base = Some((index, TERM));
-    let hard_state = HardState { term: TERM, vote: 0, commit: index };
-    store.write_group(Some(hard_state), &[]).await.map_err(|error| match error {
-        AppendError::Fatal(error) => error,
-        AppendError::NoSpace => {
-            let operation = format!("create the log in {}", store.disk.describe(""));
-            StoreError::Io { operation, source: io::ErrorKind::StorageFull.into() }
-        }
-    })?;
-    store.sync().await?;
-    store.create_end_file().await?;
-    store.opened_at = store.group;
-    backup::mark_original(&*store.disk, storage_id).await?;
-    store.save_meta(meta).await
+        // The log records the snapshot as its base, so that a node can detect a missing snapshot.
+        store.new_base = Some((index, TERM));
+        let hard_state = HardState { term: TERM, vote: 0, commit: index };
+        store.write_group(Some(hard_state), &[]).await.map_err(|error| match error {
+            AppendError::Fatal(error) => error,
+            AppendError::NoSpace => {
+                let operation = format!("create the log in {}", store.disk.describe(""));
+                StoreError::Io { operation, source: io::ErrorKind::StorageFull.into() }
+            }
+        })?;
+        store.sync().await?;
+        store.create_end_file().await?;
+        store.opened_at = store.group;
+        backup::mark_original(&*store.disk, storage_id).await?;
+        store.save_meta(meta).await
+    })
 }
 
-async fn write_snapshot<D: Disk>(
-    store: &LogStore<D>,
+async fn write_snapshot(
+    store: &LogStore,
     mut meta: SnapshotMeta,
     wall_ms: u64,
-    state: impl Iterator<Item = io::Result<Vec<u8>>>,
+    state: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), StoreError> {
     let disk = &*store.disk;
     let (name, temp_name) = (snapshot::name(meta.index), snapshot::local_temp_name(meta.index));

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::ports::{Disk, File};
+use crate::ports::{Disk, File, LocalBoxFuture};
 
 const SECTOR_BYTES: usize = 512;
 
@@ -73,7 +73,7 @@ type DelayedSync = (Vec<u8>, BTreeSet<usize>, Duration);
 
 /// An open file on a `MemoryDisk`.
 #[derive(Clone, Debug)]
-pub struct MemoryFile {
+struct MemoryFile {
     state: Arc<Mutex<DiskState>>,
     at: usize,
 }
@@ -259,14 +259,12 @@ impl DiskState {
 }
 
 impl Disk for MemoryDisk {
-    type File = MemoryFile;
-
-    fn open(&self, name: &str) -> io::Result<MemoryFile> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let at = self.lock().names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
-        Ok(MemoryFile { state: Arc::clone(&self.state), at })
+        Ok(Box::new(MemoryFile { state: Arc::clone(&self.state), at }))
     }
 
-    fn create(&self, name: &str) -> io::Result<MemoryFile> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut state = self.lock();
         state.begin_operation(false)?;
         if state.names.contains_key(name) {
@@ -280,7 +278,7 @@ impl Disk for MemoryDisk {
         state.files_created += 1;
         let number = state.files_created;
         state.files.push(FileState { number, ..FileState::default() });
-        Ok(MemoryFile { state: Arc::clone(&self.state), at })
+        Ok(Box::new(MemoryFile { state: Arc::clone(&self.state), at }))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -309,11 +307,13 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    async fn sync_directory(&self) -> io::Result<()> {
-        let mut state = self.lock();
-        state.begin_operation(true)?;
-        state.durable_names = state.names.clone();
-        Ok(())
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let mut state = self.lock();
+            state.begin_operation(true)?;
+            state.durable_names = state.names.clone();
+            Ok(())
+        })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -366,8 +366,8 @@ impl MemoryFile {
 }
 
 impl File for MemoryFile {
-    fn try_clone(&self) -> io::Result<Self> {
-        Ok(self.clone())
+    fn try_clone(&self) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(self.clone()))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -419,11 +419,13 @@ impl File for MemoryFile {
         if fits < grows { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    async fn sync(&mut self) -> io::Result<()> {
-        let Some((written, dirty, sync_time)) = self.begin_sync()? else { return Ok(()) };
-        sleep(sync_time).await;
-        persist_sectors(&mut self.lock().file(self.at)?.durable, &written, dirty);
-        Ok(())
+    fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let Some((written, dirty, sync_time)) = self.begin_sync()? else { return Ok(()) };
+            sleep(sync_time).await;
+            persist_sectors(&mut self.lock().file(self.at)?.durable, &written, dirty);
+            Ok(())
+        })
     }
 }
 

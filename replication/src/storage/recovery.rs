@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
@@ -34,7 +35,7 @@ use super::wal::reader::{EntryInfo, LogSpan, SpanReader};
 use super::wal::record::HEADER_BYTES;
 use super::wal::segment::{ActiveSegment, LogStore, SPARE_NAME, segment_name};
 use super::{DamagePolicy, IoContext, LogConfig, StoreError, remove_history, snapshot};
-use crate::ports::{Disk, File};
+use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::types::{HardState, LogEntry, SnapshotMeta};
 
 /// The chunk size for rewriting or zeroing the tail of the log.
@@ -63,7 +64,7 @@ pub struct Recovered {
 ///
 /// # Errors
 /// See `StoreError`.
-pub fn read_meta(disk: &impl Disk) -> Result<Option<NodeMeta>, StoreError> {
+pub fn read_meta(disk: &dyn Disk) -> Result<Option<NodeMeta>, StoreError> {
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     Ok(NodeMeta::load(disk, &names)?.map(|(meta, _)| meta))
 }
@@ -73,46 +74,50 @@ pub fn read_meta(disk: &impl Disk) -> Result<Option<NodeMeta>, StoreError> {
 /// # Errors
 /// See `StoreError`. A damaged directory is left unchanged, unless the configuration says to
 /// quarantine it.
-pub async fn open<D: Disk>(
-    disk: D,
+pub fn open(
+    disk: Arc<dyn Disk>,
     config: LogConfig,
-) -> Result<(LogStore<D>, Recovered), StoreError> {
-    let path = disk.describe("");
-    let disk = IsolatedDisk::new(disk).context(|| format!("list {path}"))?;
-    let names = disk.list().context(|| format!("list {path}"))?;
-    if unused::is_copy(&disk, &names)? {
-        return open_unused(disk, config, &names).await;
-    }
-    let Some((meta, recorded_group)) = NodeMeta::load(&disk, &names)? else {
-        unused::check(&disk, &names)?;
-        return open_unused(disk, config, &names).await;
-    };
-    let reason = match meta.rejoin {
-        RejoinState::Required => {
-            Some("this node's log was missing acknowledged entries when it stopped")
+) -> LocalBoxFuture<'static, Result<(LogStore, Recovered), StoreError>> {
+    Box::pin(async move {
+        let path = disk.describe("");
+        let disk = IsolatedDisk::new(disk).context(|| format!("list {path}"))?;
+        let names = disk.list().context(|| format!("list {path}"))?;
+        if unused::is_copy(&disk, &names)? {
+            return open_unused(disk, config, &names).await;
         }
-        RejoinState::Quarantining => {
-            Some("this node stopped while quarantining a damaged data directory")
+        let Some((meta, recorded_group)) = NodeMeta::load(&disk, &names)? else {
+            unused::check(&disk, &names)?;
+            return open_unused(disk, config, &names).await;
+        };
+        let reason = match meta.rejoin {
+            RejoinState::Required => {
+                Some("this node's log was missing acknowledged entries when it stopped")
+            }
+            RejoinState::Quarantining => {
+                Some("this node stopped while quarantining a damaged data directory")
+            }
+            RejoinState::NotNeeded | RejoinState::InProgress => None,
+        };
+        if let Some(message) = reason {
+            check_origin(&disk, &config, &meta, &names)?;
+            return quarantine_and_open(disk, config, &meta, message.to_owned()).await;
         }
-        RejoinState::NotNeeded | RejoinState::InProgress => None,
-    };
-    if let Some(message) = reason {
-        check_origin(&disk, &config, &meta, &names)?;
-        return quarantine_and_open(disk, config, &meta, message.to_owned()).await;
-    }
-    match plan_recovery(&disk, &config, &meta, recorded_group, &names) {
-        Ok(plan) => apply_plan(disk, config, meta, &names, plan).await,
-        Err(error @ StoreError::Damaged { .. }) if config.damage == DamagePolicy::Quarantine => {
-            quarantine_and_open(disk, config, &meta, error.to_string()).await
+        match plan_recovery(&disk, &config, &meta, recorded_group, &names) {
+            Ok(plan) => apply_plan(disk, config, meta, &names, plan).await,
+            Err(error @ StoreError::Damaged { .. })
+                if config.damage == DamagePolicy::Quarantine =>
+            {
+                quarantine_and_open(disk, config, &meta, error.to_string()).await
+            }
+            Err(error) => Err(error),
         }
-        Err(error) => Err(error),
-    }
+    })
 }
 
 /// Returns whether the directory is a copy. Fails if it is a copy that is not allowed or was only
 /// partly unpacked.
 fn check_origin(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     config: &LogConfig,
     meta: &NodeMeta,
     names: &[String],
@@ -139,7 +144,7 @@ pub(super) struct RecoveryPlan {
 /// Reads the whole directory without modifying it. If this fails, the node must not start from this
 /// directory.
 pub(super) fn plan_recovery(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     config: &LogConfig,
     meta: &NodeMeta,
     recorded_group: u64,
@@ -151,7 +156,7 @@ pub(super) fn plan_recovery(
 }
 
 fn read_directory(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     config: &LogConfig,
     meta: &NodeMeta,
     (recorded_group, end): (u64, Option<LogEnd>),
@@ -225,13 +230,13 @@ fn read_directory(
 }
 
 /// Removes obsolete files and prepares the log for writing.
-async fn apply_plan<D: Disk>(
-    disk: IsolatedDisk<D>,
+async fn apply_plan(
+    disk: IsolatedDisk,
     config: LogConfig,
     meta: NodeMeta,
     names: &[String],
     plan: RecoveryPlan,
-) -> Result<(LogStore<D>, Recovered), StoreError> {
+) -> Result<(LogStore, Recovered), StoreError> {
     let RecoveryPlan {
         recovered,
         mut scan,
@@ -295,12 +300,12 @@ async fn apply_plan<D: Disk>(
 }
 
 /// Quarantines a damaged directory and starts a new log.
-async fn quarantine_and_open<D: Disk>(
-    disk: IsolatedDisk<D>,
+async fn quarantine_and_open(
+    disk: IsolatedDisk,
     config: LogConfig,
     meta: &NodeMeta,
     reason: String,
-) -> Result<(LogStore<D>, Recovered), StoreError> {
+) -> Result<(LogStore, Recovered), StoreError> {
     coverage::reached(Mark::DamageQuarantined);
     remove_history(&disk).await?; // the new log reuses the segment numbers
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
@@ -324,11 +329,11 @@ async fn quarantine_and_open<D: Disk>(
 }
 
 /// Opens a directory that has never been used to serve requests, treating it as new.
-async fn open_unused<D: Disk>(
-    disk: IsolatedDisk<D>,
+async fn open_unused(
+    disk: IsolatedDisk,
     config: LogConfig,
     names: &[String],
-) -> Result<(LogStore<D>, Recovered), StoreError> {
+) -> Result<(LogStore, Recovered), StoreError> {
     remove_history(&disk).await?;
     unused::clear(&disk, names).await?;
     Ok((LogStore::new(disk, config, NodeMeta::default()), Recovered::default()))
@@ -339,7 +344,7 @@ type ChosenSnapshot = (Option<(SnapshotMeta, Vec<Bytes>)>, Vec<snapshot::Snapsho
 /// Loads the newest intact snapshot. An older one is usable if the log continues from it, which
 /// `trim_to_snapshot` checks.
 fn choose_snapshot(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     meta: &NodeMeta,
     names: &[String],
     scans: &[RecoveryScan],
@@ -379,7 +384,7 @@ fn choose_snapshot(
 /// those entries. Returns true if the snapshot has yet to be recorded as the log's base, which
 /// happens after a crash in the middle of an install.
 fn trim_to_snapshot(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     scan: &mut RecoveryScan,
     index: u64,
     term: u64,
@@ -449,7 +454,7 @@ fn first_cached_entry(entries: &[EntryInfo], commit: u64, config: &LogConfig) ->
 }
 
 /// Zeroes the last segment from offset `end` to the end of the file.
-async fn zero_tail<D: Disk>(store: &LogStore<D>, end: u64) -> Result<(), StoreError> {
+async fn zero_tail(store: &LogStore, end: u64) -> Result<(), StoreError> {
     let Some(info) = store.segments.back() else { return Ok(()) };
     let name = segment_name(info.segment);
     let operation = || format!("write {}", store.disk.describe(&name));
@@ -470,8 +475,8 @@ async fn zero_tail<D: Disk>(store: &LogStore<D>, end: u64) -> Result<(), StoreEr
 /// Records that are not known to be durable are rewritten and synced, because they may exist only
 /// in the page cache. If a sync failed in the previous process, the kernel considers those pages
 /// clean and would never write them.
-async fn reopen_last<D: Disk>(
-    store: &mut LogStore<D>,
+async fn reopen_last(
+    store: &mut LogStore,
     unconfirmed: Range<u64>,
     is_tail_zeroed: bool,
 ) -> Result<(), StoreError> {
@@ -504,7 +509,8 @@ async fn reopen_last<D: Disk>(
 /// Runs recovery on arbitrary files and returns the recovered data. Used for fuzzing.
 pub fn recover_from_bytes(files: BTreeMap<String, Vec<u8>>) -> Result<Recovered, StoreError> {
     let disk = MemoryDisk::with_files(files);
-    super::memory::block_on(open(disk, LogConfig::default())).map(|(_, recovered)| recovered)
+    super::memory::block_on(open(Arc::new(disk), LogConfig::default()))
+        .map(|(_, recovered)| recovered)
 }
 
 /// Returns the files of a log that holds these entries, each synced separately. Used for fuzzing
@@ -516,7 +522,7 @@ pub fn example_log_files(
 ) -> BTreeMap<String, Vec<u8>> {
     let disk = MemoryDisk::default();
     let written = super::memory::block_on(async {
-        let (mut store, _) = open(disk.clone(), config).await?;
+        let (mut store, _) = open(Arc::new(disk.clone()), config).await?;
         store.save_meta(meta).await?;
         for entry in entries {
             let hard_state = Some(HardState { term: entry.term, vote: 1, commit: entry.index - 1 });
@@ -566,7 +572,7 @@ mod tests {
         let disk = MemoryDisk::default();
         let entry = LogEntry { index: 1, term: 2, kind: 0, payload: Bytes::from_static(b"first") };
         let written = super::super::memory::block_on(async {
-            let (mut store, _) = open(disk.clone(), LogConfig::default()).await?;
+            let (mut store, _) = open(Arc::new(disk.clone()), LogConfig::default()).await?;
             store.save_meta(meta).await?;
             let no_space = |_| StoreError::damaged(String::new(), 0, "disk full");
             store.write_group(Some(vote), &[]).await.map_err(no_space)?;

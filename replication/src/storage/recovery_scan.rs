@@ -76,7 +76,7 @@ pub(super) fn snapshot_indexes(names: &[String]) -> impl Iterator<Item = u64> {
 
 /// Scans the segments into contiguous ranges. Only a copy can yield more than one range.
 pub(super) fn scan_segments(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     meta: &NodeMeta,
     names: &[String],
     is_copy: bool,
@@ -130,7 +130,7 @@ pub(super) fn scan_segments(
 /// Reads a segment of this directory. The header is verified before memory is allocated for the
 /// contents.
 pub(super) fn read_segment(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: u128,
     segment: u64,
 ) -> Result<(SegmentHeader, Bytes), StoreError> {
@@ -230,7 +230,7 @@ fn append(entries: &mut Vec<EntryInfo>, entry: EntryInfo) {
 /// They are damaged if a later record in the segment proves that the missing group was durable. The
 /// caller also checks against the first group of the next segment.
 pub(super) fn check_tail(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     scan: &mut RecoveryScan,
     bytes: &Bytes,
     segment_id: SegmentId,

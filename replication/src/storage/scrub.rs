@@ -70,7 +70,7 @@ impl Scrub {
     /// Returns the first file that fails verification. A failed check is retried once, because a
     /// read error may be transient. Skips files that cannot be opened or are removed during the
     /// pass.
-    pub(super) async fn run(&self, disk: &impl Disk) -> Option<(ScrubTarget, StoreError)> {
+    pub(super) async fn run(&self, disk: &dyn Disk) -> Option<(ScrubTarget, StoreError)> {
         let mut throttle = Throttle::default();
         for target in &self.targets {
             if self.check(disk, *target, &mut throttle).await.is_ok() {
@@ -88,7 +88,7 @@ impl Scrub {
 
     async fn check(
         &self,
-        disk: &impl Disk,
+        disk: &dyn Disk,
         target: ScrubTarget,
         throttle: &mut Throttle,
     ) -> Result<(), StoreError> {
@@ -100,13 +100,13 @@ impl Scrub {
         match target {
             ScrubTarget::Segment(segment, first, last) => {
                 let segment_id = SegmentId { storage_id: self.storage_id, segment };
-                let checked = check_segment(&file, segment_id, first..=last, throttle).await;
+                let checked = check_segment(&*file, segment_id, first..=last, throttle).await;
                 checked.map_err(|(offset, reason)| damaged(offset, reason))
             }
             ScrubTarget::Snapshot(index) => {
                 let header = snapshot::load_header(disk, self.storage_id, index)?;
                 let (meta, from) = (&header.meta, snapshot::header_len(&header.meta));
-                let read = checksum_of(&file, from, meta.bytes, throttle).await;
+                let read = checksum_of(&*file, from, meta.bytes, throttle).await;
                 let reason = "state checksum mismatch";
                 let is_valid = read.is_some_and(|checksum| checksum == meta.checksum);
                 if is_valid { Ok(()) } else { Err(damaged(from, reason)) }
@@ -119,7 +119,7 @@ impl Scrub {
 /// Verifies the records of a closed segment, as recovery does. On error, returns the offset and a
 /// description of the damage.
 async fn check_segment(
-    file: &impl File,
+    file: &dyn File,
     segment_id: SegmentId,
     groups: RangeInclusive<u64>,
     throttle: &mut Throttle,
@@ -156,7 +156,7 @@ async fn check_segment(
 
 /// Verifies that the padding in `range` is readable and contains only zeroes.
 async fn check_zeroes(
-    file: &impl File,
+    file: &dyn File,
     range: Range<u64>,
     throttle: &mut Throttle,
 ) -> Result<(), (u64, &'static str)> {
@@ -176,7 +176,7 @@ async fn check_zeroes(
 /// Computes the CRC-32 of a byte range at the throttled rate. Returns `None` if the range cannot be
 /// read.
 async fn checksum_of(
-    file: &impl File,
+    file: &dyn File,
     mut at: u64,
     mut bytes: u64,
     throttle: &mut Throttle,

@@ -3,11 +3,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
 use crate::membership::Member;
+use crate::ports::Clock;
 use crate::wire::PeerFrame;
 
 /// The limits of one lane. When a lane is full, new frames are dropped, and Raft or the outbox
@@ -22,7 +24,7 @@ pub(super) struct PeerQueue {
     pub(super) peer: Member,
     raft: LaneSender,
     ops: LaneSender,
-    monotonic: MonotonicClock,
+    clock: Arc<dyn Clock>,
 }
 
 struct QueuedFrame {
@@ -32,13 +34,13 @@ struct QueuedFrame {
     times: Option<([u64; 2], Duration)>,
 }
 
-/// Reads the monotonic clock that drives log time.
-pub(super) type MonotonicClock = Rc<dyn Fn() -> Duration>;
-
 impl QueuedFrame {
-    fn new(frame: &PeerFrame, monotonic: &MonotonicClock) -> Self {
+    fn new(frame: &PeerFrame, clock: &dyn Clock) -> Self {
         let times = [frame.log_time_ms, frame.wall_ms];
-        Self { bytes: frame.to_bytes(), times: (times != [0, 0]).then(|| (times, monotonic())) }
+        Self {
+            bytes: frame.to_bytes(),
+            times: (times != [0, 0]).then(|| (times, clock.monotonic())),
+        }
     }
 
     /// Returns the frame's bytes, with its timestamps advanced by the time spent in the queue.
@@ -47,10 +49,10 @@ impl QueuedFrame {
     /// The adjustment matters because a restarted peer has no other time sample to compare with. If
     /// that peer became the leader with a stale sample, locks would expire early once log time
     /// caught up.
-    fn finalize(self, monotonic: &MonotonicClock, echo_us: u64) -> Vec<u8> {
+    fn finalize(self, clock: &dyn Clock, echo_us: u64) -> Vec<u8> {
         let Self { mut bytes, times } = self;
         if let Some((times, since)) = times {
-            let waited_ms = monotonic().saturating_sub(since).as_millis() as u64;
+            let waited_ms = clock.monotonic().saturating_sub(since).as_millis() as u64;
             let advance =
                 |ms: u64| if ms > 0 && waited_ms > 0 { ms.saturating_add(waited_ms) } else { 0 };
             let [log_time_ms, wall_ms] = times.map(advance);
@@ -72,7 +74,7 @@ struct LaneSender {
 pub(super) struct PeerQueueReceiver {
     raft: LaneReceiver,
     ops: LaneReceiver,
-    monotonic: MonotonicClock,
+    clock: Arc<dyn Clock>,
     /// The clock reading in the peer's last pong on the current stream, in microseconds.
     pub(super) echo_us: Rc<Cell<u64>>,
 }
@@ -83,13 +85,12 @@ struct LaneReceiver {
 }
 
 impl PeerQueue {
-    pub(super) fn new(peer: Member, monotonic: MonotonicClock) -> (Self, PeerQueueReceiver) {
+    pub(super) fn new(peer: Member, clock: Arc<dyn Clock>) -> (Self, PeerQueueReceiver) {
         let ((raft, raft_end), (ops, ops_end)) = (LaneSender::open(), LaneSender::open());
-        let clock = Rc::clone(&monotonic);
         let echo_us = Rc::default();
         let receiver =
-            PeerQueueReceiver { raft: raft_end, ops: ops_end, monotonic: clock, echo_us };
-        (Self { peer, raft, ops, monotonic }, receiver)
+            PeerQueueReceiver { raft: raft_end, ops: ops_end, clock: Arc::clone(&clock), echo_us };
+        (Self { peer, raft, ops, clock }, receiver)
     }
 
     pub(super) fn has_ops(&self) -> bool {
@@ -98,7 +99,7 @@ impl PeerQueue {
 
     pub(super) fn push(&self, frame: &PeerFrame) {
         let lane = if frame.raft.is_some() { &self.raft } else { &self.ops };
-        lane.push(QueuedFrame::new(frame, &self.monotonic));
+        lane.push(QueuedFrame::new(frame, &*self.clock));
     }
 }
 
@@ -125,12 +126,12 @@ impl PeerQueueReceiver {
             frame = self.raft.next() => frame,
             frame = self.ops.next() => frame,
         };
-        frame.map(|frame| frame.finalize(&self.monotonic, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.get()))
     }
 
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
         let frame = self.raft.try_next().or_else(|| self.ops.try_next());
-        frame.map(|frame| frame.finalize(&self.monotonic, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.get()))
     }
 }
 
@@ -155,6 +156,8 @@ impl LaneReceiver {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use bytes::Bytes;
     use prost::Message as _;
 
@@ -166,16 +169,30 @@ mod tests {
         PeerFrame { raft: raft.then(RaftMessage::default), ops, ..PeerFrame::default() }
     }
 
-    fn queue(now: &Rc<Cell<Duration>>) -> (PeerQueue, PeerQueueReceiver) {
-        let now = Rc::clone(now);
+    #[derive(Default)]
+    struct ManualClock {
+        now_ms: AtomicU64,
+    }
+
+    impl Clock for ManualClock {
+        fn monotonic(&self) -> Duration {
+            Duration::from_millis(self.now_ms.load(Ordering::Relaxed))
+        }
+
+        fn wall_us(&self) -> u64 {
+            unreachable!("the queue reads only the monotonic clock")
+        }
+    }
+
+    fn queue(clock: Arc<ManualClock>) -> (PeerQueue, PeerQueueReceiver) {
         let peer = Member { id: 2, host: "two".to_owned(), port: 1 };
-        PeerQueue::new(peer, Rc::new(move || now.get()))
+        PeerQueue::new(peer, clock)
     }
 
     /// Each lane keeps its order and has its own capacity.
     #[test]
     fn raft_messages_overtake_proposals() {
-        let (queue, mut receiver) = queue(&Rc::default());
+        let (queue, mut receiver) = queue(Arc::default());
         let large = frame(false, &vec![7; QUEUE_BYTES_MAX / 4]);
         let mut expected = vec![frame(true, b"a"), frame(true, b"b"), large.clone(), large.clone()];
         for pushed in [&large, &expected[0], &large, &expected[1], &large] {
@@ -193,13 +210,13 @@ mod tests {
 
     #[test]
     fn times_advance_while_a_frame_is_queued() {
-        let now = Rc::new(Cell::new(Duration::from_secs(5)));
-        let (queue, mut receiver) = queue(&now);
+        let clock = Arc::new(ManualClock { now_ms: 5_000.into() });
+        let (queue, mut receiver) = queue(Arc::clone(&clock));
         let old = PeerFrame { log_time_ms: 7_000, wall_ms: 9_000, ..frame(true, b"a") };
         let untimed = frame(true, b"b");
         queue.push(&old);
         queue.push(&untimed);
-        now.set(now.get() + Duration::from_millis(817));
+        clock.now_ms.fetch_add(817, Ordering::Relaxed);
         queue.push(&old);
         let mut next = || {
             let bytes = receiver.try_next().expect("three frames are queued");

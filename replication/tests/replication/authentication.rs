@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::LearnerGoal;
-use steadfast_replication::ports::Net as _;
+use steadfast_replication::ports::{Net as _, Stream};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::storage::{self, NodeMeta};
@@ -15,9 +15,7 @@ use steadfast_replication::transport::frame::{self, HANDSHAKE_BYTES_MAX};
 use steadfast_replication::transport::{Hello, InitialList};
 use tokio::time::sleep;
 
-use crate::harness::{
-    MemoryNet, MemoryStream, NODE_IDS, RunningNode, config, run, start_three, wait_for,
-};
+use crate::harness::{MemoryNet, NODE_IDS, RunningNode, config, run, start_three, wait_for};
 use crate::members::{add, is_listed};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,19 +65,19 @@ pub(crate) fn challenge(from: u64, to: u64) -> Challenge {
     Challenge { from, to, nonce: Bytes::from_static(b"nonce"), ..Challenge::default() }
 }
 
-async fn read(stream: &mut MemoryStream) -> Option<Bytes> {
+async fn read(stream: &mut Box<dyn Stream>) -> Option<Bytes> {
     frame::read(stream, HANDSHAKE_BYTES_MAX, TIMEOUT).await.ok()
 }
 
-async fn write(stream: &mut MemoryStream, body: &[u8]) {
+async fn write(stream: &mut Box<dyn Stream>, body: &[u8]) {
     let _ = frame::write(stream, body, TIMEOUT).await; // the node may have closed the stream
 }
 
 /// Relays frames alternately between a dialer and a listener, passing the two challenges through
 /// `alter`. Returns all frames that they sent.
 async fn relay(
-    dialer: &mut MemoryStream,
-    listener: &mut MemoryStream,
+    dialer: &mut Box<dyn Stream>,
+    listener: &mut Box<dyn Stream>,
     alter: impl Fn(Challenge) -> Challenge,
 ) -> Vec<Bytes> {
     let (mut from, mut to, mut seen) = (dialer, listener, Vec::new());
@@ -123,8 +121,7 @@ fn an_impostor_that_reflects_or_relays_learns_nothing() {
             impostor_net.bind("", 3).await.expect("the stopped member's port should be free");
         let mut longest = 0;
         for round in 0..24 {
-            let (mut stream, _) =
-                impostor_net.accept(&mut listener).await.expect("a member should connect");
+            let (mut stream, _) = listener.accept().await.expect("a member should connect");
             let mut seen = Vec::new();
             if round % 3 == 0 {
                 while let Some(body) = read(&mut stream).await {
@@ -174,7 +171,7 @@ fn a_recorded_handshake_cannot_be_replayed() {
         let mut through_tap = config(3, &NODE_IDS);
         through_tap.members[0].port = 9;
         let three = RunningNode::start(&net, through_tap, disk).await.expect("open should succeed");
-        let (mut stream, _) = net.accept(&mut tap).await.expect("node 3 should connect");
+        let (mut stream, _) = tap.accept().await.expect("node 3 should connect");
         let mut one = net.connect("", 1).await.expect("connect should succeed");
         let recorded = relay(&mut stream, &mut one, |unchanged| unchanged).await;
         assert!(Hello::from_bytes(recorded[4].clone()).is_some_and(|it| it.storage().is_some()));
@@ -214,7 +211,7 @@ fn only_a_generated_secret_is_shared_and_only_while_forming() {
                 assert_eq!(peer.bootstrap, None);
                 (Challenge { bootstrap, ..challenge(3, peer.from) }, ClusterSecret::default())
             };
-            let (mut stream, _) = net.accept(&mut listener).await.expect("a node should connect");
+            let (mut stream, _) = listener.accept().await.expect("a node should connect");
             let outcome =
                 auth::accept(&mut stream, respond).await.expect("the node should respond");
             assert!(matches!(outcome, AuthOutcome::Unproven { .. }), "{outcome:?}");

@@ -1,6 +1,7 @@
 //! Tests of complete nodes (driver, log writer and links) without a server, from the data directory
 //! to the applied proposals.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::entry::{self, BatchPart};
@@ -84,8 +85,9 @@ fn the_commit_index_reaches_the_disk() {
                 sleep(Duration::from_millis(500)).await;
                 node.crash().await
             };
-            let (_, found) =
-                storage::open(disk, config(1, &[]).log).await.expect("open should succeed");
+            let (_, found) = storage::open(Arc::new(disk), config(1, &[]).log)
+                .await
+                .expect("open should succeed");
             assert_eq!(found.hard_state.commit, committed, "stops: {stops}");
         }
     });
@@ -109,7 +111,7 @@ fn a_late_commit_reaches_the_disk() {
         wait_for("the proposal is applied", || leader.has_applied_all()).await;
         sleep(Duration::from_millis(500)).await;
         assert_eq!((leader.status.last_index(), leader.status.term()), (written, term));
-        let found = storage::open(leader.crash().await, config(1, &NODE_IDS).log).await;
+        let found = storage::open(Arc::new(leader.crash().await), config(1, &NODE_IDS).log).await;
         assert_eq!(found.expect("open should succeed").1.hard_state.commit, written);
     });
 }
@@ -421,7 +423,7 @@ fn storage_id_comes_from_disk_not_seed() {
         for seed in [1, 2] {
             let mut config = config(1, &[]);
             config.seed = seed;
-            drop(driver::open(config, disk.clone()).await.expect("open should succeed"));
+            drop(driver::open(config, Arc::new(disk.clone())).await.expect("open should succeed"));
             let meta = storage::read_meta(&disk)
                 .expect("data should be intact")
                 .expect("metadata should exist");
@@ -537,7 +539,7 @@ fn an_unknown_member_list_is_refused() {
         let net = MemoryNet::new();
         let node = RunningNode::start(&net, config(1, &[]), MemoryDisk::default()).await;
         let disk = node.expect("open should succeed").stop().await;
-        let opened = storage::open(disk.clone(), config(1, &[]).log).await;
+        let opened = storage::open(Arc::new(disk.clone()), config(1, &[]).log).await;
         let (mut store, _) = opened.expect("log should be intact");
         let meta = storage::NodeMeta { member_list: b"unknown".to_vec(), ..store.meta().clone() };
         store.save_meta(meta).await.expect("write should succeed");

@@ -22,7 +22,7 @@ use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::membership::Member;
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Node, NodeConfig};
-use steadfast_replication::ports::{Clock, Net};
+use steadfast_replication::ports::{Accepted, Clock, Listener, LocalBoxFuture, Net, Stream};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{CopyPolicy, DamagePolicy, Fsync, LogConfig, StateChunk};
@@ -163,7 +163,7 @@ impl MemoryNet {
 
 /// One end of a stream.
 #[derive(Debug)]
-pub struct MemoryStream {
+struct MemoryStream {
     inner: DuplexStream,
     dead: Arc<AtomicBool>,
     rate: Option<usize>,
@@ -231,59 +231,71 @@ impl AsyncWrite for MemoryStream {
     }
 }
 
+struct MemoryListener(mpsc::UnboundedReceiver<MemoryStream>);
+
+impl Listener for MemoryListener {
+    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+        Box::pin(async move {
+            let stream = self.0.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
+            Ok((Box::new(stream) as _, SocketAddr::from(([127, 0, 0, 1], 1))))
+        })
+    }
+}
+
 impl Net for MemoryNet {
-    type Stream = MemoryStream;
-    type Listener = mpsc::UnboundedReceiver<MemoryStream>;
-
-    async fn bind(&self, _host: &str, port: u16) -> io::Result<Self::Listener> {
-        let (sender, listener) = mpsc::unbounded_channel();
-        let mut network = self.network.lock().expect("network lock should not be poisoned");
-        if network.listeners.get(&port).is_some_and(|old| !old.is_closed()) {
-            return Err(io::ErrorKind::AddrInUse.into());
-        }
-        network.listeners.insert(port, sender);
-        Ok(listener)
-    }
-
-    async fn accept(
-        &self,
-        listener: &mut Self::Listener,
-    ) -> io::Result<(MemoryStream, SocketAddr)> {
-        let stream = listener.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
-        Ok((stream, SocketAddr::from(([127, 0, 0, 1], 1))))
-    }
-
-    async fn connect(&self, _host: &str, port: u16) -> io::Result<MemoryStream> {
-        let to = u64::from(port);
-        let stream = {
+    fn bind<'a>(
+        &'a self,
+        _host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let (sender, listener) = mpsc::unbounded_channel();
             let mut network = self.network.lock().expect("network lock should not be poisoned");
-            if network.cut.contains(&(self.node_id, to)) {
-                None
-            } else {
-                let listener =
-                    network.listeners.get(&port).ok_or(io::ErrorKind::ConnectionRefused)?;
-                let (near, far) = duplex(network.buffer.unwrap_or(STREAM_BUFFER_BYTES));
-                let dead = Arc::new(AtomicBool::new(false));
-                let end = |inner, remaining_bytes, written| MemoryStream {
-                    inner,
-                    dead: Arc::clone(&dead),
-                    rate: network.rate,
-                    pause: None,
-                    remaining_bytes,
-                    written,
-                };
-                let far = end(far, usize::MAX, Arc::default());
-                listener.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
-                let remaining_bytes = network.breaks_after.unwrap_or(usize::MAX);
-                let near = end(near, remaining_bytes, Arc::clone(&network.written));
-                network.streams.push((self.node_id, to, dead));
-                Some(near)
+            if network.listeners.get(&port).is_some_and(|old| !old.is_closed()) {
+                return Err(io::ErrorKind::AddrInUse.into());
             }
-        };
-        match stream {
-            Some(stream) => Ok(stream),
-            None => std::future::pending().await, // a connection attempt across a partition hangs
-        }
+            network.listeners.insert(port, sender);
+            Ok(Box::new(MemoryListener(listener)) as _)
+        })
+    }
+
+    fn connect<'a>(
+        &'a self,
+        _host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let to = u64::from(port);
+            let stream = {
+                let mut network = self.network.lock().expect("network lock should not be poisoned");
+                if network.cut.contains(&(self.node_id, to)) {
+                    None
+                } else {
+                    let listener =
+                        network.listeners.get(&port).ok_or(io::ErrorKind::ConnectionRefused)?;
+                    let (near, far) = duplex(network.buffer.unwrap_or(STREAM_BUFFER_BYTES));
+                    let dead = Arc::new(AtomicBool::new(false));
+                    let end = |inner, remaining_bytes, written| MemoryStream {
+                        inner,
+                        dead: Arc::clone(&dead),
+                        rate: network.rate,
+                        pause: None,
+                        remaining_bytes,
+                        written,
+                    };
+                    let far = end(far, usize::MAX, Arc::default());
+                    listener.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
+                    let remaining_bytes = network.breaks_after.unwrap_or(usize::MAX);
+                    let near = end(near, remaining_bytes, Arc::clone(&network.written));
+                    network.streams.push((self.node_id, to, dead));
+                    Some(near)
+                }
+            };
+            match stream {
+                Some(stream) => Ok(Box::new(stream) as _),
+                None => std::future::pending().await, // a connection attempt across a partition hangs
+            }
+        })
     }
 }
 
@@ -516,15 +528,20 @@ impl RunningNode {
         disk: MemoryDisk,
     ) -> Result<Self, OpenError> {
         let id = config.node_id;
-        let opened = driver::open(config, disk.clone()).await?;
+        let opened = driver::open(config, Arc::new(disk.clone())).await?;
         let incarnation = opened.incarnation();
         let (worker, writer, driver) = opened.into_parts();
         let status = Arc::new(Status::default());
         let observed = Rc::new(RefCell::new(ObservedEvents { incarnation, ..Default::default() }));
         let (requests, request_rx) = mpsc::channel(CHANNEL_MESSAGES_MAX);
         let (events, received) = mpsc::channel(CHANNEL_MESSAGES_MAX);
-        let drive =
-            driver.run(net.for_node(id), TestClock::new(), request_rx, events, Arc::clone(&status));
+        let drive = driver.run(
+            Box::new(net.for_node(id)),
+            Arc::new(TestClock::new()),
+            request_rx,
+            events,
+            Arc::clone(&status),
+        );
         let run_event_loop = serve(id, Rc::clone(&observed), received, requests.clone());
         let loops = [spawn_local(worker.run()), spawn_local(writer.run())];
         let tasks =

@@ -19,6 +19,7 @@ mod syncs;
 mod tails;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use log_harness::{
@@ -111,7 +112,7 @@ fn closed_log_recovers_completely() {
         let disk = MemoryDisk::with_files(files);
         for _ in 0..3 {
             let (store, mut recovered) =
-                open(disk.clone(), SMALL_SEGMENTS).await.expect("data should be intact");
+                open(Arc::new(disk.clone()), SMALL_SEGMENTS).await.expect("data should be intact");
             load_uncached_entries(&store, &mut recovered).expect("data should be intact");
             assert_eq!(harness.check(&recovered, at_end), at_end);
             assert_eq!(recovered.notes, Vec::<String>::new());
@@ -348,7 +349,7 @@ async fn crash_again(
     for operation in 1.. {
         let disk = MemoryDisk::with_files(after.files());
         disk.fail_at(operation, InjectedFailure::Crash);
-        let opened = open(disk.clone(), config).await.is_ok();
+        let opened = open(Arc::new(disk.clone()), config).await.is_ok();
         let mut rng = SplitMix64(seed + operation);
         let disk = disk.after_power_cut(|| rng.below(2) == 0);
         let recovered = inspect(&disk, config).await.expect("log should open again");
@@ -720,7 +721,7 @@ fn foreign_files_are_refused() {
         damage_at(recover_from_bytes(swapped)).expect_err("a misplaced segment should be rejected");
         let other = MemoryDisk::default();
         let (mut store, _) =
-            open(other.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
+            open(Arc::new(other.clone()), SMALL_SEGMENTS).await.expect("a new log should open");
         let other_meta = NodeMeta { storage_id: 5, ..meta(1) };
         store.save_meta(other_meta).await.expect("write should succeed");
         let foreign = other.files();

@@ -1,6 +1,7 @@
 //! Tests of rejoining. If a member of a three-node cluster has a damaged directory, it starts
 //! empty, recovers its data from its peers, and only then votes again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::driver::{self, OpenError};
@@ -158,10 +159,10 @@ fn quarantine_of_an_adopted_copy_survives_a_crash_at_any_point() {
         for operation in 1.. {
             let copy = MemoryDisk::with_files(original.files()).with_creation_times(9);
             copy.fail_at(operation, InjectedFailure::Crash);
-            let is_complete = driver::open(config.clone(), copy.clone()).await.is_ok();
+            let is_complete = driver::open(config.clone(), Arc::new(copy.clone())).await.is_ok();
             for keeps in [false, true] {
                 let disk = copy.after_power_cut(|| keeps);
-                let error = driver::open(config.clone(), disk.clone()).await.err();
+                let error = driver::open(config.clone(), Arc::new(disk.clone())).await.err();
                 assert!(error.is_none(), "operation {operation}: {error:?}");
                 assert_eq!(rejoin(&disk), RejoinState::InProgress);
             }
@@ -243,7 +244,7 @@ fn the_newest_damage_is_kept() {
             old.and_then(|mut file| file.write_at(before.as_bytes(), 0))
                 .expect("write should succeed");
             let now = disk.files().remove("log-0000000000000001").expect("file should exist");
-            let (mut store, recovered) = storage::open(disk.clone(), quarantine_config())
+            let (mut store, recovered) = storage::open(Arc::new(disk.clone()), quarantine_config())
                 .await
                 .expect("open should succeed");
             assert_eq!(disk.files().get("damaged-log-0000000000000001"), Some(&now));
@@ -255,7 +256,7 @@ fn the_newest_damage_is_kept() {
                 .expect("metadata should be saved");
             let now = disk.files().remove("log-0000000000000001").expect("file should exist");
             if rejoin == RejoinState::Required {
-                storage::open(disk.clone(), quarantine_config())
+                storage::open(Arc::new(disk.clone()), quarantine_config())
                     .await
                     .expect("open should succeed");
                 assert_eq!(disk.files().get("damaged-log-0000000000000001"), Some(&now));
@@ -271,7 +272,7 @@ fn copy_is_rejected_despite_pending_quarantine() {
         let (_nodes, disk) = cluster_with_damaged_node(&net).await;
         for rejoin in [RejoinState::Required, RejoinState::Quarantining] {
             let disk = MemoryDisk::with_files(disk.files()).with_creation_times(1);
-            let (mut store, recovered) = storage::open(disk.clone(), quarantine_config())
+            let (mut store, recovered) = storage::open(Arc::new(disk.clone()), quarantine_config())
                 .await
                 .expect("open should succeed");
             let meta = recovered.meta.expect("metadata should exist");
@@ -282,7 +283,7 @@ fn copy_is_rejected_despite_pending_quarantine() {
             let copy = MemoryDisk::with_files(disk.files()).with_creation_times(2);
             let before = copy.files();
             let config = LogConfig { copies: CopyPolicy::Reject, ..quarantine_config() };
-            let result = storage::open(copy.clone(), config).await.err();
+            let result = storage::open(Arc::new(copy.clone()), config).await.err();
             assert!(matches!(result, Some(storage::StoreError::Copied { .. })), "{rejoin:?}");
             assert_eq!(copy.files(), before);
         }
@@ -312,11 +313,11 @@ fn quarantine_resumes_after_crash() {
             operation += 1;
             let interrupted = MemoryDisk::with_files(disk.files());
             interrupted.fail_at(operation, InjectedFailure::Crash);
-            if driver::open(config(2, &NODE_IDS), interrupted.clone()).await.is_ok() {
+            if driver::open(config(2, &NODE_IDS), Arc::new(interrupted.clone())).await.is_ok() {
                 break interrupted;
             }
             let after = interrupted.after_power_cut(|| operation % 2 == 0);
-            let opened = driver::open(config(2, &NODE_IDS), after.clone()).await;
+            let opened = driver::open(config(2, &NODE_IDS), Arc::new(after.clone())).await;
             opened.expect("the next startup should succeed");
             assert_eq!(rejoin(&after), RejoinState::InProgress, "{operation}");
             assert!(quarantined_files(&after) > 0, "{operation}");

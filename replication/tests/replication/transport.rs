@@ -3,12 +3,13 @@
 mod log;
 mod snapshots;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_replication::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus};
 use steadfast_replication::membership::{Member, MemberList};
-use steadfast_replication::ports::{Clock, Net};
+use steadfast_replication::ports::{Clock, Net, Stream};
 use steadfast_replication::secret::SecureRng;
 use steadfast_replication::transport::auth::{self, AuthOutcome};
 use steadfast_replication::transport::frame::{self, FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX};
@@ -21,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::authentication::challenge;
-use crate::harness::{MemoryNet, MemoryStream, TestClock, run, secret};
+use crate::harness::{MemoryNet, TestClock, run, secret};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -68,40 +69,43 @@ fn member(id: u64) -> Member {
     Member { id, host: format!("node-{id}"), port: id as u16 }
 }
 
-async fn links(
-    net: &MemoryNet,
-    local: u64,
-    peer: u64,
-) -> (Links<MemoryNet>, mpsc::Receiver<PeerEvent>) {
+async fn links(net: &MemoryNet, local: u64, peer: u64) -> (Links, mpsc::Receiver<PeerEvent>) {
     links_with_clock(FrozenClock, net, local, peer).await
 }
 
 async fn links_with_clock(
-    clock: impl Clock,
+    clock: impl Clock + 'static,
     net: &MemoryNet,
     local: u64,
     peer: u64,
-) -> (Links<MemoryNet>, mpsc::Receiver<PeerEvent>) {
+) -> (Links, mpsc::Receiver<PeerEvent>) {
     let net = net.for_node(local);
     let listener = net.bind("", local as u16).await.expect("bind should succeed");
     let (sender, events) = mpsc::channel(1024);
     let peers = vec![member(peer)];
     let (members, random) = (vec![member(local), member(peer)], SecureRng::new(None, local, 1));
     let admission = Admission::new(members, false, &secret(), &secret(), random);
-    let mut links = Links::start(net, clock, identity(local), admission, Some(listener), sender);
+    let mut links = Links::start(
+        Box::new(net),
+        Arc::new(clock),
+        identity(local),
+        admission,
+        Some(listener),
+        sender,
+    );
     links.dial(peers);
     (links, events)
 }
 
 /// Starts nodes 1 and 2 and waits for their links to come up.
-async fn linked(net: &MemoryNet) -> [(Links<MemoryNet>, mpsc::Receiver<PeerEvent>); 2] {
+async fn linked(net: &MemoryNet) -> [(Links, mpsc::Receiver<PeerEvent>); 2] {
     let both = [links(net, 1, 2).await, links(net, 2, 1).await];
     sleep(TIMEOUT).await;
     both
 }
 
 /// Opens a stream to node 1 and authenticates it.
-async fn authenticated(net: &MemoryNet) -> MemoryStream {
+async fn authenticated(net: &MemoryNet) -> Box<dyn Stream> {
     let mut stream = net.for_node(2).connect("", 1).await.expect("connect should succeed");
     let outcome = auth::dial(&mut stream, &challenge(2, 1), &secret()).await;
     assert_eq!(outcome.expect("the node should respond"), AuthOutcome::Proven);
@@ -109,7 +113,7 @@ async fn authenticated(net: &MemoryNet) -> MemoryStream {
 }
 
 /// Sends `hello` to node 1 on a new authenticated stream. Returns the stream and the response.
-async fn handshake(net: &MemoryNet, hello: &Hello) -> (MemoryStream, Welcome) {
+async fn handshake(net: &MemoryNet, hello: &Hello) -> (Box<dyn Stream>, Welcome) {
     let mut stream = authenticated(net).await;
     frame::write(&mut stream, &hello.to_bytes(), TIMEOUT).await.expect("write should succeed");
     let welcome = frame::read(&mut stream, HANDSHAKE_BYTES_MAX, TIMEOUT)

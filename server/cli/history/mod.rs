@@ -12,7 +12,6 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use steadfast_server::history::{History, Point};
-use steadfast_server::os::FileDisk;
 
 use changes::{Change, ChangeRecorder, Subject};
 use purge::PurgeArgs;
@@ -72,7 +71,7 @@ fn print(line: &str) -> io::Result<()> {
     writeln!(io::stdout(), "{line}")
 }
 
-fn list(history: &History<'_, FileDisk>) -> Result<(), Box<dyn Error>> {
+fn list(history: &History<'_>) -> Result<(), Box<dyn Error>> {
     history.verify_snapshots().iter().for_each(|damage| eprintln!("warning: {damage}"));
     for range in history.ranges() {
         print(&format!("recoverable: {range}"))?;
@@ -89,7 +88,7 @@ fn list(history: &History<'_, FileDisk>) -> Result<(), Box<dyn Error>> {
     Ok(if last_entry.is_none() { print("no flush") } else { Ok(()) }?)
 }
 
-fn key(history: &History<'_, FileDisk>, args: &KeyArgs) -> Result<(), Box<dyn Error>> {
+fn key(history: &History<'_>, args: &KeyArgs) -> Result<(), Box<dyn Error>> {
     let since = args.since.map_or(Ok(0), |point| history.resolve(point).map(|it| it.index))?;
     for range in history.ranges().iter().filter(|range| range.last >= since) {
         eprintln!("searching {range}");
@@ -102,7 +101,7 @@ fn key(history: &History<'_, FileDisk>, args: &KeyArgs) -> Result<(), Box<dyn Er
 
 /// Replays the entries after `since`, and reports each change to `subject`.
 fn for_each_change(
-    history: &History<'_, FileDisk>,
+    history: &History<'_>,
     since: u64,
     subject: Subject<'_>,
     shows_values: bool,

@@ -9,7 +9,6 @@ use steadfast_server::config::parse_address;
 use steadfast_server::import::copier::Copier;
 use steadfast_server::import::feed::{self, Batches, ImportStep};
 use steadfast_server::import::{ImportError, PROGRESS_INTERVAL};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::ctrl_c;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -101,10 +100,10 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run<S: AsyncRead + AsyncWrite>(
+    async fn run(
         &mut self,
         args: &ImportArgs,
-        copier: &mut Copier<S>,
+        copier: &mut Copier,
         progress: &SyncProgress,
     ) -> Result<(), MigrateError> {
         let mut ticker = interval(PROGRESS_INTERVAL);
@@ -143,10 +142,10 @@ impl Follower {
         Ok(())
     }
 
-    async fn apply_batch<S: AsyncRead + AsyncWrite>(
+    async fn apply_batch(
         &mut self,
         args: &ImportArgs,
-        copier: &mut Copier<S>,
+        copier: &mut Copier,
         batch: Vec<ImportStep>,
     ) -> Result<(), MigrateError> {
         for step in batch {
@@ -182,7 +181,7 @@ impl Follower {
         source_offset.offset.is_none_or(|offset| offset <= confirmed)
     }
 
-    fn report<S: AsyncRead + AsyncWrite>(&self, copier: &Copier<S>) {
+    fn report(&self, copier: &Copier) {
         let status = match self.source_offset.borrow().offset {
             _ if !self.copied => "initial copy in progress".to_owned(),
             None => "the source is not responding".to_owned(),

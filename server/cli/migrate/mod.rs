@@ -12,13 +12,13 @@ mod restore_past;
 use std::path::Path;
 use std::process::ExitCode;
 
+use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
 use steadfast_server::import::copier::{Copier, ExistingData};
 use steadfast_server::import::metadata::BackupMetadata;
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::import::{copy, verify_files};
 use steadfast_server::redis_format::RedisFiles;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -27,10 +27,6 @@ use follow::follow;
 use report::{MigrateError, notes, summary};
 
 use crate::client::args::{NodeArgs, password};
-
-/// A plain or TLS stream.
-trait AsyncStream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncStream for S {}
 
 /// Runs `steadfast import` and returns its exit code.
 pub(crate) fn import(args: &ImportArgs) -> ExitCode {
@@ -99,7 +95,7 @@ async fn restore_backup(args: &RestoreArgs, file: &Path) -> Result<String, Migra
 
 /// Copies the contents of `files` to the target node.
 async fn copy_files(
-    mut copier: Copier<Box<dyn AsyncStream>>,
+    mut copier: Copier,
     files: RedisFiles,
     existing_data_policy: ExistingData,
 ) -> Result<ImportStats, MigrateError> {
@@ -110,7 +106,7 @@ async fn copy_files(
     for path in &files.paths {
         eprintln!("reading {}", path.display());
     }
-    let copied = copy(&mut copier, files, |text| eprintln!("{text}")).await;
+    let copied = copy(&mut copier, files, &|text| eprintln!("{text}")).await;
     copied.map_err(|error| MigrateError::from(error).with_progress(&copier.stats))?;
     Ok(copier.stats)
 }
@@ -140,16 +136,13 @@ fn import_result(
     Err(MigrateError::IncompleteImport { done, missing })
 }
 
-async fn connect(
-    args: &NodeArgs,
-    postpones_expiry: bool,
-) -> Result<Copier<Box<dyn AsyncStream>>, MigrateError> {
+async fn connect(args: &NodeArgs, postpones_expiry: bool) -> Result<Copier, MigrateError> {
     let connect_error =
         |source| MigrateError::Connect { address: address(&args.host, args.port), source };
     let stream =
         TcpStream::connect((args.host.as_str(), args.port)).await.map_err(connect_error)?;
     stream.set_nodelay(true).map_err(connect_error)?;
-    let stream: Box<dyn AsyncStream> = if args.tls.tls {
+    let stream: Box<dyn Stream> = if args.tls.tls {
         let (config, name) = args.tls.client_config(&args.host).map_err(connect_error)?;
         Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(connect_error)?)
     } else {

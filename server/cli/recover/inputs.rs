@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use steadfast_core::base::stamp::Stamp;
 use steadfast_replication::membership::MemberList;
 use steadfast_replication::storage::Salvage;
-use steadfast_server::os::FileDisk;
 
 use super::RecoverError;
 use crate::replay;
@@ -15,7 +14,7 @@ use crate::replay;
 /// One input directory.
 pub(super) struct InputDir<'a> {
     pub(super) dir: &'a Path,
-    pub(super) log: Salvage<FileDisk>,
+    pub(super) log: Salvage,
     /// Whether another input shows that the node has since rejoined with a different disk.
     is_replaced: bool,
 }

@@ -3,7 +3,6 @@
 
 use steadfast_core::entry::{self, INTERNAL_CLIENT};
 use steadfast_replication::storage::Salvage;
-use steadfast_server::os::FileDisk;
 
 use crate::logged_requests::{RequestNumbers, summary};
 use crate::replay::ReplayError;
@@ -13,7 +12,7 @@ const LISTED_MAX: u64 = 100;
 
 /// Prints the entries after `to`, up to `reached`. Returns how many of their client requests could
 /// have been recovered.
-pub(super) fn print(log: &Salvage<FileDisk>, to: u64, reached: u64) -> Result<u64, ReplayError> {
+pub(super) fn print(log: &Salvage, to: u64, reached: u64) -> Result<u64, ReplayError> {
     if reached <= to {
         return Ok(0);
     }

@@ -2,6 +2,7 @@
 //! into place, because it is often a mounted volume.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use steadfast_core::machine::StateMachine;
@@ -55,13 +56,13 @@ pub(super) fn write(
     let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(RecoverError::Runtime)?;
-    let disk = FileDisk::open(name)?;
+    let disk = Arc::new(FileDisk::open(name)?);
     check(dir, &[])?; // check again, in case a node used the directory during the replay
     let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
-    let state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
+    let mut state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
         let (chunk, _) = step.map_err(|_| io::Error::other("the state in memory is corrupted"))?;
         Ok(chunk)
     });
-    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, state));
+    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, &mut state));
     created.map_err(|source| RecoverError::Write { output: name.to_owned(), source })
 }

@@ -96,6 +96,7 @@ impl Frontend {
 #[cfg(test)]
 mod tests {
     use std::rc::Rc;
+    use std::sync::Arc;
 
     use super::*;
     use crate::config::Config;
@@ -105,7 +106,8 @@ mod tests {
     /// its connection has ended.
     #[test]
     fn closed_connection_cannot_enable_tracking() {
-        let mut front = Frontend::new(Env::new(Config::default(), SystemClock, Rc::new(())), 1);
+        let mut front =
+            Frontend::new(Env::new(Config::default(), Arc::new(SystemClock), Rc::new(())), 1);
         let client = front.admit_importer();
         front.set_tracking(&mut client.session.borrow_mut(), Some(TrackingMode::default()));
         assert!(front.tracking.is_on());

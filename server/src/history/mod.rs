@@ -120,8 +120,8 @@ pub enum Progress {
 pub type OnProgress<'a> = &'a dyn Fn(Progress) -> Result<(), String>;
 
 /// The past states that a data directory or an archive can provide.
-pub struct History<'a, D> {
-    reader: HistoryReader<'a, D>,
+pub struct History<'a> {
+    reader: HistoryReader<'a>,
     on_progress: OnProgress<'a>,
     supported_level: u32,
     ranges: Vec<Range>,
@@ -145,12 +145,12 @@ struct ScannedEntries {
     snapshot_times: BTreeMap<u64, u64>,
 }
 
-impl<'a, D: Disk> History<'a, D> {
+impl<'a> History<'a> {
     /// Scans a directory. A node may be running on it.
     ///
     /// # Errors
     /// Fails if the directory is unreadable or holds no usable data. Damage is only a warning.
-    pub fn open(disk: &'a D, on_progress: OnProgress<'a>) -> Result<Self, HistoryError> {
+    pub fn open(disk: &'a dyn Disk, on_progress: OnProgress<'a>) -> Result<Self, HistoryError> {
         let reader = HistoryReader::open(disk)?;
         let reader = reader.ok_or_else(|| HistoryError::NoData(disk.describe("")))?;
         if reader.is_diverged() {

@@ -7,7 +7,6 @@ use chrono::{DateTime, SecondsFormat};
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::state::local::tracking::TrackedKeys;
-use steadfast_replication::ports::Disk;
 
 use super::{History, HistoryError, Progress};
 
@@ -115,7 +114,7 @@ impl Sink for FlushFinder {
     fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
-impl<D: Disk> History<'_, D> {
+impl History<'_> {
     /// Returns the position of the state that `point` names.
     ///
     /// # Errors

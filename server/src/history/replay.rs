@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use steadfast_core::entry::{DIGEST_VERSION, Request};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::snapshot::{END_SECTION_BYTES, SnapshotDecoder, recorded_digest};
-use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistorySnapshot, StoreError};
 use steadfast_replication::types::{LogEntry, RecordedDigest};
 
@@ -79,8 +78,8 @@ impl PastState {
 }
 
 /// A replay in progress. It holds one state, and streams the entries.
-pub struct Replay<'h, D> {
-    history: &'h History<'h, D>,
+pub struct Replay<'h> {
+    history: &'h History<'h>,
     machine: StateMachine,
     lua: LuaSandbox,
     entries: Box<dyn Iterator<Item = Result<LogEntry, StoreError>> + 'h>,
@@ -88,12 +87,12 @@ pub struct Replay<'h, D> {
     base: u64,
 }
 
-impl<D: Disk> History<'_, D> {
+impl History<'_> {
     /// Starts a replay at the latest usable snapshot at or before `index`.
     ///
     /// # Errors
     /// Fails if `index` is in no range, or if none of the snapshots before it can be loaded.
-    pub fn replay_from(&self, index: u64) -> Result<Replay<'_, D>, HistoryError> {
+    pub fn replay_from(&self, index: u64) -> Result<Replay<'_>, HistoryError> {
         let mut failure = None;
         for base in self.range_of(index)?.bases.iter().copied().rev().filter(|it| *it <= index) {
             let machine = match self.load(base) {
@@ -175,7 +174,7 @@ impl<D: Disk> History<'_, D> {
     }
 }
 
-impl<D: Disk> Replay<'_, D> {
+impl Replay<'_> {
     /// Returns the index of the last applied entry.
     pub const fn index(&self) -> u64 {
         self.machine.applied_index()

@@ -18,7 +18,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use steadfast_replication::api::Status;
-use steadfast_replication::ports::Net;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
@@ -34,7 +33,7 @@ use crate::config::{Config, ConsoleAccess};
 use crate::errors::RunError;
 use crate::event_loop::SharedEventLoop;
 use crate::event_loop::listeners::bind;
-use crate::os::{Credentials, SystemClock, TokioNet};
+use crate::os::{Credentials, SystemClock, listen_tcp};
 
 /// How long to wait for a report from the event loop. By the time this expires, Redis clients would
 /// long since have considered the server slow.
@@ -79,12 +78,11 @@ pub fn open(config: &Config, credentials: &Credentials) -> Result<Option<HttpReq
         return Ok(None);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let net = TokioNet;
     let listeners = bind(
         config.metrics_hosts(),
         port,
         "--metrics-port or --metrics-bind",
-        async |host: &str| net.bind(host, port).await,
+        async |host: &str| listen_tcp(host, port).await,
     );
     let listeners = runtime.block_on(listeners)?;
     let (report_requests, reports) = mpsc::channel(CONNECTIONS_MAX);

@@ -8,7 +8,7 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::state::settings::DATABASES_MAX;
-use tokio::io::{AsyncRead, AsyncWrite};
+use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use tokio::time::sleep;
 
 use super::ImportError;
@@ -50,9 +50,9 @@ enum ExpiryMode {
 }
 
 /// Writes imported keys and commands to a node, and counts the data that it has to omit.
-pub struct Copier<S> {
+pub struct Copier {
     /// The connection to the node.
-    pub target: Target<S>,
+    pub target: Target,
     /// Counts of the imported and the omitted data.
     pub stats: ImportStats,
     /// The settings and users of a backup, or `None` if they are not restored.
@@ -72,10 +72,10 @@ pub struct Copier<S> {
     in_multi: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite> Copier<S> {
+impl Copier {
     /// Creates a copier that writes to the node at the other end of `stream`. If `postpones_expiry`
     /// is set, expiry times are postponed until `finish`.
-    pub fn new(stream: S, postpones_expiry: bool) -> Self {
+    pub fn new(stream: Box<dyn Stream>, postpones_expiry: bool) -> Self {
         Self {
             target: Target::new(stream),
             stats: ImportStats::default(),
@@ -158,24 +158,26 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Inspects the target before the import, and checks its existing data against the given
     /// policy.
-    pub async fn begin(&mut self, existing: ExistingData) -> Result<(), ImportError> {
-        self.evicted = self.evicted_keys().await?;
-        self.databases = self.count_databases().await?;
-        if existing == ExistingData::Keep {
-            return Ok(());
-        }
-        let mut keys = 0;
-        for db in 0..self.databases {
-            let size = self.count_keys(db).await?;
-            keys += size;
-            if size > 0 {
-                self.to_flush.push(db);
+    pub fn begin(&mut self, existing: ExistingData) -> LocalBoxFuture<'_, Result<(), ImportError>> {
+        Box::pin(async move {
+            self.evicted = self.evicted_keys().await?;
+            self.databases = self.count_databases().await?;
+            if existing == ExistingData::Keep {
+                return Ok(());
             }
-        }
-        if keys > 0 && existing == ExistingData::MustBeEmpty {
-            return Err(ImportError::NotEmpty(keys));
-        }
-        Ok(())
+            let mut keys = 0;
+            for db in 0..self.databases {
+                let size = self.count_keys(db).await?;
+                keys += size;
+                if size > 0 {
+                    self.to_flush.push(db);
+                }
+            }
+            if keys > 0 && existing == ExistingData::MustBeEmpty {
+                return Err(ImportError::NotEmpty(keys));
+            }
+            Ok(())
+        })
     }
 
     async fn flush_existing_data(&mut self) -> Result<(), ImportError> {
@@ -483,41 +485,44 @@ impl<S: AsyncRead + AsyncWrite> Copier<S> {
 
     /// Completes the import after the last step. Restores the expiry times, and returns when all
     /// data is on the node's disk.
-    pub async fn finish(&mut self) -> Result<(), ImportError> {
-        self.flush_existing_data().await?;
-        if std::mem::take(&mut self.in_multi) {
-            // The stream ended before EXEC, so the transaction never ran on the source.
-            self.query_ok(&[b"DISCARD"]).await?;
-        }
-        self.target.finish(&mut self.stats).await?;
-        self.check_evictions().await?;
-        if self.postpones_expiry() {
-            for db in 0..self.databases {
-                if self.count_keys(db).await? > 0 {
-                    self.restore_key_expiry().await?;
-                    self.restore_field_expiry().await?;
+    pub fn finish(&mut self) -> LocalBoxFuture<'_, Result<(), ImportError>> {
+        Box::pin(async move {
+            self.flush_existing_data().await?;
+            if std::mem::take(&mut self.in_multi) {
+                // The stream ended before EXEC, so the transaction never ran on the source.
+                self.query_ok(&[b"DISCARD"]).await?;
+            }
+            self.target.finish(&mut self.stats).await?;
+            self.check_evictions().await?;
+            if self.postpones_expiry() {
+                for db in 0..self.databases {
+                    if self.count_keys(db).await? > 0 {
+                        self.restore_key_expiry().await?;
+                        self.restore_field_expiry().await?;
+                    }
                 }
             }
-        }
-        self.create_indexes().await?;
-        let mut rest = self.metadata.take().map_or_else(Vec::new, BackupMetadata::into_commands);
-        let last = rest.pop();
-        for args in rest {
-            self.send_args(&args).await?;
-        }
-        self.target.finish(&mut self.stats).await?;
-        match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
-            Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
-                self.stats.is_in_memory_only = true;
+            self.create_indexes().await?;
+            let mut rest =
+                self.metadata.take().map_or_else(Vec::new, BackupMetadata::into_commands);
+            let last = rest.pop();
+            for args in rest {
+                self.send_args(&args).await?;
             }
-            synced => synced?,
-        }
-        if let Some(args) = last {
-            // this command may revoke the importing user's permissions
-            self.send_args(&args).await?;
             self.target.finish(&mut self.stats).await?;
-        }
-        Ok(())
+            match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
+                Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
+                    self.stats.is_in_memory_only = true;
+                }
+                synced => synced?,
+            }
+            if let Some(args) = last {
+                // this command may revoke the importing user's permissions
+                self.send_args(&args).await?;
+                self.target.finish(&mut self.stats).await?;
+            }
+            Ok(())
+        })
     }
 
     async fn send_args(&mut self, args: &[Vec<u8>]) -> Result<(), ImportError> {
@@ -671,7 +676,7 @@ mod tests {
         runtime.block_on(async {
             let (stream, mut node) = duplex(1024);
             node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has enough capacity");
-            let mut copier = Copier::new(stream, false);
+            let mut copier = Copier::new(Box::new(stream), false);
             assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
 
             copier.metadata = Some(BackupMetadata::new(""));

@@ -61,7 +61,7 @@ pub struct InitialImport {
 /// the files are missing.
 pub fn start_initial_import(
     config: &Config,
-    disk: &impl Disk,
+    disk: &dyn Disk,
     directory: &RdbDirectory,
 ) -> Result<Option<InitialImport>, FirstStartError> {
     let Some(files) = directory.with_known_files(|known| files_to_import(config, disk, known))?
@@ -115,7 +115,7 @@ pub fn start_in_memory_import(
 /// Returns the files to import during this startup, if any.
 fn files_to_import(
     config: &Config,
-    disk: &impl Disk,
+    disk: &dyn Disk,
     known: &mut KnownFiles,
 ) -> Result<Option<RedisFiles>, FirstStartError> {
     let (data_dir, names) = (Path::new(&config.dir), config.file_names());
@@ -232,7 +232,7 @@ fn classify_marker(
 /// Returns whether the node was stopped during an import into this directory.
 fn is_interrupted(
     config: &Config,
-    disk: &impl Disk,
+    disk: &dyn Disk,
     known: &mut KnownFiles,
 ) -> Result<bool, FirstStartError> {
     let data_dir = Path::new(&config.dir);
@@ -317,7 +317,7 @@ fn should_import(config: &Config, files: &RedisFiles) -> bool {
 }
 
 /// Creates the marker file and syncs it to disk.
-fn create_marker(data_dir: &Path, disk: &impl Disk) -> io::Result<File> {
+fn create_marker(data_dir: &Path, disk: &dyn Disk) -> io::Result<File> {
     let (_, copy_id) = origin(disk).map_err(io::Error::other)?;
     let mut file =
         private_file().create(true).truncate(true).open(data_dir.join(MARKER_TEMP_FILE))?;
@@ -376,13 +376,13 @@ async fn run_import(
     import: ImportMode,
     restores_metadata: bool,
 ) -> Result<ImportStats, FirstStartError> {
-    let mut copier = Copier::new(stream, files.has_commands);
+    let mut copier = Copier::new(Box::new(stream), files.has_commands);
     // a Steadfast backup also contains the users and settings
     copier.metadata = restores_metadata.then(|| BackupMetadata::new(""));
     copier.wait_until_serving().await?;
     let log = |text| tracing::info!("import: {text}");
     copier.begin(ExistingData::Flush).await?;
-    let copied = copy(&mut copier, files, log).await;
+    let copied = copy(&mut copier, files, &log).await;
     copied.map_err(FirstStartError::Copy)?;
     let stats = copier.stats;
     stats.skipped.iter().for_each(|description| tracing::warn!("the import skipped {description}"));

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use steadfast_replication::ports::LocalBoxFuture;
 
 pub use conflict::warn_about_dump_in_working_directory;
 pub use error::{FirstStartError, ImportError};
@@ -56,29 +56,32 @@ pub async fn verify_files(files: &RedisFiles) -> Result<(), ImportError> {
 }
 
 /// Copies the contents of the files to the target and finishes the import.
-pub async fn copy<S: AsyncRead + AsyncWrite>(
-    copier: &mut Copier<S>,
+pub fn copy<'a>(
+    copier: &'a mut Copier,
     files: RedisFiles,
-    report_progress: impl Fn(String),
-) -> Result<(), ImportError> {
-    let (read, bytes) = (Arc::new(AtomicU64::new(0)), files.bytes());
-    let work = move |feed: &mut Feed| feed::read_files(&files, feed);
-    let mut batches = feed::start(Arc::clone(&read), work)?;
-    let mut last_report = Instant::now();
-    while let Some(batch) = batches.recv().await {
-        for step in batch? {
-            if let ImportStep::Notice(text) = &step {
-                report_progress(text.clone());
+    report_progress: &'a dyn Fn(String),
+) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+    Box::pin(async move {
+        let (read, bytes) = (Arc::new(AtomicU64::new(0)), files.bytes());
+        let work = move |feed: &mut Feed| feed::read_files(&files, feed);
+        let mut batches = feed::start(Arc::clone(&read), work)?;
+        let mut last_report = Instant::now();
+        while let Some(batch) = batches.recv().await {
+            for step in batch? {
+                if let ImportStep::Notice(text) = &step {
+                    report_progress(text.clone());
+                }
+                copier.apply_step(step).await?;
             }
-            copier.apply_step(step).await?;
+            if last_report.elapsed() >= PROGRESS_INTERVAL {
+                copier.check_evictions().await?;
+                last_report = Instant::now();
+                let percent = (read.load(Ordering::Relaxed) * 100).checked_div(bytes);
+                let percent =
+                    percent.map_or_else(String::new, |it| format!(", {it} % of the input"));
+                report_progress(format!("{} so far{percent}", copier.stats));
+            }
         }
-        if last_report.elapsed() >= PROGRESS_INTERVAL {
-            copier.check_evictions().await?;
-            last_report = Instant::now();
-            let percent = (read.load(Ordering::Relaxed) * 100).checked_div(bytes);
-            let percent = percent.map_or_else(String::new, |it| format!(", {it} % of the input"));
-            report_progress(format!("{} so far{percent}", copier.stats));
-        }
-    }
-    copier.finish().await
+        copier.finish().await
+    })
 }

@@ -8,7 +8,7 @@ use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::{DumpedKey, DumpedPart};
-use tokio::io::{AsyncRead, AsyncWrite};
+use steadfast_replication::ports::LocalBoxFuture;
 
 use super::ImportError;
 use super::copier::{Copier, ExistingData, parse_scan_reply};
@@ -66,47 +66,50 @@ impl PastRestore<'_> {
     ///
     /// # Errors
     /// Fails at the first command that the target refuses.
-    pub async fn run<S: AsyncRead + AsyncWrite>(
-        &self,
-        past: &StateMachine,
-        copier: &mut Copier<S>,
-        counts: &mut RestoreCounts,
-        on_progress: &dyn Fn(&RestoreCounts),
-    ) -> Result<(), ImportError> {
-        copier.begin(ExistingData::Keep).await?;
-        let is_selected = |db: &usize| self.db.is_none_or(|selected| selected == *db);
-        let databases: Vec<usize> = past.databases_in_use().filter(is_selected).collect();
-        // If the target has too few databases, fail before anything is changed.
-        select(copier, self.db.or_else(|| databases.last().copied()).unwrap_or(0)).await?;
-        if self.existing == ExistingKeys::Delete {
-            for db in (0..copier.databases() as usize).filter(is_selected) {
-                select(copier, db).await?;
-                self.delete_keys(copier, counts, on_progress).await?;
-            }
-        }
-        for db in databases {
-            select(copier, db).await?;
-            let mut keys = dumped_keys(past, db).filter(|it| glob::matches(self.pattern, &it.key));
-            loop {
-                let batch = next_batch(&mut keys, past, self.restores_locks, counts);
-                if batch.is_empty() {
-                    break;
+    pub fn run<'a>(
+        &'a self,
+        past: &'a StateMachine,
+        copier: &'a mut Copier,
+        counts: &'a mut RestoreCounts,
+        on_progress: &'a dyn Fn(&RestoreCounts),
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            copier.begin(ExistingData::Keep).await?;
+            let is_selected = |db: &usize| self.db.is_none_or(|selected| selected == *db);
+            let databases: Vec<usize> = past.databases_in_use().filter(is_selected).collect();
+            // If the target has too few databases, fail before anything is changed.
+            select(copier, self.db.or_else(|| databases.last().copied()).unwrap_or(0)).await?;
+            if self.existing == ExistingKeys::Delete {
+                for db in (0..copier.databases() as usize).filter(is_selected) {
+                    select(copier, db).await?;
+                    self.delete_keys(copier, counts, on_progress).await?;
                 }
-                self.send(&batch, copier, counts).await?;
-                on_progress(counts);
             }
-        }
-        if self.pattern == b"*" && is_selected(&0) {
-            // A flush drops the indexes along with the keys.
-            past.state().index_definitions().for_each(|command| copier.add_index(command));
-        }
-        if self.is_dry_run { Ok(()) } else { copier.finish().await }
+            for db in databases {
+                select(copier, db).await?;
+                let mut keys =
+                    dumped_keys(past, db).filter(|it| glob::matches(self.pattern, &it.key));
+                loop {
+                    let batch = next_batch(&mut keys, past, self.restores_locks, counts);
+                    if batch.is_empty() {
+                        break;
+                    }
+                    self.send(&batch, copier, counts).await?;
+                    on_progress(counts);
+                }
+            }
+            if self.pattern == b"*" && is_selected(&0) {
+                // A flush drops the indexes along with the keys.
+                past.state().index_definitions().for_each(|command| copier.add_index(command));
+            }
+            if self.is_dry_run { Ok(()) } else { copier.finish().await }
+        })
     }
 
     /// Does not use FLUSHDB, which would change the meaning of `before-flush` for another attempt.
-    async fn delete_keys<S: AsyncRead + AsyncWrite>(
+    async fn delete_keys(
         &self,
-        copier: &mut Copier<S>,
+        copier: &mut Copier,
         counts: &mut RestoreCounts,
         on_progress: &dyn Fn(&RestoreCounts),
     ) -> Result<(), ImportError> {
@@ -129,10 +132,10 @@ impl PastRestore<'_> {
         }
     }
 
-    async fn send<S: AsyncRead + AsyncWrite>(
+    async fn send(
         &self,
         batch: &[DumpedKey],
-        copier: &mut Copier<S>,
+        copier: &mut Copier,
         counts: &mut RestoreCounts,
     ) -> Result<(), ImportError> {
         let deadline = |key: &DumpedKey| key.expires_at.unwrap_or(0).to_string();
@@ -176,10 +179,7 @@ impl PastRestore<'_> {
     }
 }
 
-async fn select<S: AsyncRead + AsyncWrite>(
-    copier: &mut Copier<S>,
-    db: usize,
-) -> Result<(), ImportError> {
+async fn select(copier: &mut Copier, db: usize) -> Result<(), ImportError> {
     copier.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await
 }
 

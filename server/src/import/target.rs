@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::io;
 
 use steadfast_core::base::reply::Reply;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use steadfast_replication::ports::Stream;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
 use super::ImportError;
 use super::report::ImportStats;
@@ -53,9 +54,9 @@ struct PendingReply {
 }
 
 /// A pipelined client connection to the node that receives the data.
-pub struct Target<S> {
-    reader: ReadHalf<S>,
-    writer: WriteHalf<S>,
+pub struct Target {
+    reader: ReadHalf<Box<dyn Stream>>,
+    writer: WriteHalf<Box<dyn Stream>>,
     output: Vec<u8>,
     sent: usize,
     unflushed: bool,
@@ -67,8 +68,8 @@ pub struct Target<S> {
     pub confirmed_offset: u64,
 }
 
-impl<S: AsyncRead + AsyncWrite> Target<S> {
-    pub(super) fn new(stream: S) -> Self {
+impl Target {
+    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
         let (reader, writer) = split(stream);
         Self {
             reader,

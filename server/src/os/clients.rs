@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use steadfast_replication::ports::Net;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::oneshot;
@@ -18,7 +17,7 @@ use tokio::task::unconstrained;
 use tokio_rustls::server::TlsStream;
 
 use super::direct::{self, RawSocket};
-use super::net::{self, TokioNet};
+use super::net;
 use super::tls::acceptor::{HANDSHAKE_TIMEOUT, HandshakeJob};
 use super::tls::certificates::Credentials;
 use super::unix_socket::SocketFile;
@@ -57,7 +56,7 @@ pub enum ClientListener {
     Unix(Rc<SocketFile>),
 }
 
-impl Net for ClientNet {
+impl Listeners for ClientNet {
     type Stream = ClientStream;
     type Listener = ClientListener;
 
@@ -90,15 +89,9 @@ impl Net for ClientNet {
     }
 
     fn keep_alive(&self, stream: &ClientStream, idle: Duration) -> io::Result<()> {
-        stream.tcp().map_or(Ok(()), |stream| TokioNet.keep_alive(stream, idle))
+        stream.tcp().map_or(Ok(()), |stream| net::keep_alive(stream, idle))
     }
 
-    async fn connect(&self, host: &str, port: u16) -> io::Result<ClientStream> {
-        Ok(ClientStream::Tcp(TokioNet.connect(host, port).await?))
-    }
-}
-
-impl Listeners for ClientNet {
     async fn bind_tls(&self, host: &str, port: u16) -> io::Result<ClientListener> {
         Ok(ClientListener::Tls(net::bind(host, port, self.backlog).await?.into()))
     }

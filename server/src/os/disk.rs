@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::Dir;
-use steadfast_replication::ports::{self, Clock};
+use steadfast_replication::ports::{self, Clock, LocalBoxFuture};
 
 use super::DirectoryError;
 #[cfg(target_os = "linux")]
@@ -37,7 +37,7 @@ pub struct FileDisk {
 
 /// An open file of a [`FileDisk`].
 #[derive(Debug)]
-pub struct DiskFile {
+struct DiskFile {
     file: File,
     /// Whether clients may wait for this file's syncs. False for snapshots, which are written in
     /// the background.
@@ -150,9 +150,9 @@ impl FileDisk {
         self.directory.join(name)
     }
 
-    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<DiskFile> {
+    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<Box<dyn ports::File>> {
         let file = options.open(self.path(name))?;
-        Ok(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) })
+        Ok(Box::new(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) }))
     }
 }
 
@@ -217,13 +217,11 @@ pub(super) fn random_id() -> u128 {
 }
 
 impl ports::Disk for FileDisk {
-    type File = DiskFile;
-
-    fn open(&self, name: &str) -> io::Result<DiskFile> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
         self.open_with(name, OpenOptions::new().read(true).write(self.is_writable))
     }
 
-    fn create(&self, name: &str) -> io::Result<DiskFile> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
         self.open_with(name, private_file().read(true).create_new(true))
     }
 
@@ -253,8 +251,8 @@ impl ports::Disk for FileDisk {
         fs::remove_file(self.path(name))
     }
 
-    async fn sync_directory(&self) -> io::Result<()> {
-        self.sync_handle.sync_all()
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.sync_handle.sync_all() })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -283,8 +281,8 @@ impl ports::Disk for FileDisk {
 }
 
 impl ports::File for DiskFile {
-    fn try_clone(&self) -> io::Result<Self> {
-        Ok(Self { file: self.file.try_clone()?, tracks_latency: false })
+    fn try_clone(&self) -> io::Result<Box<dyn ports::File>> {
+        Ok(Box::new(Self { file: self.file.try_clone()?, tracks_latency: false }))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -315,15 +313,17 @@ impl ports::File for DiskFile {
         self.file.write_all_at(bytes, offset)
     }
 
-    async fn sync(&mut self) -> io::Result<()> {
-        let start = SystemClock.monotonic();
-        let result = self.file.sync_data();
-        if self.tracks_latency {
-            let elapsed = SystemClock.monotonic().saturating_sub(start).as_micros();
-            LONGEST_SYNC_US
-                .fetch_max(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
-        }
-        result
+    fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let start = SystemClock.monotonic();
+            let result = self.file.sync_data();
+            if self.tracks_latency {
+                let elapsed = SystemClock.monotonic().saturating_sub(start).as_micros();
+                LONGEST_SYNC_US
+                    .fetch_max(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
+            }
+            result
+        })
     }
 }
 

@@ -5,60 +5,37 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use steadfast_replication::ports::Net;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use crate::config::TCP_KEEPALIVE;
 
-/// Length of the accept queue for peers.
+/// Length of the accept queue for peers and for HTTP.
 const BACKLOG: u32 = 1024;
 /// The number of unanswered probes after which a connection is closed. As in Redis, the probe
 /// interval is one third of the keepalive idle time.
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// TCP with `TCP_NODELAY` and keepalive. Host names are resolved on every connect.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct TokioNet;
+/// Listens for peers or for HTTP requests. Only the accept queue of clients is configurable.
+pub(crate) async fn listen_tcp(host: &str, port: u16) -> io::Result<TcpListener> {
+    bind(host, port, BACKLOG).await
+}
 
-impl Net for TokioNet {
-    type Stream = TcpStream;
-    type Listener = TcpListener;
-
-    async fn bind(&self, host: &str, port: u16) -> io::Result<TcpListener> {
-        bind(host, port, BACKLOG).await
+/// Enables TCP keepalive after the given idle time. Zero disables it.
+pub(super) fn keep_alive(stream: &TcpStream, idle: Duration) -> io::Result<()> {
+    sockopt::set_socket_keepalive(stream, !idle.is_zero())?;
+    if !idle.is_zero() {
+        sockopt::set_tcp_keepidle(stream, idle)?;
+        sockopt::set_tcp_keepintvl(stream, (idle / KEEPALIVE_PROBES).max(Duration::from_secs(1)))?;
+        sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
     }
-
-    async fn accept(&self, listener: &mut TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
-        accept(listener).await
-    }
-
-    fn keep_alive(&self, stream: &TcpStream, idle: Duration) -> io::Result<()> {
-        sockopt::set_socket_keepalive(stream, !idle.is_zero())?;
-        if !idle.is_zero() {
-            sockopt::set_tcp_keepidle(stream, idle)?;
-            sockopt::set_tcp_keepintvl(
-                stream,
-                (idle / KEEPALIVE_PROBES).max(Duration::from_secs(1)),
-            )?;
-            sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
-        }
-        Ok(())
-    }
-
-    fn local_address(&self, stream: &TcpStream) -> Option<SocketAddr> {
-        stream.local_addr().ok()
-    }
-
-    async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        connect(host, port, None).await
-    }
+    Ok(())
 }
 
 /// Accepts one connection and sets its socket options.
 pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, address) = listener.accept().await?;
     stream.set_nodelay(true)?;
-    TokioNet.keep_alive(&stream, TCP_KEEPALIVE)?;
+    keep_alive(&stream, TCP_KEEPALIVE)?;
     Ok((stream, address))
 }
 
@@ -135,20 +112,18 @@ mod tests {
     fn accepted_connections_are_kept_alive() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("the runtime starts").block_on(async {
-            let mut listener =
-                TokioNet.bind("127.0.0.1", 0).await.expect("loopback has a free port");
+            let listener = listen_tcp("127.0.0.1", 0).await.expect("loopback has a free port");
             let port = listener.local_addr().expect("the listener is bound").port();
-            let client = TokioNet.connect("127.0.0.1", port).await.expect("the listener is open");
-            let (accepted, _) =
-                TokioNet.accept(&mut listener).await.expect("a client has connected");
+            let client = connect("127.0.0.1", port, None).await.expect("the listener is open");
+            let (accepted, _) = accept(&listener).await.expect("a client has connected");
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(true));
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(TCP_KEEPALIVE));
             assert_eq!(sockopt::tcp_keepintvl(&accepted), Ok(TCP_KEEPALIVE / 3));
             assert_eq!(sockopt::tcp_keepcnt(&accepted), Ok(3));
-            TokioNet.keep_alive(&accepted, Duration::from_secs(2)).expect("keepalive can be set");
+            keep_alive(&accepted, Duration::from_secs(2)).expect("keepalive can be set");
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(Duration::from_secs(2)));
             assert_eq!(sockopt::tcp_keepintvl(&accepted), Ok(Duration::from_secs(1)));
-            TokioNet.keep_alive(&accepted, Duration::ZERO).expect("keepalive can be disabled");
+            keep_alive(&accepted, Duration::ZERO).expect("keepalive can be disabled");
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(false));
             drop(client);
         });

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use steadfast_replication::ports::{Disk, File};
+use steadfast_replication::ports::{Disk, File, LocalBoxFuture};
 
 use super::disk::random_id;
 
@@ -22,7 +22,7 @@ pub struct NullDisk {
 
 /// A file of a [`NullDisk`].
 #[derive(Debug, Clone, Default)]
-pub struct NullFile(Arc<Mutex<NullFileContent>>);
+struct NullFile(Arc<Mutex<NullFileContent>>);
 
 #[derive(Debug, Default)]
 struct NullFileContent {
@@ -51,18 +51,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Disk for NullDisk {
-    type File = NullFile;
-
-    fn open(&self, name: &str) -> io::Result<NullFile> {
-        Ok(lock(&self.files).get(name).ok_or(io::ErrorKind::NotFound)?.clone())
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(lock(&self.files).get(name).ok_or(io::ErrorKind::NotFound)?.clone()))
     }
 
-    fn create(&self, name: &str) -> io::Result<NullFile> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut files = lock(&self.files);
         if files.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        Ok(files.entry(name.to_owned()).or_default().clone())
+        Ok(Box::new(files.entry(name.to_owned()).or_default().clone()))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -81,8 +79,8 @@ impl Disk for NullDisk {
         Ok(())
     }
 
-    async fn sync_directory(&self) -> io::Result<()> {
-        Ok(())
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { Ok(()) })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -99,8 +97,8 @@ impl Disk for NullDisk {
 }
 
 impl File for NullFile {
-    fn try_clone(&self) -> io::Result<Self> {
-        Ok(self.clone())
+    fn try_clone(&self) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(self.clone()))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -135,7 +133,7 @@ impl File for NullFile {
         Ok(())
     }
 
-    async fn sync(&mut self) -> io::Result<()> {
-        Ok(())
+    fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { Ok(()) })
     }
 }

@@ -253,7 +253,7 @@ mod tests {
     /// again.
     #[test]
     fn no_request_is_sent_after_one_is_lost() {
-        let env = Env::new(Config::default(), SystemClock, Rc::new(()));
+        let env = Env::new(Config::default(), Arc::new(SystemClock), Rc::new(()));
         let (sender, mut receiver) = mpsc::channel(1);
         let mut raft =
             RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn applied_index_waits_for_the_next_request_or_a_large_entry() {
-        let env = Env::new(Config::default(), SystemClock, Rc::new(()));
+        let env = Env::new(Config::default(), Arc::new(SystemClock), Rc::new(()));
         let (sender, mut receiver) = mpsc::channel(8);
         let mut raft =
             RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });

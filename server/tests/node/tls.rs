@@ -10,7 +10,7 @@ use steadfast_server::os::{Credentials, PeerNet};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::certificates::{Identity, authority};
-use crate::harness::{startup_error, wait_for};
+use crate::harness::{free_port, startup_error, wait_for};
 use crate::three_nodes::Cluster;
 
 /// Connects the two ends. The connector sends 41, and the acceptor replies with the next number.
@@ -18,10 +18,10 @@ use crate::three_nodes::Cluster;
 fn exchange(acceptor: &PeerNet, connector: &PeerNet) -> (io::Result<u64>, io::Result<u64>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("the runtime starts").block_on(async {
-        let mut listener = acceptor.bind("127.0.0.1", 0).await.expect("a loopback port is free");
-        let port = listener.local_addr().expect("the listener is bound").port();
+        let port = free_port();
+        let mut listener = acceptor.bind("127.0.0.1", port).await.expect("the port is reserved");
         let server = async {
-            let (mut stream, _) = acceptor.accept(&mut listener).await?;
+            let (mut stream, _) = listener.accept().await?;
             let read = stream.read_u64().await?;
             stream.write_u64(read + 1).await?;
             stream.flush().await?;

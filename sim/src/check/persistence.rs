@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -150,7 +151,7 @@ impl PersistenceChecker {
         scratch.lock().faults = crate::ports::disk::DiskFaults::default();
         scratch.lock().delays = None;
         scratch.lock().lose_unsynced();
-        let opened = poll_once(storage::open(scratch.mount(), LogConfig::default()));
+        let opened = poll_once(storage::open(Arc::new(scratch.mount()), LogConfig::default()));
         let broken = |text: String| Err(Violation::new("persistence", text));
         let Some(Ok((_, recovered))) = opened else {
             return broken(format!("n{node} cannot recover from its disk after a power cut"));

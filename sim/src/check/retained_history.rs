@@ -8,7 +8,7 @@ use steadfast_server::history::{History, HistoryError, NoClients, Range};
 use super::corruption::fake_gateways;
 use super::observer::Observations;
 use crate::base::Violation;
-use crate::ports::disk::{DiskFaults, SharedDiskImage, SimDisk};
+use crate::ports::disk::{DiskFaults, SharedDiskImage};
 
 /// What may be expected of a node's history, apart from being right.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ pub fn check(
 
 /// Returns the first index in `range` at which the state is wrong.
 fn replay(
-    history: &History<'_, SimDisk>,
+    history: &History<'_>,
     range: &Range,
     observations: &Observations,
 ) -> Result<Option<u64>, HistoryError> {

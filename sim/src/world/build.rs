@@ -341,9 +341,9 @@ fn add_node(
         .with_environment(environment);
         let parts = NodeDependencies {
             net: net.clone(),
-            peers: net,
-            disk,
-            clock: clock.clone(),
+            peers: Box::new(net),
+            disk: Arc::new(disk),
+            clock: Arc::new(clock.clone()),
             process: Rc::new(()),
             seed: crate::base::rng::random_at(host.seed, "node", id * 1000 + start),
             observer: Rc::new(observer),

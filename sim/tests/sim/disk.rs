@@ -1,6 +1,7 @@
 //! Checks that, without faults, the simulated disk behaves like a real directory.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::{fs, io};
 
@@ -28,13 +29,13 @@ fn describe<T: std::fmt::Debug>(result: io::Result<T>) -> String {
 }
 
 /// Runs random operations on a disk.
-struct Process<D: Disk> {
-    disk: D,
-    open: Vec<D::File>,
+struct Process {
+    disk: Arc<dyn Disk>,
+    open: Vec<Box<dyn File>>,
 }
 
-impl<D: Disk> Process<D> {
-    fn keep(&mut self, opened: io::Result<D::File>) -> String {
+impl Process {
+    fn keep(&mut self, opened: io::Result<Box<dyn File>>) -> String {
         let result = describe(opened.as_ref().map(drop).map_err(|error| error.kind().into()));
         self.open.extend(opened.ok());
         result
@@ -97,8 +98,9 @@ fn simulated_disk_matches_a_real_directory() {
         fs::create_dir_all(&directory).expect("the directory can be created");
         let path = directory.to_str().expect("the path is UTF-8");
         let disk = FileDisk::open(path).expect("the directory can be opened");
-        let mut real = Process { disk, open: Vec::new() };
-        let mut simulated = Process { disk: SharedDiskImage::default().mount(), open: Vec::new() };
+        let mut real = Process { disk: Arc::new(disk), open: Vec::new() };
+        let mut simulated =
+            Process { disk: Arc::new(SharedDiskImage::default().mount()), open: Vec::new() };
         let (mut rng, mut same_rng) = (SimRng::new(seed, "disk"), SimRng::new(seed, "disk"));
         let mut before = Vec::new();
         for _ in 0..OPERATIONS {

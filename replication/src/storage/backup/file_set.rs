@@ -71,7 +71,7 @@ struct AdoptedFiles {
 }
 
 impl AdoptedFiles {
-    fn read(disk: &impl Disk, names: &[String]) -> Result<Self, StoreError> {
+    fn read(disk: &dyn Disk, names: &[String]) -> Result<Self, StoreError> {
         let mut adopted = Self::default();
         let has_origin = names.iter().any(|name| name == backup::NAME);
         let current_origin_time = if has_origin { creation_time(disk, backup::NAME)? } else { 0 };
@@ -95,7 +95,7 @@ impl AdoptedFiles {
     /// Classifies a file by comparing its actual creation time with the one recorded in it.
     fn file_origin(
         &self,
-        disk: &impl Disk,
+        disk: &dyn Disk,
         name: &str,
         recorded_time: u64,
     ) -> Result<FileOrigin, StoreError> {
@@ -112,7 +112,7 @@ impl AdoptedFiles {
 
 /// Returns an error if the directory holds a partly unpacked copy.
 pub(in crate::storage) fn check_complete(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     names: &[String],
     origin: Origin,
 ) -> Result<(), StoreError> {
@@ -139,7 +139,7 @@ pub(in crate::storage) fn check_complete(
 
 /// Separates the files of a copy from the files that were in the directory before it was unpacked.
 pub(in crate::storage) fn classify(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: u128,
     names: &[String],
 ) -> Result<FileSet, StoreError> {
@@ -176,7 +176,7 @@ pub(in crate::storage) fn classify(
 /// Returns whether a file was copied into this directory, meaning that its creation time differs
 /// from the recorded one.
 pub(in crate::storage) fn is_adopted(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     name: &str,
     recorded_time: u64,
 ) -> Result<bool, StoreError> {
@@ -186,7 +186,7 @@ pub(in crate::storage) fn is_adopted(
 /// Returns the storage id and creation time recorded in a segment, a snapshot or `meta`. Returns
 /// `None` for other files, and if the header is unreadable or belongs to another file (a
 /// misdirected write).
-fn read_provenance(disk: &impl Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
+fn read_provenance(disk: &dyn Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
     if let Some(segment) = segment_of(name) {
         let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);
         let header = header.filter(|header| header.segment == segment);
@@ -223,7 +223,7 @@ fn decode(bytes: &[u8]) -> Option<(u64, Vec<u64>)> {
 /// Renames the replaced files so that the next startup removes them. Replaced history is removed
 /// immediately, because nothing would free its space on a full disk.
 pub(in crate::storage) fn rename_replaced(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     replaced: &[String],
 ) -> Result<(), StoreError> {
     for name in replaced {
@@ -239,7 +239,7 @@ pub(in crate::storage) fn rename_replaced(
 
 /// Durably records that all current segments and snapshots belong to this directory. Returns the
 /// name of the record.
-pub(in crate::storage) async fn adopt(disk: &impl Disk) -> Result<String, StoreError> {
+pub(in crate::storage) async fn adopt(disk: &dyn Disk) -> Result<String, StoreError> {
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     let is_data_file = |name: &&String| {
         let name = history::original_name(name).unwrap_or(name);
@@ -261,7 +261,7 @@ pub(in crate::storage) async fn adopt(disk: &impl Disk) -> Result<String, StoreE
 
 /// Removes all adoption records except `newest`, which supersedes them.
 pub(in crate::storage) fn remove_old_records(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     names: &[String],
     newest: &str,
 ) -> Result<(), StoreError> {

@@ -18,18 +18,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::ports::Disk;
+use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::storage::dir::meta;
 use crate::storage::wal::segment;
 use crate::storage::{backup, snapshot};
 
 /// A `Disk` wrapper that hides and protects files that other processes put into the data directory.
-pub(in crate::storage) struct IsolatedDisk<D> {
-    disk: D,
+pub(in crate::storage) struct IsolatedDisk {
+    disk: Arc<dyn Disk>,
     files: Mutex<TrackedFiles>,
     /// Whether a foreign file was found that has the name of a segment, a snapshot or `meta`.
     has_name_conflict: AtomicBool,
@@ -56,9 +57,9 @@ struct TrackedFile {
     is_opened: bool,
 }
 
-impl<D: Disk> IsolatedDisk<D> {
+impl IsolatedDisk {
     /// Creates a view of all files that currently exist.
-    pub(in crate::storage) fn new(disk: D) -> io::Result<Self> {
+    pub(in crate::storage) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut files = BTreeMap::new();
         for name in disk.list()? {
             match disk.creation_id(&name) {
@@ -121,10 +122,8 @@ impl<D: Disk> IsolatedDisk<D> {
     }
 }
 
-impl<D: Disk> Disk for IsolatedDisk<D> {
-    type File = D::File;
-
-    fn open(&self, name: &str) -> io::Result<D::File> {
+impl Disk for IsolatedDisk {
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut files = self.files();
         let mut tracked = files.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
         let file = self.disk.open(&tracked.disk_name)?;
@@ -140,7 +139,7 @@ impl<D: Disk> Disk for IsolatedDisk<D> {
         Ok(file)
     }
 
-    fn create(&self, name: &str) -> io::Result<D::File> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let already_exists = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
         let mut files = self.files();
         let (mut disk_name, mut number) = (name.to_owned(), 0);
@@ -198,8 +197,8 @@ impl<D: Disk> Disk for IsolatedDisk<D> {
         self.disk.remove(&found?.disk_name)
     }
 
-    async fn sync_directory(&self) -> io::Result<()> {
-        self.disk.sync_directory().await
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        self.disk.sync_directory()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -237,8 +236,8 @@ mod tests {
     #[test]
     fn open_succeeds_during_concurrent_rename() {
         const ROUNDS: usize = 10_000;
-        let files =
-            IsolatedDisk::new(MemoryDisk::default().with_creation_times(1)).expect("list files");
+        let files = IsolatedDisk::new(Arc::new(MemoryDisk::default().with_creation_times(1)))
+            .expect("list files");
         files.create("snapshot").expect("create file");
         std::thread::scope(|scope| {
             let saves = scope.spawn(|| {
@@ -270,7 +269,7 @@ mod tests {
             let disk = MemoryDisk::default().with_creation_times(1);
             block_on(async {
                 let (mut store, _) =
-                    open(disk.clone(), LogConfig::default()).await.expect("open log");
+                    open(Arc::new(disk.clone()), LogConfig::default()).await.expect("open log");
                 store.save_meta(meta.clone()).await.expect("save metadata");
                 store.save_meta(meta.clone()).await.expect("save metadata");
                 disk.remove(backup::NAME).expect("remove file");

@@ -54,7 +54,7 @@ fn decode(bytes: &[u8]) -> Option<(u128, u128)> {
 
 /// Reads the `origin` file. If `storage_id` is given, a file with another id counts as missing.
 pub(super) fn read_origin(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: Option<u128>,
     names: &[String],
 ) -> Result<Origin, StoreError> {
@@ -80,7 +80,7 @@ pub(super) fn read_origin(
 ///
 /// # Errors
 /// See `StoreError`.
-pub fn origin(disk: &impl Disk) -> Result<(Origin, u64), StoreError> {
+pub fn origin(disk: &dyn Disk) -> Result<(Origin, u64), StoreError> {
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     let origin = read_origin(disk, None, &names)?;
     let copy_id = if origin == Origin::Copy { creation_time(disk, NAME)? } else { 0 };
@@ -89,7 +89,7 @@ pub fn origin(disk: &impl Disk) -> Result<(Origin, u64), StoreError> {
 
 /// Returns an error if the directory is a copy and the policy rejects copies.
 pub(super) fn check_copy_allowed(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     origin: Origin,
     policy: CopyPolicy,
 ) -> Result<(), StoreError> {
@@ -101,7 +101,7 @@ pub(super) fn check_copy_allowed(
 
 /// Durably marks the directory as the original. The `origin` file is replaced atomically, because a
 /// copy without that file is treated as partly unpacked (see `file_set`).
-pub(super) async fn mark_original(disk: &impl Disk, storage_id: u128) -> Result<(), StoreError> {
+pub(super) async fn mark_original(disk: &dyn Disk, storage_id: u128) -> Result<(), StoreError> {
     let operation = || format!("write {}", disk.describe(NAME));
     remove_if_exists(disk, TEMP_NAME)?;
     let mut file = disk.create(TEMP_NAME).context(operation)?;

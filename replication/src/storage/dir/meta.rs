@@ -161,7 +161,7 @@ impl NodeMeta {
 
     /// Reads the metadata and the recorded last group. Returns `None` if the file does not exist.
     pub(in crate::storage) fn load(
-        disk: &impl Disk,
+        disk: &dyn Disk,
         names: &[String],
     ) -> Result<Option<(Self, u64)>, StoreError> {
         if !names.iter().any(|name| name == NAME) {
@@ -176,7 +176,7 @@ impl NodeMeta {
     /// Returns the storage id and creation time recorded in the file, or `None` if it cannot be
     /// decoded.
     pub(in crate::storage) fn read_provenance(
-        disk: &impl Disk,
+        disk: &dyn Disk,
     ) -> Result<Option<(u128, u64)>, StoreError> {
         let read = Self::decode(&read_file(disk, NAME, BYTES_MAX)?);
         Ok(read.map(|(meta, _, created_at)| (meta.storage_id, created_at)))
@@ -185,7 +185,7 @@ impl NodeMeta {
     /// Replaces the file atomically and durably.
     pub(in crate::storage) async fn save(
         &self,
-        disk: &impl Disk,
+        disk: &dyn Disk,
         group: u64,
     ) -> Result<(), StoreError> {
         let operation = |action: &'static str| move || format!("{action} {}", disk.describe(NAME));

@@ -31,7 +31,7 @@ fn quarantined_name(name: &str) -> String {
 
 /// Quarantines all segments and snapshots. Returns the updated metadata.
 pub(in crate::storage) async fn quarantine(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     meta: &NodeMeta,
 ) -> Result<NodeMeta, StoreError> {
     let save = async |rejoin| {

@@ -20,7 +20,7 @@ static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
 
 /// Fills the reserve as far as free space allows. This is best effort: the reserve is needed only
 /// to start on a full disk.
-pub(in crate::storage) async fn refill(disk: &impl Disk) -> Result<(), StoreError> {
+pub(in crate::storage) async fn refill(disk: &dyn Disk) -> Result<(), StoreError> {
     let operation = || format!("reserve space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME).or_else(|_| disk.create(NAME)) else { return Ok(()) };
     let before = file.len().context(operation)?;
@@ -46,7 +46,7 @@ pub(in crate::storage) async fn refill(disk: &impl Disk) -> Result<(), StoreErro
 /// Runs `attempt`. Each time it fails for lack of space, releases a chunk of the reserve and
 /// retries.
 pub(in crate::storage) async fn retry_with_reserve<T>(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     attempt: impl AsyncFn() -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     loop {
@@ -60,7 +60,7 @@ pub(in crate::storage) async fn retry_with_reserve<T>(
 }
 
 /// Releases one chunk. Returns `false` if the reserve is empty.
-fn shrink(disk: &impl Disk) -> Result<bool, StoreError> {
+fn shrink(disk: &dyn Disk) -> Result<bool, StoreError> {
     let operation = || format!("release space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME) else { return Ok(false) };
     let before = file.len().context(operation)?;
@@ -70,7 +70,7 @@ fn shrink(disk: &impl Disk) -> Result<bool, StoreError> {
 }
 
 /// Removes the reserve file, without syncing the directory.
-fn release(disk: &impl Disk) -> Result<(), StoreError> {
+fn release(disk: &dyn Disk) -> Result<(), StoreError> {
     remove_if_exists(disk, NAME)
 }
 

@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 ///
 /// A partly unpacked backup can look the same, but only if the node had not acknowledged anything
 /// when the backup began.
-pub(in crate::storage) fn is_copy(disk: &impl Disk, names: &[String]) -> Result<bool, StoreError> {
+pub(in crate::storage) fn is_copy(disk: &dyn Disk, names: &[String]) -> Result<bool, StoreError> {
     let first = segment_name(1);
     if names.iter().any(|name| name == backup::NAME) || !data_files(names).eq([&first]) {
         return Ok(false);
@@ -43,7 +43,7 @@ pub(in crate::storage) fn is_copy(disk: &impl Disk, names: &[String]) -> Result<
 
 /// Checks that a directory without `meta` holds no data and has not lost any. Does not modify the
 /// directory.
-pub(in crate::storage) fn check(disk: &impl Disk, names: &[String]) -> Result<(), StoreError> {
+pub(in crate::storage) fn check(disk: &dyn Disk, names: &[String]) -> Result<(), StoreError> {
     let origin = backup::read_origin(disk, None, names)?;
     if origin == Origin::Copy {
         return Err(StoreError::PartialRestore { file: disk.describe(backup::NAME) });
@@ -63,10 +63,7 @@ pub(in crate::storage) fn check(disk: &impl Disk, names: &[String]) -> Result<()
 }
 
 /// Removes the files left by an interrupted first startup.
-pub(in crate::storage) async fn clear(
-    disk: &impl Disk,
-    names: &[String],
-) -> Result<(), StoreError> {
+pub(in crate::storage) async fn clear(disk: &dyn Disk, names: &[String]) -> Result<(), StoreError> {
     if names.iter().any(|name| name == meta::NAME) {
         // Remove `meta` first. If it were left without a segment, the next startup would report a
         // lost log.
@@ -87,7 +84,7 @@ fn data_files(names: &[String]) -> impl Iterator<Item = &String> {
 
 /// Returns whether a file contains only zeroes from offset `at` to its end. The file is read in
 /// chunks, because its length has not been validated.
-fn is_zero_from(disk: &impl Disk, name: &str, mut at: u64) -> Result<bool, StoreError> {
+fn is_zero_from(disk: &dyn Disk, name: &str, mut at: u64) -> Result<bool, StoreError> {
     let operation = || format!("read {}", disk.describe(name));
     let file = disk.open(name).context(operation)?;
     let mut chunk = vec![0; CHUNK_BYTES];

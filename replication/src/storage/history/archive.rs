@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use super::files;
 use super::reader::{HistoryReader, HistorySnapshot};
 use super::stream::LogRecord;
-use crate::ports::{Disk, File};
+use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::storage::dir::read_up_to;
 use crate::storage::wal::record::{HEADER_BYTES, Prologue, SegmentHeader, SegmentId, encode_group};
 use crate::storage::wal::segment::segment_name;
@@ -78,16 +78,16 @@ pub struct ArchiveReport {
 }
 
 /// A segment of the archive that is being written.
-struct OpenSegment<F> {
-    file: F,
+struct OpenSegment {
+    file: Box<dyn File>,
     bytes: u64,
     groups: u64,
     synced_bytes: u64,
 }
 
 /// An archive that is open for writing.
-pub struct Archive<'a, D: Disk> {
-    disk: &'a D,
+pub struct Archive<'a> {
+    disk: &'a dyn Disk,
     /// The id of the archived data directory; `None` while the archive is empty.
     storage_id: Option<u128>,
     last_segment: u64,
@@ -98,18 +98,18 @@ pub struct Archive<'a, D: Disk> {
     last_entry: Option<(u64, u32)>,
     /// The highest indexes of the archived state digests and flush digests.
     digest_indexes: (u64, u64),
-    segment: Option<OpenSegment<D::File>>,
+    segment: Option<OpenSegment>,
     /// The entries for the next record, and their size.
     entries: Vec<LogEntry>,
     entry_bytes: usize,
 }
 
-impl<'a, D: Disk> Archive<'a, D> {
+impl<'a> Archive<'a> {
     /// Opens an archive, which may be empty, and finds its end.
     ///
     /// # Errors
     /// Returns an error if the directory cannot be read.
-    pub fn open(disk: &'a D) -> Result<Self, ArchiveError> {
+    pub fn open(disk: &'a dyn Disk) -> Result<Self, ArchiveError> {
         let mut archive = Self {
             disk,
             storage_id: None,
@@ -148,63 +148,70 @@ impl<'a, D: Disk> Archive<'a, D> {
     ///
     /// # Errors
     /// See `ArchiveError`. After an error, the archive must be opened again.
-    pub async fn update<S: Disk>(
+    pub fn update<'b>(
         mut self,
-        source: &HistoryReader<'_, S>,
-        on_progress: &dyn Fn(u64),
-    ) -> Result<(Self, ArchiveReport), ArchiveError> {
-        if *self.storage_id.get_or_insert(source.storage_id) != source.storage_id {
-            return Err(ArchiveError::OtherNode);
-        }
-        if source.is_diverged() {
-            return Err(ArchiveError::Diverged);
-        }
-        let mut report = ArchiveReport { damage: source.damage().to_vec(), ..Default::default() };
-        let newest = source.snapshots().last().copied();
-        let mut reached = newest.map_or(0, |snapshot| snapshot.index);
-        for record in source.records_after(self.end.saturating_sub(1)) {
-            match record? {
-                LogRecord::Entry(entry) => {
-                    reached = reached.max(entry.index);
-                    if entry.index > self.end + 1 {
-                        let all = source.snapshots();
-                        let Some(base) = all.iter().find(|it| it.index + 1 >= entry.index) else {
-                            break; // the node is saving that snapshot, or has just replaced it
-                        };
-                        self.skip_to(source, *base, on_progress, &mut report).await?;
+        source: &'b HistoryReader<'_>,
+        on_progress: &'b dyn Fn(u64),
+    ) -> LocalBoxFuture<'b, Result<(Self, ArchiveReport), ArchiveError>>
+    where
+        'a: 'b,
+    {
+        Box::pin(async move {
+            if *self.storage_id.get_or_insert(source.storage_id) != source.storage_id {
+                return Err(ArchiveError::OtherNode);
+            }
+            if source.is_diverged() {
+                return Err(ArchiveError::Diverged);
+            }
+            let mut report =
+                ArchiveReport { damage: source.damage().to_vec(), ..Default::default() };
+            let newest = source.snapshots().last().copied();
+            let mut reached = newest.map_or(0, |snapshot| snapshot.index);
+            for record in source.records_after(self.end.saturating_sub(1)) {
+                match record? {
+                    LogRecord::Entry(entry) => {
+                        reached = reached.max(entry.index);
+                        if entry.index > self.end + 1 {
+                            let all = source.snapshots();
+                            let Some(base) = all.iter().find(|it| it.index + 1 >= entry.index)
+                            else {
+                                break; // the node is saving that snapshot, or has just replaced it
+                            };
+                            self.skip_to(source, *base, on_progress, &mut report).await?;
+                        }
+                        on_progress(entry.index);
+                        report.entries += u64::from(self.add_entry(source, entry).await?);
                     }
-                    on_progress(entry.index);
-                    report.entries += u64::from(self.add_entry(source, entry).await?);
+                    LogRecord::Digests(digests) => self.add_digests(source.storage_id, digests)?,
+                    LogRecord::Damage(damage) => report.damage.push(damage),
+                    LogRecord::Uncommitted(_) => {}
                 }
-                LogRecord::Digests(digests) => self.add_digests(source.storage_id, digests)?,
-                LogRecord::Damage(damage) => report.damage.push(damage),
-                LogRecord::Uncommitted(_) => {}
             }
-        }
-        if reached < self.end {
-            return Err(ArchiveError::OtherLog(self.end));
-        }
-        self.finish_segment(source).await?;
-        if let Some(newest) = newest {
-            // A snapshot is known to be right once the voters have confirmed a later state.
-            let is_confirmed = self.digest_indexes.0 >= newest.index;
-            let is_due = self.newest_snapshot.is_none_or(|archived| {
-                archived.index < newest.index
-                    && archived.saved_ms + SNAPSHOT_INTERVAL_MS <= newest.saved_ms
-            });
-            if newest.index > self.end {
-                self.skip_to(source, newest, on_progress, &mut report).await?;
-            } else if is_due && is_confirmed {
-                self.copy_snapshot(source, newest, on_progress, &mut report).await?;
+            if reached < self.end {
+                return Err(ArchiveError::OtherLog(self.end));
             }
-        }
-        Ok((self, report))
+            self.finish_segment(source).await?;
+            if let Some(newest) = newest {
+                // A snapshot is known to be right once the voters have confirmed a later state.
+                let is_confirmed = self.digest_indexes.0 >= newest.index;
+                let is_due = self.newest_snapshot.is_none_or(|archived| {
+                    archived.index < newest.index
+                        && archived.saved_ms + SNAPSHOT_INTERVAL_MS <= newest.saved_ms
+                });
+                if newest.index > self.end {
+                    self.skip_to(source, newest, on_progress, &mut report).await?;
+                } else if is_due && is_confirmed {
+                    self.copy_snapshot(source, newest, on_progress, &mut report).await?;
+                }
+            }
+            Ok((self, report))
+        })
     }
 
     /// Continues the archive at a snapshot, because the entries before it are not available.
-    async fn skip_to<S: Disk>(
+    async fn skip_to(
         &mut self,
-        source: &HistoryReader<'_, S>,
+        source: &HistoryReader<'_>,
         base: HistorySnapshot,
         on_progress: &dyn Fn(u64),
         report: &mut ArchiveReport,
@@ -219,9 +226,9 @@ impl<'a, D: Disk> Archive<'a, D> {
     }
 
     /// Returns whether the entry is new.
-    async fn add_entry<S: Disk>(
+    async fn add_entry(
         &mut self,
-        source: &HistoryReader<'_, S>,
+        source: &HistoryReader<'_>,
         entry: LogEntry,
     ) -> Result<bool, ArchiveError> {
         if entry.index <= self.end {
@@ -307,10 +314,7 @@ impl<'a, D: Disk> Archive<'a, D> {
         written.context(|| format!("write {}", self.disk.describe(SEGMENT_TEMP_NAME)))
     }
 
-    async fn finish_segment<S: Disk>(
-        &mut self,
-        source: &HistoryReader<'_, S>,
-    ) -> Result<(), StoreError> {
+    async fn finish_segment(&mut self, source: &HistoryReader<'_>) -> Result<(), StoreError> {
         let storage_id = source.storage_id;
         self.write_record(storage_id, RecordedDigests::default())?;
         let Some(OpenSegment { mut file, bytes, .. }) = self.segment.take() else { return Ok(()) };
@@ -324,9 +328,9 @@ impl<'a, D: Disk> Archive<'a, D> {
     }
 
     /// Copies a snapshot file, and verifies its checksum before it gets its final name.
-    async fn copy_snapshot<S: Disk>(
+    async fn copy_snapshot(
         &mut self,
-        source: &HistoryReader<'_, S>,
+        source: &HistoryReader<'_>,
         snapshot: HistorySnapshot,
         on_progress: &dyn Fn(u64),
         report: &mut ArchiveReport,
@@ -336,11 +340,11 @@ impl<'a, D: Disk> Archive<'a, D> {
         let read = || format!("read {path}");
         let write = || format!("write {}", self.disk.describe(SNAPSHOT_TEMP_NAME));
         let mut to = snapshot::create(self.disk, SNAPSHOT_TEMP_NAME)?;
-        let header = read_up_to(&from, 0, snapshot.offset as usize).context(read)?;
+        let header = read_up_to(&*from, 0, snapshot.offset as usize).context(read)?;
         to.write_at(&header, 0).context(write)?;
         let mut hasher = crc32fast::Hasher::new();
         for at in (0..snapshot.bytes).step_by(snapshot::CHUNK_BYTES) {
-            let chunk = read_up_to(&from, snapshot.offset + at, snapshot::CHUNK_BYTES);
+            let chunk = read_up_to(&*from, snapshot.offset + at, snapshot::CHUNK_BYTES);
             let chunk = chunk.context(read)?;
             hasher.update(&chunk);
             to.write_at(&chunk, snapshot.offset + at).context(write)?;
@@ -358,7 +362,12 @@ impl<'a, D: Disk> Archive<'a, D> {
         Ok(())
     }
 
-    async fn publish(&self, mut file: D::File, temp: &str, name: &str) -> Result<(), StoreError> {
+    async fn publish(
+        &self,
+        mut file: Box<dyn File>,
+        temp: &str,
+        name: &str,
+    ) -> Result<(), StoreError> {
         let name = archive_name(name);
         let operation = || format!("write {}", self.disk.describe(&name));
         file.sync().await.context(operation)?;

@@ -5,7 +5,7 @@ use std::io;
 
 use super::archive::archive_name;
 use super::history_name;
-use crate::ports::Disk;
+use crate::ports::{Disk, File};
 use crate::storage::dir::read_prefix;
 use crate::storage::snapshot::{self, SnapshotHeader};
 use crate::storage::wal::reader::SegmentCursor;
@@ -14,7 +14,7 @@ use crate::storage::wal::segment::segment_name;
 use crate::storage::{IoContext, StoreError};
 
 /// Opens the file whose original name is `name`. Returns the file and its path.
-pub(super) fn open<D: Disk>(disk: &D, name: &str) -> Result<(D::File, String), StoreError> {
+pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<(Box<dyn File>, String), StoreError> {
     for on_disk in [name.to_owned(), history_name(name), archive_name(name)] {
         let path = disk.describe(&on_disk);
         match disk.open(&on_disk) {
@@ -25,22 +25,22 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> Result<(D::File, String), S
     Err(io::ErrorKind::NotFound.into()).context(|| format!("read {}", disk.describe(name)))
 }
 
-pub(super) fn open_segment<D: Disk>(
-    disk: &D,
+pub(super) fn open_segment(
+    disk: &dyn Disk,
     storage_id: u128,
     segment: u64,
-) -> Result<(SegmentCursor<D::File>, SegmentHeader), StoreError> {
+) -> Result<(SegmentCursor, SegmentHeader), StoreError> {
     let (file, path) = open(disk, &segment_name(segment))?;
     SegmentCursor::at_start(file, path, storage_id, segment)
 }
 
 pub(super) fn snapshot_header(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: u128,
     index: u64,
 ) -> Result<SnapshotHeader, StoreError> {
     let (file, path) = open(disk, &snapshot::name(index))?;
-    match snapshot::read_header(&file) {
+    match snapshot::read_header(&*file) {
         Some((id, header)) if (id, header.meta.index) == (storage_id, index) => Ok(header),
         _ => Err(StoreError::damaged(path, 0, "the header is invalid or from another log")),
     }
@@ -48,9 +48,9 @@ pub(super) fn snapshot_header(
 
 /// Returns the storage id and the creation time in the header of the segment or snapshot that has
 /// this name on disk, or `None` if there is no valid header.
-pub(in crate::storage) fn provenance(disk: &impl Disk, name: &str) -> Option<(u128, u64)> {
+pub(in crate::storage) fn provenance(disk: &dyn Disk, name: &str) -> Option<(u128, u64)> {
     if let Some(header) = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES).ok()?) {
         return Some((header.storage_id, header.created_at));
     }
-    snapshot::read_header(&disk.open(name).ok()?).map(|(id, header)| (id, header.created_at))
+    snapshot::read_header(&*disk.open(name).ok()?).map(|(id, header)| (id, header.created_at))
 }

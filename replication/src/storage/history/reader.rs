@@ -28,8 +28,8 @@ pub struct HistorySnapshot {
 }
 
 /// The snapshots and segments that a directory held when it was opened.
-pub struct HistoryReader<'a, D> {
-    pub(super) disk: &'a D,
+pub struct HistoryReader<'a> {
+    pub(super) disk: &'a dyn Disk,
     pub(super) storage_id: u128,
     /// `None` for an archive.
     meta: Option<NodeMeta>,
@@ -39,13 +39,13 @@ pub struct HistoryReader<'a, D> {
     damage: Vec<String>,
 }
 
-impl<'a, D: Disk> HistoryReader<'a, D> {
+impl<'a> HistoryReader<'a> {
     /// Lists a directory and reads the headers of its snapshots. Returns `None` if the directory
     /// holds neither a node's data nor an archive.
     ///
     /// # Errors
     /// Returns an error if the directory is unreadable, or if its file `meta` is damaged.
-    pub fn open(disk: &'a D) -> Result<Option<Self>, StoreError> {
+    pub fn open(disk: &'a dyn Disk) -> Result<Option<Self>, StoreError> {
         let operation = || format!("list {}", disk.describe(""));
         let mut names = disk.list().context(operation)?;
         let meta = NodeMeta::load(disk, &names)?.map(|(meta, _)| meta);
@@ -131,10 +131,10 @@ impl<'a, D: Disk> HistoryReader<'a, D> {
     pub fn open_snapshot(
         &self,
         snapshot: HistorySnapshot,
-    ) -> Result<impl Fn(u64, usize) -> Result<Vec<u8>, StoreError> + use<D>, StoreError> {
+    ) -> Result<impl Fn(u64, usize) -> Result<Vec<u8>, StoreError> + use<>, StoreError> {
         let (file, path) = files::open(self.disk, &snapshot::name(snapshot.index))?;
         Ok(move |at, len| {
-            read_up_to(&file, snapshot.offset + at, len).context(|| format!("read {path}"))
+            read_up_to(&*file, snapshot.offset + at, len).context(|| format!("read {path}"))
         })
     }
 
@@ -150,7 +150,7 @@ impl<'a, D: Disk> HistoryReader<'a, D> {
         };
         let mut hasher = crc32fast::Hasher::new();
         for at in (0..snapshot.bytes).step_by(snapshot::CHUNK_BYTES) {
-            let chunk = read_up_to(&file, snapshot.offset + at, snapshot::CHUNK_BYTES);
+            let chunk = read_up_to(&*file, snapshot.offset + at, snapshot::CHUNK_BYTES);
             hasher.update(&chunk.context(|| format!("read {path}"))?);
         }
         if hasher.finalize() == snapshot.checksum {

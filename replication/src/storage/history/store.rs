@@ -13,7 +13,7 @@ use crate::storage::wal::segment::{LogStore, SegmentInfo, segment_name, segment_
 use crate::storage::{IoContext, RejoinState, StoreError};
 use crate::types::{LogEntry, RecordedDigest, RecordedDigests};
 
-fn list(disk: &impl Disk) -> Result<Vec<String>, StoreError> {
+fn list(disk: &dyn Disk) -> Result<Vec<String>, StoreError> {
     disk.list().context(|| format!("list {}", disk.describe("")))
 }
 
@@ -21,7 +21,7 @@ fn list(disk: &impl Disk) -> Result<Vec<String>, StoreError> {
 ///
 /// # Errors
 /// Returns an error if a file cannot be removed, or if the directory cannot be synced.
-pub async fn remove_history(disk: &impl Disk) -> Result<usize, StoreError> {
+pub async fn remove_history(disk: &dyn Disk) -> Result<usize, StoreError> {
     let mut names = list(disk)?;
     names.retain(|name| original_name(name).is_some());
     names.iter().try_for_each(|name| remove_if_exists(disk, name))?;
@@ -43,7 +43,7 @@ struct SegmentStart {
 }
 
 impl SegmentStart {
-    fn read(disk: &impl Disk, storage_id: u128, segment: u64) -> Option<Self> {
+    fn read(disk: &dyn Disk, storage_id: u128, segment: u64) -> Option<Self> {
         let (mut cursor, _) = files::open_segment(disk, storage_id, segment).ok()?;
         let bytes = files::open(disk, &segment_name(segment)).ok()?.0.len().ok()?;
         let mut start = Self { bytes, index: None, wall_ms: None };
@@ -57,7 +57,7 @@ impl SegmentStart {
     }
 }
 
-impl<D: Disk> LogStore<D> {
+impl LogStore {
     /// Finds the history at startup. `stale` are the segments that an interrupted compaction has
     /// left behind. Files that are unreadable or belong to another log are removed.
     pub(in crate::storage) fn load_history(&mut self, stale: &[u64]) -> Result<(), StoreError> {

@@ -31,12 +31,12 @@ pub enum LogRecord {
 }
 
 /// An iterator over the records of some segments. It keeps one file open at a time.
-pub(super) struct RecordStream<'a, D: Disk> {
-    disk: &'a D,
+pub(super) struct RecordStream<'a> {
+    disk: &'a dyn Disk,
     storage_id: u128,
     /// The segments that have not been opened yet.
     segments: &'a [u64],
-    cursor: Option<SegmentCursor<D::File>>,
+    cursor: Option<SegmentCursor>,
     /// The segment that was opened last, and the group that must follow the last one read.
     position: (u64, u64),
     /// Whether the node commits entries by itself, so that it will never replace one.
@@ -49,9 +49,9 @@ pub(super) struct RecordStream<'a, D: Disk> {
     ready: VecDeque<LogRecord>,
 }
 
-impl<'a, D: Disk> RecordStream<'a, D> {
+impl<'a> RecordStream<'a> {
     pub(super) fn new(
-        disk: &'a D,
+        disk: &'a dyn Disk,
         storage_id: u128,
         segments: &'a [u64],
         is_sole_voter: bool,
@@ -158,7 +158,7 @@ impl<'a, D: Disk> RecordStream<'a, D> {
     }
 }
 
-impl<D: Disk> Iterator for RecordStream<'_, D> {
+impl Iterator for RecordStream<'_> {
     type Item = Result<LogRecord, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -55,8 +55,8 @@ struct DirectoryInfo {
 }
 
 /// The usable contents of a data directory.
-pub struct Salvage<D> {
-    disk: ReadOnlyDisk<D>,
+pub struct Salvage {
+    disk: ReadOnlyDisk,
     info: DirectoryInfo,
     /// The intact snapshots, oldest first.
     snapshots: Vec<SnapshotMeta>,
@@ -66,42 +66,39 @@ pub struct Salvage<D> {
     may_lack_tail: bool,
 }
 
-impl<D: Disk> Salvage<D> {
+impl Salvage {
     /// Reads and verifies all files of a directory. Returns `None` if the directory contains no
     /// node data.
     ///
     /// # Errors
     /// Returns an error if a file cannot be read, or if a backup was only partly unpacked over
     /// other data.
-    pub fn read(disk: D) -> Result<Option<Self>, StoreError> {
+    pub fn read(disk: Arc<dyn Disk>) -> Result<Option<Self>, StoreError> {
         let mut names = disk.list().context(|| format!("list {}", disk.describe("")))?;
         names.sort();
-        let Some(info) = DirectoryInfo::read(&disk, &names)? else { return Ok(None) };
+        let Some(info) = DirectoryInfo::read(&*disk, &names)? else { return Ok(None) };
         if info.is_copy {
-            names = file_set::classify(&disk, info.storage_id, &names)?.current;
+            names = file_set::classify(&*disk, info.storage_id, &names)?.current;
         }
-        let disk = Arc::new(disk);
         let current = names.iter().map(|name| (name.clone(), name.clone()));
         let quarantined =
             names.iter().filter_map(|name| Some((original_name(name)?.to_owned(), name.clone())));
         let read = |files| Self::from_files(files, info.clone());
         Ok(Some(match info.meta.as_ref().map_or(RejoinState::NotNeeded, |meta| meta.rejoin) {
             RejoinState::NotNeeded | RejoinState::Required => {
-                read(ReadOnlyDisk::new(&disk, current))?
+                read(ReadOnlyDisk::new(disk, current))?
             }
-            RejoinState::Quarantining => {
-                read(ReadOnlyDisk::new(&disk, quarantined.chain(current)))?
-            }
+            RejoinState::Quarantining => read(ReadOnlyDisk::new(disk, quarantined.chain(current)))?,
             // The quarantined log may still be longer than the log that the node has received since
             // the quarantine.
             RejoinState::InProgress => {
-                let old = read(ReadOnlyDisk::new(&disk, quarantined))?;
-                std::cmp::max_by_key(old, read(ReadOnlyDisk::new(&disk, current))?, Self::end)
+                let old = read(ReadOnlyDisk::new(Arc::clone(&disk), quarantined))?;
+                std::cmp::max_by_key(old, read(ReadOnlyDisk::new(disk, current))?, Self::end)
             }
         }))
     }
 
-    fn from_files(disk: ReadOnlyDisk<D>, info: DirectoryInfo) -> Result<Self, StoreError> {
+    fn from_files(disk: ReadOnlyDisk, info: DirectoryInfo) -> Result<Self, StoreError> {
         let DirectoryInfo { storage_id, mut durable_group, .. } = info;
         let meta = info.meta.as_ref();
         let segments: Vec<u64> = disk.names().filter_map(segment_of).collect();
@@ -254,7 +251,7 @@ impl<D: Disk> Salvage<D> {
 }
 
 impl DirectoryInfo {
-    fn read(disk: &impl Disk, names: &[String]) -> Result<Option<Self>, StoreError> {
+    fn read(disk: &dyn Disk, names: &[String]) -> Result<Option<Self>, StoreError> {
         let mut warnings = Vec::new();
         let (meta, durable_group) = match NodeMeta::load(disk, names) {
             Err(StoreError::Damaged { .. }) => (None, None),
@@ -291,7 +288,7 @@ impl DirectoryInfo {
 }
 
 /// Returns the storage id from the header of any snapshot or segment.
-fn storage_id_in_files(disk: &impl Disk, names: &[String]) -> Result<Option<u128>, StoreError> {
+fn storage_id_in_files(disk: &dyn Disk, names: &[String]) -> Result<Option<u128>, StoreError> {
     for name in names.iter().rev() {
         let found = if segment_of(name).is_some() {
             let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);

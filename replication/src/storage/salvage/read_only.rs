@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::ports::Disk;
+use crate::ports::{Disk, File, LocalBoxFuture};
 
 /// A `Disk` that exposes selected files of a directory. Every operation that would modify the
 /// directory fails.
-pub(super) struct ReadOnlyDisk<D> {
-    disk: Arc<D>,
+pub(super) struct ReadOnlyDisk {
+    disk: Arc<dyn Disk>,
     /// The name on disk of each visible file.
     names: BTreeMap<String, String>,
 }
 
-impl<D> ReadOnlyDisk<D> {
+impl ReadOnlyDisk {
     /// `names` yields `(name in the view, name on disk)` for each visible file.
-    pub(super) fn new(disk: &Arc<D>, names: impl Iterator<Item = (String, String)>) -> Self {
-        Self { disk: Arc::clone(disk), names: names.collect() }
+    pub(super) fn new(disk: Arc<dyn Disk>, names: impl Iterator<Item = (String, String)>) -> Self {
+        Self { disk, names: names.collect() }
     }
 
     /// Returns the names of the visible files, sorted.
@@ -35,14 +35,12 @@ fn read_only_error<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
-impl<D: Disk> Disk for ReadOnlyDisk<D> {
-    type File = D::File;
-
-    fn open(&self, name: &str) -> io::Result<D::File> {
+impl Disk for ReadOnlyDisk {
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.disk.open(self.on_disk(name))
     }
 
-    fn create(&self, _name: &str) -> io::Result<D::File> {
+    fn create(&self, _name: &str) -> io::Result<Box<dyn File>> {
         read_only_error()
     }
 
@@ -58,8 +56,8 @@ impl<D: Disk> Disk for ReadOnlyDisk<D> {
         read_only_error()
     }
 
-    async fn sync_directory(&self) -> io::Result<()> {
-        read_only_error()
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { read_only_error() })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

@@ -109,7 +109,7 @@ pub(super) struct LogScan {
 impl LogScan {
     /// Reads the given segments, which must be in ascending order.
     pub(super) fn read(
-        disk: &impl Disk,
+        disk: &dyn Disk,
         storage_id: u128,
         segments: &[u64],
         is_append_only: bool,
@@ -144,7 +144,7 @@ impl LogScan {
     /// left over from a torn write. The node discarded them at a restart and reused their numbers.
     fn read_segment(
         &mut self,
-        disk: &impl Disk,
+        disk: &dyn Disk,
         segment_id: SegmentId,
         next_first: Option<u64>,
     ) -> Result<(), StoreError> {
@@ -275,7 +275,7 @@ impl LogScan {
 }
 
 /// Reads the header of a segment. Returns `None` if it is damaged or belongs to another log.
-fn header(disk: &impl Disk, segment_id: SegmentId) -> Result<Option<SegmentHeader>, StoreError> {
+fn header(disk: &dyn Disk, segment_id: SegmentId) -> Result<Option<SegmentHeader>, StoreError> {
     let prefix = read_prefix(disk, &segment_name(segment_id.segment), HEADER_BYTES)?;
     let belongs_to_log = |header: &SegmentHeader| {
         (header.storage_id, header.segment) == (segment_id.storage_id, segment_id.segment)

@@ -127,11 +127,11 @@ pub(super) fn header_len(meta: &SnapshotMeta) -> u64 {
 }
 
 /// Creates the temporary file for a local snapshot.
-pub(super) fn begin<D: Disk>(
-    disk: &D,
+pub(super) fn begin(
+    disk: &dyn Disk,
     storage_id: u128,
     meta: &SnapshotMeta,
-) -> Result<D::File, StoreError> {
+) -> Result<Box<dyn File>, StoreError> {
     let temp_name = local_temp_name(meta.index);
     let mut file = create(disk, &temp_name)?;
     if is_injected(Canary::PartialSnapshotLoaded) {
@@ -142,18 +142,18 @@ pub(super) fn begin<D: Disk>(
 }
 
 /// Creates a file, replacing any file left over from an interrupted write.
-pub(super) fn create<D: Disk>(disk: &D, temp_name: &str) -> Result<D::File, StoreError> {
+pub(super) fn create(disk: &dyn Disk, temp_name: &str) -> Result<Box<dyn File>, StoreError> {
     remove_if_exists(disk, temp_name)?;
     disk.create(temp_name).context(|| format!("create {}", disk.describe(temp_name)))
 }
 
 /// Writes the header of a file that holds the complete state, syncs it, and renames it to its final
 /// name.
-pub(super) async fn finish<D: Disk>(
-    disk: &D,
+pub(super) async fn finish(
+    disk: &dyn Disk,
     storage_id: u128,
     header: &SnapshotHeader,
-    mut file: D::File,
+    mut file: Box<dyn File>,
     temp_name: &str,
 ) -> Result<(), StoreError> {
     let final_header =
@@ -163,11 +163,11 @@ pub(super) async fn finish<D: Disk>(
     publish(disk, storage_id, final_header, file, temp_name).await
 }
 
-async fn publish<D: Disk>(
-    disk: &D,
+async fn publish(
+    disk: &dyn Disk,
     storage_id: u128,
     mut header: SnapshotHeader,
-    mut file: D::File,
+    mut file: Box<dyn File>,
     temp_name: &str,
 ) -> Result<(), StoreError> {
     let name = name(header.meta.index);
@@ -192,7 +192,7 @@ async fn publish<D: Disk>(
 
 /// Reads and verifies a snapshot. The returned state is empty unless `keep_state` is set.
 pub(super) fn load(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: u128,
     index: u64,
     keep_state: bool,
@@ -233,7 +233,7 @@ pub(super) fn load(
 /// Returns the storage id and creation time recorded in a snapshot, or `None` if its header is
 /// invalid.
 pub(super) fn read_provenance(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     name: &str,
 ) -> Result<Option<(u128, u64)>, StoreError> {
     let prefix = read_prefix(disk, name, HEADER_BYTES_MAX)?;
@@ -244,7 +244,7 @@ pub(super) fn read_provenance(
 }
 
 /// Returns the storage id and the header of an open file, or `None` if it has no valid header.
-pub(super) fn read_header(file: &impl File) -> Option<(u128, SnapshotHeader)> {
+pub(super) fn read_header(file: &dyn File) -> Option<(u128, SnapshotHeader)> {
     let prefix = read_up_to(file, 0, HEADER_BYTES_MAX as usize).ok()?;
     let storage_id = ByteCursor(prefix.get(MAGIC.len()..)?).u128()?;
     Some((storage_id, decode_header(&prefix, storage_id)?.0))
@@ -252,7 +252,7 @@ pub(super) fn read_header(file: &impl File) -> Option<(u128, SnapshotHeader)> {
 
 /// Reads the header without verifying the state.
 pub(super) fn load_header(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     storage_id: u128,
     index: u64,
 ) -> Result<SnapshotHeader, StoreError> {

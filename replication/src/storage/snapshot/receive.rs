@@ -53,10 +53,10 @@ pub(in crate::storage) fn temp_name(number: u64) -> String {
 }
 
 /// A job that writes an incoming snapshot to disk.
-pub(in crate::storage) struct ReceiveJob<F> {
+pub(in crate::storage) struct ReceiveJob {
     pub(in crate::storage) number: u64,
     pub(in crate::storage) incoming: IncomingSnapshot,
-    pub(in crate::storage) state: StateFile<F>,
+    pub(in crate::storage) state: StateFile,
 }
 
 /// The result of a receive job.
@@ -67,7 +67,7 @@ pub(in crate::storage) struct ReceiveResult {
     pub(in crate::storage) outcome: Result<Option<bool>, StoreError>,
 }
 
-impl<F: File> ReceiveJob<F> {
+impl ReceiveJob {
     pub(in crate::storage) async fn run(mut self) -> ReceiveResult {
         let outcome = self.write_chunks().await;
         ReceiveResult { number: self.number, outcome_tx: self.incoming.outcome_tx, outcome }

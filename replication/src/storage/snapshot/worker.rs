@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::receive::{ReceiveJob, ReceiveResult};
 use super::{CHUNK_BYTES, SnapshotHeader};
-use crate::ports::{Disk, File};
+use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::dir::{deletion_name, read_up_to, remove_if_exists};
 use crate::storage::scrub::{Scrub, ScrubTarget};
@@ -64,27 +64,27 @@ pub struct SnapshotStream {
 }
 
 /// A job that the log writer sends to the worker.
-pub(in crate::storage) enum WorkerJob<F> {
-    Save(SaveJob<F>),
-    Load(LoadJob<F>),
-    Receive(ReceiveJob<F>),
-    Publish(PublishJob<F>),
+pub(in crate::storage) enum WorkerJob {
+    Save(SaveJob),
+    Load(LoadJob),
+    Receive(ReceiveJob),
+    Publish(PublishJob),
     /// Reads a batch of log entries, starting at this index.
-    Read(u64, SpanReader<F>),
+    Read(u64, SpanReader),
     /// Removes files in the given order. Freeing large files can be slow.
     Remove(Vec<String>),
     Scrub(Scrub),
 }
 
 /// A completion that a worker reports to the log writer.
-pub(in crate::storage) enum WorkerEvent<F> {
-    Saved(SaveResult<F>),
+pub(in crate::storage) enum WorkerEvent {
+    Saved(SaveResult),
     Loaded(LoadResult),
     Received(ReceiveResult),
     Published(PublishResult),
     /// A read has finished: `(first index, entries, reader)`. The reader can be reused for the next
     /// batch.
-    Read(u64, Result<Vec<LogEntry>, StoreError>, SpanReader<F>),
+    Read(u64, Result<Vec<LogEntry>, StoreError>, SpanReader),
     Removed(Result<(), StoreError>),
     /// A scrub pass has finished, with the first corrupted file if there is one.
     Scrubbed(Option<(ScrubTarget, StoreError)>),
@@ -93,8 +93,8 @@ pub(in crate::storage) enum WorkerEvent<F> {
 }
 
 /// A job that writes the state of a local snapshot to a file.
-pub(in crate::storage) struct SaveJob<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct SaveJob {
+    pub(in crate::storage) file: Box<dyn File>,
     /// Identifies the save; echoed in the result.
     pub(in crate::storage) number: u64,
     /// The offset of the state in the file.
@@ -105,16 +105,16 @@ pub(in crate::storage) struct SaveJob<F> {
 }
 
 /// The result of a save job.
-pub(in crate::storage) struct SaveResult<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct SaveResult {
+    pub(in crate::storage) file: Box<dyn File>,
     pub(in crate::storage) number: u64,
     /// The length and CRC-32 of the durable state, or `None` if the save was abandoned.
     pub(in crate::storage) outcome: Result<Option<(u64, u32)>, StoreError>,
 }
 
 /// A job that writes the header of a saved snapshot and renames the file to its final name.
-pub(in crate::storage) struct PublishJob<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct PublishJob {
+    pub(in crate::storage) file: Box<dyn File>,
     /// The number of the save job.
     pub(in crate::storage) number: u64,
     pub(in crate::storage) storage_id: u128,
@@ -129,10 +129,10 @@ pub(in crate::storage) struct PublishResult {
 }
 
 /// A job that reads a snapshot file.
-pub(in crate::storage) struct LoadJob<F> {
+pub(in crate::storage) struct LoadJob {
     /// The snapshot's index; echoed in the result.
     pub(in crate::storage) index: u64,
-    pub(in crate::storage) state: StateFile<F>,
+    pub(in crate::storage) state: StateFile,
     /// The number of bytes of the state to skip.
     pub(in crate::storage) start_offset: oneshot::Receiver<u64>,
     pub(in crate::storage) chunks: mpsc::Sender<Bytes>,
@@ -141,8 +141,8 @@ pub(in crate::storage) struct LoadJob<F> {
 }
 
 /// The state section of a snapshot file.
-pub(in crate::storage) struct StateFile<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct StateFile {
+    pub(in crate::storage) file: Box<dyn File>,
     /// The offset of the state in the file.
     pub(in crate::storage) offset: u64,
     /// The expected length and CRC-32. When reading from the start, the last chunk is withheld on a
@@ -161,21 +161,21 @@ pub(in crate::storage) struct LoadResult {
 }
 
 /// The background worker for snapshot I/O, log reads, scrubbing and file removal.
-pub struct SnapshotWorker<D: Disk> {
-    disk: Arc<IsolatedDisk<D>>,
-    jobs: mpsc::Receiver<WorkerJob<D::File>>,
-    done: mpsc::Sender<WorkerEvent<D::File>>,
+pub struct SnapshotWorker {
+    disk: Arc<IsolatedDisk>,
+    jobs: mpsc::Receiver<WorkerJob>,
+    done: mpsc::Sender<WorkerEvent>,
 }
 
 /// The background workers of a log.
-pub struct StorageWorkers<D: Disk> {
+pub struct StorageWorkers {
     /// Runs long jobs.
-    pub snapshots: SnapshotWorker<D>,
+    pub snapshots: SnapshotWorker,
     /// Runs the tasks that appends may have to wait for.
-    pub syncer: Syncer<D::File>,
+    pub syncer: Syncer,
 }
 
-impl<D: Disk> StorageWorkers<D> {
+impl StorageWorkers {
     /// Runs both workers concurrently on the current task.
     pub async fn run(self) {
         tokio::join!(self.snapshots.run(), self.syncer.run());
@@ -183,10 +183,10 @@ impl<D: Disk> StorageWorkers<D> {
 }
 
 /// The log writer's channels to and from its workers.
-pub struct WorkerHandle<F> {
-    pub(in crate::storage) jobs: mpsc::Sender<WorkerJob<F>>,
-    pub(in crate::storage) tasks: mpsc::Sender<SyncerTask<F>>,
-    pub(in crate::storage) done: mpsc::Receiver<WorkerEvent<F>>,
+pub struct WorkerHandle {
+    pub(in crate::storage) jobs: mpsc::Sender<WorkerJob>,
+    pub(in crate::storage) tasks: mpsc::Sender<SyncerTask>,
+    pub(in crate::storage) done: mpsc::Receiver<WorkerEvent>,
 }
 
 /// Returns the error for a worker that panicked or failed to start.
@@ -195,9 +195,9 @@ pub(in crate::storage) fn worker_exited_error() -> io::Error {
 }
 
 /// Creates the workers and the channels to them.
-pub(in crate::storage) fn create_workers<D: Disk>(
-    disk: Arc<IsolatedDisk<D>>,
-) -> (StorageWorkers<D>, WorkerHandle<D::File>) {
+pub(in crate::storage) fn create_workers(
+    disk: Arc<IsolatedDisk>,
+) -> (StorageWorkers, WorkerHandle) {
     let (jobs, jobs_received) = mpsc::channel(JOBS_MAX);
     let (done, done_received) = mpsc::channel(JOBS_MAX);
     let (tasks, tasks_received) = mpsc::channel(JOBS_MAX);
@@ -206,52 +206,55 @@ pub(in crate::storage) fn create_workers<D: Disk>(
     (StorageWorkers { snapshots, syncer }, WorkerHandle { jobs, tasks, done: done_received })
 }
 
-impl<D: Disk> SnapshotWorker<D> {
+impl SnapshotWorker {
     /// Runs until the log writer exits. Must be called inside a `LocalSet`. Jobs run concurrently,
     /// because one of them may wait for a slow peer.
-    pub async fn run(mut self) {
-        let mut running = JoinSet::new();
-        let active_loads = watch::Sender::new(Vec::new());
-        loop {
-            let job = tokio::select! {
-                biased; // a panic in a job ends this thread, which the log writer detects
-                Some(ended) = running.join_next(), if !running.is_empty() => match ended {
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    _ => continue,
-                },
-                job = self.jobs.recv() => job,
-            };
-            let Some(job) = job else { return };
-            let (disk, done, reading) =
-                (Arc::clone(&self.disk), self.done.clone(), active_loads.clone());
-            if let WorkerJob::Load(load) = &job {
-                reading.send_modify(|active_loads| active_loads.push(load.index));
-            }
-            running.spawn_local(async move {
-                let outcome = match job {
-                    WorkerJob::Save(save) => WorkerEvent::Saved(save.run().await),
-                    WorkerJob::Load(load) => {
-                        let loaded = load.run().await;
-                        reading
-                            .send_modify(|active_loads| remove_reader(active_loads, loaded.index));
-                        WorkerEvent::Loaded(loaded)
-                    }
-                    WorkerJob::Receive(receive) => WorkerEvent::Received(receive.run().await),
-                    WorkerJob::Publish(publish) => {
-                        WorkerEvent::Published(publish.run(&*disk).await)
-                    }
-                    WorkerJob::Read(first, mut reader) => {
-                        let chunk = reader.next().unwrap_or_else(|| Ok(Vec::new()));
-                        WorkerEvent::Read(first, chunk, reader)
-                    }
-                    WorkerJob::Scrub(scrub) => WorkerEvent::Scrubbed(scrub.run(&*disk).await),
-                    WorkerJob::Remove(names) => {
-                        WorkerEvent::Removed(remove(&*disk, &names, &reading).await)
-                    }
+    pub fn run(mut self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut running = JoinSet::new();
+            let active_loads = watch::Sender::new(Vec::new());
+            loop {
+                let job = tokio::select! {
+                    biased; // a panic in a job ends this thread, which the log writer detects
+                    Some(ended) = running.join_next(), if !running.is_empty() => match ended {
+                        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                        _ => continue,
+                    },
+                    job = self.jobs.recv() => job,
                 };
-                let _ = done.send(outcome).await; // fails only if the log writer has exited
-            });
-        }
+                let Some(job) = job else { return };
+                let (disk, done, reading) =
+                    (Arc::clone(&self.disk), self.done.clone(), active_loads.clone());
+                if let WorkerJob::Load(load) = &job {
+                    reading.send_modify(|active_loads| active_loads.push(load.index));
+                }
+                running.spawn_local(async move {
+                    let outcome = match job {
+                        WorkerJob::Save(save) => WorkerEvent::Saved(save.run().await),
+                        WorkerJob::Load(load) => {
+                            let loaded = load.run().await;
+                            reading.send_modify(|active_loads| {
+                                remove_reader(active_loads, loaded.index)
+                            });
+                            WorkerEvent::Loaded(loaded)
+                        }
+                        WorkerJob::Receive(receive) => WorkerEvent::Received(receive.run().await),
+                        WorkerJob::Publish(publish) => {
+                            WorkerEvent::Published(publish.run(&*disk).await)
+                        }
+                        WorkerJob::Read(first, mut reader) => {
+                            let chunk = reader.next().unwrap_or_else(|| Ok(Vec::new()));
+                            WorkerEvent::Read(first, chunk, reader)
+                        }
+                        WorkerJob::Scrub(scrub) => WorkerEvent::Scrubbed(scrub.run(&*disk).await),
+                        WorkerJob::Remove(names) => {
+                            WorkerEvent::Removed(remove(&*disk, &names, &reading).await)
+                        }
+                    };
+                    let _ = done.send(outcome).await; // fails only if the log writer has exited
+                });
+            }
+        })
     }
 }
 
@@ -266,7 +269,7 @@ fn remove_reader(active_loads: &mut Vec<u64>, index: u64) {
 /// once can stall the log. A snapshot that is being sent to a peer is freed last, after its readers
 /// have finished.
 async fn remove(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     names: &[String],
     active_loads: &watch::Sender<Vec<u64>>,
 ) -> Result<(), StoreError> {
@@ -305,8 +308,8 @@ async fn remove(
     Ok(())
 }
 
-impl<F: File> PublishJob<F> {
-    async fn run(self, disk: &impl Disk<File = F>) -> PublishResult {
+impl PublishJob {
+    async fn run(self, disk: &dyn Disk) -> PublishResult {
         let temp_name = snapshot::local_temp_name(self.header.meta.index);
         let outcome =
             snapshot::finish(disk, self.storage_id, &self.header, self.file, &temp_name).await;
@@ -314,8 +317,8 @@ impl<F: File> PublishJob<F> {
     }
 }
 
-impl<F: File> SaveJob<F> {
-    async fn run(mut self) -> SaveResult<F> {
+impl SaveJob {
+    async fn run(mut self) -> SaveResult {
         let outcome = self.write_chunks().await;
         SaveResult { file: self.file, number: self.number, outcome }
     }
@@ -348,7 +351,7 @@ impl<F: File> SaveJob<F> {
     }
 }
 
-impl<F: File> LoadJob<F> {
+impl LoadJob {
     async fn run(self) -> LoadResult {
         let Self { index, state, start_offset, chunks, rejected } = self;
         let read = match start_offset.await {
@@ -363,7 +366,7 @@ impl<F: File> LoadJob<F> {
     }
 }
 
-impl<F: File> StateFile<F> {
+impl StateFile {
     /// Sends the state, starting at offset `from`. Returns whether the whole state was read and
     /// verified.
     async fn read(&self, from: u64, chunks: &mpsc::Sender<Bytes>) -> Result<bool, StoreError> {
@@ -407,7 +410,7 @@ impl<F: File> StateFile<F> {
     /// Reads the chunk at offset `at` of the state.
     fn read_chunk(&self, at: u64) -> Result<Vec<u8>, StoreError> {
         let (offset, length) = (self.offset + at, CHUNK_BYTES.min((self.bytes - at) as usize));
-        let read_chunk = read_up_to(&self.file, offset, length);
+        let read_chunk = read_up_to(&*self.file, offset, length);
         let chunk = read_chunk.context(|| format!("read {}", self.path))?;
         if chunk.len() < length {
             let (at, reason) = (offset + chunk.len() as u64, "unexpected end of file");

@@ -6,7 +6,7 @@ use super::segment::{LogStore, segment_name};
 use crate::ports::Disk;
 use crate::storage::{IoContext, StoreError, snapshot};
 
-impl<D: Disk> LogStore<D> {
+impl LogStore {
     /// Returns whether `name` is a current segment or snapshot. The name of an obsolete file may
     /// have been reused.
     pub(in crate::storage) fn is_in_use(&self, name: &str) -> bool {

@@ -54,7 +54,7 @@ pub struct LogEnd {
 ///
 /// # Errors
 /// Returns an error if the directory cannot be listed or a file cannot be opened.
-pub fn recorded_end(disk: &impl Disk) -> Result<Option<LogEnd>, StoreError> {
+pub fn recorded_end(disk: &dyn Disk) -> Result<Option<LogEnd>, StoreError> {
     let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
     let storage_id = NodeMeta::load(disk, &names).ok().flatten().map(|(meta, _)| meta.storage_id);
     LogEnd::read(disk, storage_id, &names)
@@ -87,7 +87,7 @@ impl LogEnd {
     /// Reads the newest valid slot. If `storage_id` is given, slots with a different storage id are
     /// ignored.
     pub(in crate::storage) fn read(
-        disk: &impl Disk,
+        disk: &dyn Disk,
         storage_id: Option<u128>,
         names: &[String],
     ) -> Result<Option<Self>, StoreError> {
@@ -150,7 +150,7 @@ impl LogEnd {
 /// Returns a warning if the recorded end is missing, or if the log may be a copy and the recorded
 /// end is ahead of it.
 pub(in crate::storage) fn check(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     end: Option<LogEnd>,
     scan: &RecoveryScan,
     durable_group: u64,
@@ -194,7 +194,7 @@ pub(in crate::storage) fn check(
 /// Appends the range of missing entries to the error message, if the error concerns the last
 /// segment or a log without segments. Returns other errors unchanged.
 pub(in crate::storage) fn add_missing_entries(
-    disk: &impl Disk,
+    disk: &dyn Disk,
     end: Option<LogEnd>,
     names: &[String],
     mut error: StoreError,
@@ -221,7 +221,7 @@ pub(in crate::storage) fn add_missing_entries(
 
 /// Returns the log's last index according to the readable records of a segment, or `None` if there
 /// are no such records. The segment may be truncated.
-fn last_entry_in(disk: &impl Disk, segment: u64) -> Option<u64> {
+fn last_entry_in(disk: &dyn Disk, segment: u64) -> Option<u64> {
     let name = segment_name(segment);
     let header = SegmentHeader::decode(&read_prefix(disk, &name, HEADER_BYTES).ok()?)?;
     let length = disk.open(&name).and_then(|file| file.len()).ok()?;
@@ -235,8 +235,8 @@ fn last_entry_in(disk: &impl Disk, segment: u64) -> Option<u64> {
 }
 
 /// The open `end-of-log` file of a running log.
-pub(super) struct EndFile<F> {
-    file: F,
+pub(super) struct EndFile {
+    file: Box<dyn File>,
     storage_id: u128,
     created_at: u64,
     /// The offset of the slot that may be overwritten. The other one is durable.
@@ -245,10 +245,10 @@ pub(super) struct EndFile<F> {
     path: String,
 }
 
-impl<F: File> EndFile<F> {
+impl EndFile {
     /// Durably replaces the file with one that records `position`.
     pub(in crate::storage) async fn create(
-        disk: &impl Disk<File = F>,
+        disk: &dyn Disk,
         storage_id: u128,
         position: EndPosition,
     ) -> Result<Self, StoreError> {

@@ -17,24 +17,24 @@ use crate::storage::{IoContext, StoreError};
 static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
 
 /// The state of the next segment.
-pub(super) enum SpareSegment<F> {
+pub(super) enum SpareSegment {
     None,
     /// The segment is being preallocated.
-    Preparing(oneshot::Receiver<Result<PreallocatedFile<F>, StoreError>>),
-    Ready(PreallocatedFile<F>),
+    Preparing(oneshot::Receiver<Result<PreallocatedFile, StoreError>>),
+    Ready(PreallocatedFile),
 }
 
 /// A durable, zero-filled file.
-pub(in crate::storage) struct PreallocatedFile<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct PreallocatedFile {
+    pub(in crate::storage) file: Box<dyn File>,
     pub(in crate::storage) bytes: u64,
 }
 
 /// A file that is being preallocated.
-pub(in crate::storage) struct Preallocation<F> {
-    file: F,
+pub(in crate::storage) struct Preallocation {
+    file: Box<dyn File>,
     /// A second handle to the file, for syncs that no reply waits for.
-    background_handle: Option<F>,
+    background_handle: Option<Box<dyn File>>,
     zeroed: u64,
     bytes: u64,
     /// Whether to allocate the space without zeroing it, if the file system supports that.
@@ -43,8 +43,13 @@ pub(in crate::storage) struct Preallocation<F> {
     path: String,
 }
 
-impl<F: File> Preallocation<F> {
-    pub(in crate::storage) fn new(file: F, bytes: u64, skip_zeroing: bool, path: String) -> Self {
+impl Preallocation {
+    pub(in crate::storage) fn new(
+        file: Box<dyn File>,
+        bytes: u64,
+        skip_zeroing: bool,
+        path: String,
+    ) -> Self {
         Self {
             background_handle: file.try_clone().ok(),
             file,
@@ -79,12 +84,12 @@ impl<F: File> Preallocation<F> {
     }
 
     /// Preallocates the whole file.
-    pub(in crate::storage) async fn run(mut self) -> Result<PreallocatedFile<F>, StoreError> {
+    pub(in crate::storage) async fn run(mut self) -> Result<PreallocatedFile, StoreError> {
         while !self.step().await? {}
         Ok(self.finish())
     }
 
-    pub(in crate::storage) fn finish(self) -> PreallocatedFile<F> {
+    pub(in crate::storage) fn finish(self) -> PreallocatedFile {
         PreallocatedFile { file: self.file, bytes: self.bytes }
     }
 }

@@ -159,16 +159,16 @@ impl LogSpan {
 
 /// Reads a span. All files are opened up front, because they may later be replaced by foreign files
 /// (see `isolation`).
-pub(in crate::storage) struct SpanReader<F> {
+pub(in crate::storage) struct SpanReader {
     span: LogSpan,
     /// The remaining segments, in reverse reading order.
-    segments: Vec<SegmentCursor<F>>,
+    segments: Vec<SegmentCursor>,
     has_failed: bool,
 }
 
 /// A read position in a segment.
-pub(in crate::storage) struct SegmentCursor<F> {
-    file: F,
+pub(in crate::storage) struct SegmentCursor {
+    file: Box<dyn File>,
     /// The path, for error messages.
     path: String,
     segment_id: SegmentId,
@@ -180,11 +180,8 @@ pub(in crate::storage) struct SegmentCursor<F> {
     window_offset: u64,
 }
 
-impl<F: File> SpanReader<F> {
-    pub(in crate::storage) fn new(
-        disk: &impl Disk<File = F>,
-        span: &LogSpan,
-    ) -> Result<Self, StoreError> {
+impl SpanReader {
+    pub(in crate::storage) fn new(disk: &dyn Disk, span: &LogSpan) -> Result<Self, StoreError> {
         let open = |(segment, group, offset): &(u64, u64, u64)| {
             let name = segment_name(*segment);
             let path = disk.describe(&name);
@@ -242,7 +239,7 @@ impl<F: File> SpanReader<F> {
     }
 }
 
-impl<F: File> Iterator for SpanReader<F> {
+impl Iterator for SpanReader {
     type Item = Result<Vec<LogEntry>, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -255,15 +252,15 @@ impl<F: File> Iterator for SpanReader<F> {
     }
 }
 
-impl<F: File> SegmentCursor<F> {
+impl SegmentCursor {
     /// Creates a cursor at the first group of a segment. Also returns the segment's header.
     pub(in crate::storage) fn at_start(
-        file: F,
+        file: Box<dyn File>,
         path: String,
         storage_id: u128,
         segment: u64,
     ) -> Result<(Self, SegmentHeader), StoreError> {
-        let header = read_up_to(&file, 0, HEADER_BYTES as usize).ok();
+        let header = read_up_to(&*file, 0, HEADER_BYTES as usize).ok();
         let header = header.and_then(|bytes| SegmentHeader::decode(&bytes));
         let Some(header) = header.filter(|it| (it.storage_id, it.segment) == (storage_id, segment))
         else {
@@ -298,13 +295,15 @@ impl<F: File> SegmentCursor<F> {
             read = len;
             self.window_offset = self.offset / SECTOR_BYTES * SECTOR_BYTES;
             let from = (self.offset - self.window_offset) as usize;
-            self.window = read_up_to(&self.file, self.window_offset, from + len)?.into();
+            self.window = read_up_to(&*self.file, self.window_offset, from + len)?.into();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::storage::memory::{MemoryDisk, block_on};
     use crate::storage::{LogConfig, NodeMeta, open};
@@ -326,7 +325,7 @@ mod tests {
         let config =
             LogConfig { segment_bytes: 1 << 20, cached_entry_bytes: 0, ..LogConfig::default() };
         let read = block_on(async {
-            let (mut store, _) = open(disk.clone(), config).await?;
+            let (mut store, _) = open(Arc::new(disk.clone()), config).await?;
             store.save_meta(NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() }).await?;
             for entry in &written {
                 let commit = if entry.term == 1 { 4 } else { entry.index - 1 };
@@ -336,7 +335,7 @@ mod tests {
                 store.sync().await?;
                 store.write_seal().await.map_err(|_| StoreError::damaged(String::new(), 0, ""))?;
             }
-            let (store, recovered) = open(disk, config).await?;
+            let (store, recovered) = open(Arc::new(disk), config).await?;
             assert_eq!(recovered.entries.iter().collect::<Vec<_>>(), log[log.len() - 1..]);
             let batches: Vec<_> = store.entries(&recovered.span)?.collect::<Result<_, _>>()?;
             assert!(batches.len() > 1, "expected several batches");
@@ -360,7 +359,7 @@ mod tests {
             LogConfig { segment_bytes: 512, cached_entry_bytes: 0, ..LogConfig::default() };
         let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
         let disk = MemoryDisk::with_files(crate::storage::example_log_files(meta, config, entries));
-        let (store, recovered) = block_on(open(disk.clone(), config)).expect("open log");
+        let (store, recovered) = block_on(open(Arc::new(disk.clone()), config)).expect("open log");
         let (needed, ..) = *recovered.span.segments.get(3).expect("expected several segments");
         let mut entries = store.entries(&recovered.span).expect("open segments");
         let mut file = disk.open(&segment_name(needed)).expect("open segment");

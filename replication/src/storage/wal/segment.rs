@@ -48,8 +48,8 @@ const GROUP_SAMPLES_MIN: u64 = 8;
 const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
 
 /// An open write-ahead log, with the snapshots and metadata of its data directory.
-pub struct LogStore<D: Disk> {
-    pub(in crate::storage) disk: Arc<IsolatedDisk<D>>,
+pub struct LogStore {
+    pub(in crate::storage) disk: Arc<IsolatedDisk>,
     pub(in crate::storage) config: LogConfig,
     pub(in crate::storage) meta: NodeMeta,
     pub(in crate::storage) hard_state: HardState,
@@ -57,10 +57,10 @@ pub struct LogStore<D: Disk> {
     written_hard_state: HardState,
     /// All segments, oldest first; the last one is being written.
     pub(in crate::storage) segments: VecDeque<SegmentInfo>,
-    pub(in crate::storage) active: Option<ActiveSegment<D::File>>,
-    spare: SpareSegment<D::File>,
+    pub(in crate::storage) active: Option<ActiveSegment>,
+    spare: SpareSegment,
     /// `None` until the first segment is created.
-    end_file: Option<EndFile<D::File>>,
+    end_file: Option<EndFile>,
     /// The number of the last group written. `synced` is the last group known to be durable.
     pub(in crate::storage) group: u64,
     pub(in crate::storage) synced: u64,
@@ -101,8 +101,8 @@ pub(in crate::storage) struct SegmentInfo {
 }
 
 /// The segment being written.
-pub(in crate::storage) struct ActiveSegment<F> {
-    pub(in crate::storage) file: F,
+pub(in crate::storage) struct ActiveSegment {
+    pub(in crate::storage) file: Box<dyn File>,
     pub(in crate::storage) offset: u64,
     pub(in crate::storage) bytes: u64,
 }
@@ -137,9 +137,9 @@ pub(in crate::storage) fn segment_of(name: &str) -> Option<u64> {
 
 pub(in crate::storage) const SPARE_NAME: &str = "spare";
 
-impl<D: Disk> LogStore<D> {
+impl LogStore {
     /// Creates the background workers for this log and the channels to them.
-    pub fn create_workers(&self) -> (StorageWorkers<D>, WorkerHandle<D::File>) {
+    pub fn create_workers(&self) -> (StorageWorkers, WorkerHandle) {
         worker::create_workers(Arc::clone(&self.disk))
     }
 
@@ -154,16 +154,12 @@ impl<D: Disk> LogStore<D> {
 
     /// Returns a reader for committed entries that are on disk. It is valid until a snapshot is
     /// saved.
-    pub(super) fn reader(&self, range: EntryRange) -> Result<SpanReader<D::File>, StoreError> {
+    pub(super) fn reader(&self, range: EntryRange) -> Result<SpanReader, StoreError> {
         let span = LogSpan::from_segments(self.meta.storage_id, self.segments.iter(), range);
         SpanReader::new(&*self.disk, &span)
     }
 
-    pub(in crate::storage) fn new(
-        disk: IsolatedDisk<D>,
-        config: LogConfig,
-        meta: NodeMeta,
-    ) -> Self {
+    pub(in crate::storage) fn new(disk: IsolatedDisk, config: LogConfig, meta: NodeMeta) -> Self {
         let mut history = RetainedFiles::default();
         history.set_policy(HistoryPolicy { limits: config.history, ..HistoryPolicy::default() });
         Self {
@@ -360,7 +356,7 @@ impl<D: Disk> LogStore<D> {
 
     /// Returns a task that syncs the written groups in the background, or `None` if the file handle
     /// cannot be duplicated.
-    pub(in crate::storage) fn begin_sync(&mut self) -> Option<SyncerTask<D::File>> {
+    pub(in crate::storage) fn begin_sync(&mut self) -> Option<SyncerTask> {
         let file = self.active.as_ref()?.file.try_clone().ok()?;
         Some(SyncerTask::Sync(file, self.unsynced.begin(self.group)))
     }
@@ -492,7 +488,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Returns a spare segment of at least `bytes`, waiting for it or creating it if necessary.
-    async fn take_spare(&mut self, bytes: u64) -> Result<PreallocatedFile<D::File>, AppendError> {
+    async fn take_spare(&mut self, bytes: u64) -> Result<PreallocatedFile, AppendError> {
         let taken = match std::mem::replace(&mut self.spare, SpareSegment::None) {
             SpareSegment::None => None,
             SpareSegment::Ready(filled) => Some(filled),
@@ -513,8 +509,8 @@ impl<D: Disk> LogStore<D> {
     /// Handles the result of a preallocation. If the disk is full, removes the partial file.
     fn preallocated(
         &self,
-        preallocated: Result<PreallocatedFile<D::File>, StoreError>,
-    ) -> Result<PreallocatedFile<D::File>, AppendError> {
+        preallocated: Result<PreallocatedFile, StoreError>,
+    ) -> Result<PreallocatedFile, AppendError> {
         preallocated.map_err(|error| match AppendError::from(error) {
             AppendError::NoSpace => remove_if_exists(&*self.disk, SPARE_NAME)
                 .map_or_else(AppendError::Fatal, |()| AppendError::NoSpace),
@@ -524,13 +520,13 @@ impl<D: Disk> LogStore<D> {
 
     /// Returns whether the active segment is half full and no spare segment is being prepared yet.
     pub(super) fn needs_spare(&self) -> bool {
-        let is_half = |active: &ActiveSegment<_>| active.offset * 2 > active.bytes;
+        let is_half = |active: &ActiveSegment| active.offset * 2 > active.bytes;
         matches!(self.spare, SpareSegment::None) && self.active.as_ref().is_some_and(is_half)
     }
 
     /// Returns a task that preallocates the spare in the background, or `None` if the spare is
     /// already ready or being prepared.
-    pub(super) fn begin_spare(&mut self) -> Result<Option<SyncerTask<D::File>>, AppendError> {
+    pub(super) fn begin_spare(&mut self) -> Result<Option<SyncerTask>, AppendError> {
         if !matches!(self.spare, SpareSegment::None) {
             return Ok(None);
         }
@@ -546,7 +542,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Creates an empty spare file, if there is space for both the segment and the next snapshot.
-    fn create_spare(&mut self, bytes: u64) -> Result<Preallocation<D::File>, AppendError> {
+    fn create_spare(&mut self, bytes: u64) -> Result<Preallocation, AppendError> {
         let path = self.disk.describe(SPARE_NAME);
         let operation = || format!("prepare the next segment {path}");
         remove_if_exists(&*self.disk, SPARE_NAME)?;
@@ -560,7 +556,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Creates an empty spare file without checking the free space.
-    fn create_spare_file(&self, bytes: u64) -> Result<Preallocation<D::File>, StoreError> {
+    fn create_spare_file(&self, bytes: u64) -> Result<Preallocation, StoreError> {
         let path = self.disk.describe(SPARE_NAME);
         remove_if_exists(&*self.disk, SPARE_NAME)?;
         let file = self.disk.create(SPARE_NAME).context(|| format!("create {path}"))?;
@@ -596,7 +592,7 @@ impl<D: Disk> LogStore<D> {
     pub(in crate::storage) fn begin_snapshot(
         &self,
         meta: &SnapshotMeta,
-    ) -> Result<D::File, StoreError> {
+    ) -> Result<Box<dyn File>, StoreError> {
         snapshot::begin(&*self.disk, self.meta.storage_id, meta)
     }
 
@@ -619,7 +615,7 @@ impl<D: Disk> LogStore<D> {
 
     /// Opens the newest snapshot. If it is unreadable, it no longer counts as retained, and the
     /// next saved snapshot replaces it.
-    pub(super) fn open_snapshot(&mut self) -> Option<(SnapshotMeta, D::File)> {
+    pub(super) fn open_snapshot(&mut self) -> Option<(SnapshotMeta, Box<dyn File>)> {
         let index = self.snapshots.last()?.meta.index;
         let name = snapshot::name(index);
         let header = snapshot::load_header(&*self.disk, self.meta.storage_id, index);
@@ -638,7 +634,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     /// Returns a job that reads the newest snapshot, and the stream that receives its chunks.
-    pub(super) fn load_snapshot(&mut self) -> Option<(LoadJob<D::File>, SnapshotStream)> {
+    pub(super) fn load_snapshot(&mut self) -> Option<(LoadJob, SnapshotStream)> {
         let (meta, file) = self.open_snapshot()?;
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
         let (start_offset, offset_rx) = oneshot::channel();
@@ -663,7 +659,7 @@ impl<D: Disk> LogStore<D> {
     /// Queues a job that reads the newest snapshot, and returns the channel for its chunks. The
     /// chunks arrive only once the worker is running. Returns `None` if there is no snapshot or it
     /// cannot be opened.
-    pub fn restore(&mut self, worker: &WorkerHandle<D::File>) -> Option<mpsc::Receiver<Bytes>> {
+    pub fn restore(&mut self, worker: &WorkerHandle) -> Option<mpsc::Receiver<Bytes>> {
         let (load, SnapshotStream { start_offset, chunks, .. }) = self.load_snapshot()?;
         let _ = start_offset.send(0); // cannot fail: `load` holds the receiver
         worker.jobs.try_send(WorkerJob::Load(load)).ok()?;

@@ -10,58 +10,62 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::preallocate::{PreallocatedFile, Preallocation};
-use crate::ports::File;
+use crate::ports::{File, LocalBoxFuture};
 use crate::storage::StoreError;
 use crate::storage::snapshot::worker::WorkerEvent;
 
 /// A task that the log writer sends to the syncer. Each has its own result channel.
-pub(in crate::storage) enum SyncerTask<F> {
+pub(in crate::storage) enum SyncerTask {
     /// Makes all earlier writes durable.
-    Sync(F, oneshot::Sender<SyncResult>),
+    Sync(Box<dyn File>, oneshot::Sender<SyncResult>),
     /// Preallocates the next segment.
-    Preallocate(Preallocation<F>, oneshot::Sender<Result<PreallocatedFile<F>, StoreError>>),
+    Preallocate(Preallocation, oneshot::Sender<Result<PreallocatedFile, StoreError>>),
 }
 
 /// The result and duration of a sync.
 pub(super) type SyncResult = (io::Result<()>, Duration);
 
 /// The background worker that syncs the log and preallocates segments.
-pub struct Syncer<F> {
-    pub(in crate::storage) tasks: mpsc::Receiver<SyncerTask<F>>,
-    pub(in crate::storage) done: mpsc::Sender<WorkerEvent<F>>,
+pub struct Syncer {
+    pub(in crate::storage) tasks: mpsc::Receiver<SyncerTask>,
+    pub(in crate::storage) done: mpsc::Sender<WorkerEvent>,
 }
 
-impl<F: File> Syncer<F> {
+impl Syncer {
     /// Runs until the log writer exits. A sync takes priority over the next preallocation step.
-    pub async fn run(mut self) {
-        let mut filling = None;
-        loop {
-            let task = match &filling {
-                None => self.tasks.recv().await.ok_or(TryRecvError::Disconnected),
-                Some(_) => self.tasks.try_recv(),
-            };
-            match task {
-                Ok(SyncerTask::Sync(mut file, result_tx)) => {
-                    let started = Instant::now();
-                    let synced = file.sync().await;
-                    self.send_result(result_tx, (synced, started.elapsed()));
-                }
-                Ok(SyncerTask::Preallocate(fill, result_tx)) => filling = Some((fill, result_tx)),
-                Err(TryRecvError::Disconnected) => return,
-                Err(TryRecvError::Empty) => {
-                    let Some((mut fill, result_tx)) = filling.take() else { continue };
-                    match fill.step().await {
-                        Ok(false) => filling = Some((fill, result_tx)),
-                        Ok(true) => self.send_result(result_tx, Ok(fill.finish())),
-                        Err(error) => {
-                            drop(fill); // close the file first, so that removing it frees its space
-                            self.send_result(result_tx, Err(error));
-                        }
+    pub fn run(mut self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut filling = None;
+            loop {
+                let task = match &filling {
+                    None => self.tasks.recv().await.ok_or(TryRecvError::Disconnected),
+                    Some(_) => self.tasks.try_recv(),
+                };
+                match task {
+                    Ok(SyncerTask::Sync(mut file, result_tx)) => {
+                        let started = Instant::now();
+                        let synced = file.sync().await;
+                        self.send_result(result_tx, (synced, started.elapsed()));
                     }
-                    yield_now().await;
+                    Ok(SyncerTask::Preallocate(fill, result_tx)) => {
+                        filling = Some((fill, result_tx))
+                    }
+                    Err(TryRecvError::Disconnected) => return,
+                    Err(TryRecvError::Empty) => {
+                        let Some((mut fill, result_tx)) = filling.take() else { continue };
+                        match fill.step().await {
+                            Ok(false) => filling = Some((fill, result_tx)),
+                            Ok(true) => self.send_result(result_tx, Ok(fill.finish())),
+                            Err(error) => {
+                                drop(fill); // close the file first, so that removing it frees its space
+                                self.send_result(result_tx, Err(error));
+                            }
+                        }
+                        yield_now().await;
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Sends a task's result, and wakes the log writer in case it is not already waiting for that

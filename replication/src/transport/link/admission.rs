@@ -11,7 +11,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::{LinkContext, Links, PeerEvent};
 use crate::membership::Member;
 use crate::membership::bootstrap::{PeerClaim, PeerStatus};
-use crate::ports::Net;
 use crate::secret::{ClusterSecret, HOW_TO_PROVIDE, SecureRng};
 use crate::transport::auth::{self, AuthOutcome, Bootstrap, Challenge};
 use crate::transport::frame::invalid;
@@ -67,7 +66,7 @@ impl Admission {
     }
 }
 
-impl<N: Net> Links<N> {
+impl Links {
     /// Generates a secret. It takes effect only when it is passed to `set_secret`.
     pub(crate) fn generate_secret(&self) -> ClusterSecret {
         ClusterSecret::generate(&self.shared.admission.random)
@@ -81,7 +80,7 @@ impl<N: Net> Links<N> {
     }
 }
 
-impl<N: Net> LinkContext<N> {
+impl LinkContext {
     /// Fails unless the remote end of a dialled stream is `peer` and has the secret.
     pub(super) async fn authenticate_listener<S: AsyncRead + AsyncWrite + Unpin>(
         &self,

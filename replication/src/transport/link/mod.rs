@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,10 +30,10 @@ use super::frame::{
 use super::handshake::{
     HandshakeError, Hello, NodeIdentity, PartialSnapshot, StreamPurpose, Welcome,
 };
-use super::queue::{MonotonicClock, PeerQueue, PeerQueueReceiver};
+use super::queue::{PeerQueue, PeerQueueReceiver};
 use crate::membership::bootstrap::{PeerClaim, PeerStatus};
 use crate::membership::{Member, MemberList};
-use crate::ports::{Clock, Net};
+use crate::ports::{Clock, Listener, Net, Stream};
 use crate::secret::ClusterSecret;
 use crate::storage::IncomingSnapshot;
 use crate::types::SnapshotMeta;
@@ -143,8 +144,8 @@ pub enum PeerEvent {
 }
 
 /// State shared by all link tasks of a node.
-struct LinkContext<N: Net> {
-    net: N,
+struct LinkContext {
+    net: Box<dyn Net>,
     identity: RefCell<NodeIdentity>,
     admission: Admission,
     /// Notified when a peer connects to this node, so that the link to that peer skips its
@@ -161,7 +162,7 @@ struct LinkContext<N: Net> {
     events: mpsc::Sender<PeerEvent>,
     /// Warnings that have already been logged.
     logged: RefCell<BTreeSet<String>>,
-    monotonic: MonotonicClock,
+    clock: Arc<dyn Clock>,
 }
 
 /// The outgoing link to one peer. Dropping it stops its task.
@@ -177,23 +178,23 @@ impl Drop for PeerLink {
 }
 
 /// All links of one node.
-pub struct Links<N: Net> {
-    shared: Rc<LinkContext<N>>,
+pub struct Links {
+    shared: Rc<LinkContext>,
     peers: BTreeMap<u64, PeerLink>,
     accept_task: Option<JoinHandle<()>>,
     /// Outgoing snapshot transfers.
     transfers: RefCell<OutgoingSnapshots>,
 }
 
-impl<N: Net> Links<N> {
+impl Links {
     /// Starts accepting peers on `listener`. Must be called inside a `LocalSet`. `clock` must be
     /// the clock that drives log time.
     pub fn start(
-        net: N,
-        clock: impl Clock,
+        net: Box<dyn Net>,
+        clock: Arc<dyn Clock>,
         identity: NodeIdentity,
         admission: Admission,
-        listener: Option<N::Listener>,
+        listener: Option<Box<dyn Listener>>,
         events: mpsc::Sender<PeerEvent>,
     ) -> Self {
         let shared = Rc::new(LinkContext {
@@ -207,7 +208,7 @@ impl<N: Net> Links<N> {
             snapshot_retries: RefCell::default(),
             events,
             logged: RefCell::default(),
-            monotonic: Rc::new(move || clock.monotonic()),
+            clock,
         });
         let accept_task =
             listener.map(|listener| spawn_local(accept(Rc::clone(&shared), listener)));
@@ -220,7 +221,7 @@ impl<N: Net> Links<N> {
         for peer in peers {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
-                let (queue, outgoing) = PeerQueue::new(peer.clone(), Rc::clone(&shared.monotonic));
+                let (queue, outgoing) = PeerQueue::new(peer.clone(), Arc::clone(&shared.clock));
                 PeerLink { queue, dial_task: spawn_local(dial(Rc::clone(shared), peer, outgoing)) }
             });
         }
@@ -279,17 +280,17 @@ impl<N: Net> Links<N> {
     }
 }
 
-impl<N: Net> Drop for Links<N> {
+impl Drop for Links {
     fn drop(&mut self) {
         self.accept_task.iter().for_each(JoinHandle::abort);
     }
 }
 
 /// Accepts streams from peers. Aborting this task closes them all.
-async fn accept<N: Net>(shared: Rc<LinkContext<N>>, mut listener: N::Listener) {
+async fn accept(shared: Rc<LinkContext>, mut listener: Box<dyn Listener>) {
     let mut streams = JoinSet::new();
     loop {
-        let accepted = shared.net.accept(&mut listener).await;
+        let accepted = listener.accept().await;
         while streams.try_join_next().is_some() {}
         match accepted {
             Ok(_) if streams.len() >= STREAMS_MAX => {}
@@ -313,7 +314,7 @@ async fn accept<N: Net>(shared: Rc<LinkContext<N>>, mut listener: N::Listener) {
 }
 
 /// Serves an accepted stream until it closes.
-async fn receive<N: Net>(shared: &LinkContext<N>, stream: N::Stream) -> io::Result<()> {
+async fn receive(shared: &LinkContext, stream: Box<dyn Stream>) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
     shared.authenticate_dialer(&mut stream).await?;
     let hello = Hello::from_bytes(read_handshake(&mut stream).await?);
@@ -386,7 +387,7 @@ async fn read_handshake<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Byte
 }
 
 /// Maintains the link to one peer until the driver stops.
-async fn dial<N: Net>(shared: Rc<LinkContext<N>>, peer: Member, mut outgoing: PeerQueueReceiver) {
+async fn dial(shared: Rc<LinkContext>, peer: Member, mut outgoing: PeerQueueReceiver) {
     let mut backoff = RECONNECT_MIN;
     loop {
         match connect(&shared, &peer, StreamPurpose::Messages).await {
@@ -428,11 +429,11 @@ struct EstablishedStream<S> {
 }
 
 /// Connects to a peer, authenticates it and performs the handshake.
-async fn connect<N: Net>(
-    shared: &LinkContext<N>,
+async fn connect(
+    shared: &LinkContext,
     peer: &Member,
     purpose: StreamPurpose,
-) -> io::Result<EstablishedStream<N::Stream>> {
+) -> io::Result<EstablishedStream<Box<dyn Stream>>> {
     let mut stream =
         with_timeout(CONNECT_TIMEOUT, shared.net.connect(&peer.host, peer.port)).await?;
     shared.authenticate_listener(&mut stream, peer).await?;
@@ -532,7 +533,7 @@ async fn read_pongs<S: AsyncRead + AsyncWrite>(mut reader: ReadHalf<S>, echo_us:
     }
 }
 
-impl<N: Net> LinkContext<N> {
+impl LinkContext {
     /// Sends an event to the driver. Fails if the driver has stopped, which closes the stream.
     async fn emit(&self, event: PeerEvent) -> io::Result<()> {
         self.events.send(event).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -540,7 +541,7 @@ impl<N: Net> LinkContext<N> {
 
     /// Returns the body of a pong: the local monotonic clock in microseconds.
     fn clock_reading(&self) -> [u8; 8] {
-        let micros = u64::try_from((self.monotonic)().as_micros()).unwrap_or(0);
+        let micros = u64::try_from(self.clock.monotonic().as_micros()).unwrap_or(0);
         micros.to_le_bytes()
     }
 

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
 use crate::membership::{Member, MemberList, Membership};
-use crate::ports::Net;
+use crate::ports::Stream;
 use crate::storage::{CHUNKS_MAX, IncomingChunk, IncomingSnapshot, ReceiveOutcome, SnapshotStream};
 use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameDecoder, invalid};
 use crate::transport::handshake::{PartialSnapshot, StreamPurpose};
@@ -213,7 +213,7 @@ pub(super) struct RetryState {
     logged_at: Instant,
 }
 
-impl<N: Net> Links<N> {
+impl Links {
     /// Streams a snapshot to a peer and reports the result with `PeerEvent::SnapshotSent`. Returns
     /// `false` if there is no link to the receiver. An earlier transfer to the same peer is aborted
     /// silently, because its report would be mistaken for the result of this transfer.
@@ -248,7 +248,7 @@ impl<N: Net> Links<N> {
     }
 }
 
-impl<N: Net> LinkContext<N> {
+impl LinkContext {
     /// Records a peer's progress, and resets the backoff if the peer has received more data.
     fn record_progress(&self, to: u64, received_bytes: u64) {
         if let Some(retry) = self.snapshot_retries.borrow_mut().get_mut(&to) {
@@ -290,7 +290,7 @@ impl<N: Net> LinkContext<N> {
     pub(super) async fn receive_snapshot(
         &self,
         peer: u64,
-        mut stream: BufReader<N::Stream>,
+        mut stream: BufReader<Box<dyn Stream>>,
     ) -> io::Result<()> {
         let header = frame::read(&mut stream, FRAME_BYTES_MAX, SNAPSHOT_TIMEOUT).await?;
         let head = SnapshotStreamHeader::decode(header)
@@ -334,7 +334,7 @@ impl<N: Net> LinkContext<N> {
     async fn receive_state(
         &self,
         number: u64,
-        stream: &mut BufReader<N::Stream>,
+        stream: &mut BufReader<Box<dyn Stream>>,
     ) -> io::Result<ReceiveOutcome> {
         let (mut decoder, mut keepalive) = (FrameDecoder::default(), Keepalive::new());
         loop {
@@ -393,8 +393,8 @@ impl Keepalive {
     }
 }
 
-async fn transfer<N: Net>(
-    shared: &LinkContext<N>,
+async fn transfer(
+    shared: &LinkContext,
     peer: &Member,
     message: RaftMessage,
     SnapshotStream { meta, start_offset, mut chunks, rejected }: SnapshotStream,

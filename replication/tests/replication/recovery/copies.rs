@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_replication::ports::{Disk, File};
 use steadfast_replication::storage::Recovered;
-use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk, MemoryFile};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::types::{HardState, LogEntry};
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ type Archive = BTreeMap<String, Vec<u8>>;
 /// when it was opened.
 struct OpenFile {
     name: String,
-    file: MemoryFile,
+    file: Box<dyn File>,
     bytes: Vec<u8>,
     length: usize,
 }

@@ -53,7 +53,7 @@ async fn record_flush(harness: &mut LogHarness, index: u64) {
     harness.send(LogRequest::RecordDigests(RecordedDigests { state: None, flush })).await;
 }
 
-fn reader(disk: &MemoryDisk) -> HistoryReader<'_, MemoryDisk> {
+fn reader(disk: &MemoryDisk) -> HistoryReader<'_> {
     HistoryReader::open(disk).expect("the disk is readable").expect("the disk has data")
 }
 

@@ -2,6 +2,7 @@
 //! find after a crash.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -194,7 +195,7 @@ impl LogHarness {
         disk: MemoryDisk,
         config: LogConfig,
     ) -> Result<(Self, Recovered), StoreError> {
-        let (mut store, mut recovered) = open(disk.clone(), config).await?;
+        let (mut store, mut recovered) = open(Arc::new(disk.clone()), config).await?;
         load_uncached_entries(&store, &mut recovered)?;
         let incarnation = recovered.meta.as_ref().map_or(0, |meta| meta.incarnation) + 1;
         store.save_meta(meta(incarnation)).await?;
@@ -456,14 +457,14 @@ pub(crate) async fn open_and_recover(
     disk: MemoryDisk,
     config: LogConfig,
 ) -> Result<Recovered, StoreError> {
-    let (store, mut recovered) = open(disk, config).await?;
+    let (store, mut recovered) = open(Arc::new(disk), config).await?;
     load_uncached_entries(&store, &mut recovered)?;
     Ok(recovered)
 }
 
 /// Reads the entries that recovery left on disk, and inserts them before the cached ones.
 pub(crate) fn load_uncached_entries(
-    store: &LogStore<MemoryDisk>,
+    store: &LogStore,
     recovered: &mut Recovered,
 ) -> Result<(), StoreError> {
     let span = std::mem::take(&mut recovered.span);

@@ -1,6 +1,8 @@
 //! `Salvage` finds the last good entry of a damaged log, and never reports an incomplete log as
 //! complete. `create` is atomic.
 
+use std::sync::Arc;
+
 use prost::Message as _;
 use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::{EntryId, Salvage, create, example_log_files};
@@ -10,14 +12,14 @@ use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 use super::log_harness::state_bytes;
 use super::*;
 
-fn salvage(files: BTreeMap<String, Vec<u8>>) -> Salvage<MemoryDisk> {
-    Salvage::read(from_files(files))
+fn salvage(files: BTreeMap<String, Vec<u8>>) -> Salvage {
+    Salvage::read(Arc::new(from_files(files)))
         .expect("directory should be readable")
         .expect("directory should hold data")
 }
 
 /// Checks that every salvageable state is part of the true log, and returns the last position.
-fn check_against(log: &Salvage<MemoryDisk>, truth: &LogState) -> EntryId {
+fn check_against(log: &Salvage, truth: &LogState) -> EntryId {
     for range in log.ranges() {
         let (start, end) = range.into_inner();
         let state: Result<Vec<_>, _> = log.snapshot(start).collect();
@@ -157,7 +159,8 @@ fn a_quarantined_log_is_read() {
             damage: steadfast_replication::storage::DamagePolicy::Quarantine,
             ..SMALL_SEGMENTS
         };
-        let (_, recovered) = open(disk.clone(), config).await.expect("the log should start empty");
+        let (_, recovered) =
+            open(Arc::new(disk.clone()), config).await.expect("the log should start empty");
         assert!(recovered.snapshot.is_none());
         let log = salvage(disk.files());
         assert_eq!(check_against(&log, harness.current()), last_of(harness.current()));
@@ -175,7 +178,9 @@ fn an_interrupted_creation_never_starts() {
         for operation in 1.. {
             let disk = MemoryDisk::default().with_creation_times(1);
             disk.fail_at(operation, InjectedFailure::Crash);
-            let is_done = create(disk.clone(), SMALL_SEGMENTS, 5, (9, 0), state()).await.is_ok();
+            let is_done = create(Arc::new(disk.clone()), SMALL_SEGMENTS, 5, (9, 0), &mut state())
+                .await
+                .is_ok();
             for keeps in [false, true] {
                 let after = disk.after_power_cut(|| keeps);
                 let is_empty = after.files().is_empty();

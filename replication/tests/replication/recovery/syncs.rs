@@ -1,6 +1,7 @@
 //! Tests of when data becomes durable in the fsync modes that acknowledge a write before syncing
 //! it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::storage::memory::MemoryDisk;
@@ -182,8 +183,9 @@ fn large_groups_skip_zero_fill() {
 fn a_log_does_not_outlive_its_workers() {
     run(async {
         for syncer_is_lost in [false, true] {
-            let (mut store, _) =
-                open(MemoryDisk::default(), SMALL_SEGMENTS).await.expect("a new log should open");
+            let (mut store, _) = open(Arc::new(MemoryDisk::default()), SMALL_SEGMENTS)
+                .await
+                .expect("a new log should open");
             store.save_meta(meta(1)).await.expect("write should succeed");
             let (StorageWorkers { snapshots, syncer }, link) = store.create_workers();
             if syncer_is_lost {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use steadfast_replication::membership::Membership;
+use steadfast_replication::ports::Stream;
 use steadfast_replication::storage::{CHUNKS_MAX, SnapshotStream};
 use steadfast_replication::transport::frame::{self, FRAME_BYTES_MAX};
 use steadfast_replication::transport::{Links, PeerEvent, StreamPurpose};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::log::receive_snapshots;
 use super::{TIMEOUT, handshake, identity, linked, links};
-use crate::harness::{MemoryNet, MemoryStream, run};
+use crate::harness::{MemoryNet, run};
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -48,10 +49,7 @@ fn snapshot_of(voters: &[u64], index: u64, chunk_count: u8) -> TestSnapshot {
 /// Sends a snapshot from the offset that the receiver requests. The task returns whether the
 /// receiver rejected the snapshot as corrupted. After a rejection, the task sleeps for a few
 /// seconds to simulate verifying the file.
-fn send(
-    links: &Links<MemoryNet>,
-    TestSnapshot { state, meta, message }: &TestSnapshot,
-) -> JoinHandle<bool> {
+fn send(links: &Links, TestSnapshot { state, meta, message }: &TestSnapshot) -> JoinHandle<bool> {
     let (start_offset, offset_rx) = oneshot::channel();
     let (rejected, is_rejected) = oneshot::channel();
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -192,7 +190,7 @@ async fn send_legacy(
     net: &MemoryNet,
     TestSnapshot { meta, message, .. }: &TestSnapshot,
     state: &[u8],
-) -> MemoryStream {
+) -> Box<dyn Stream> {
     let (mut stream, _) = handshake(net, &identity(2).hello(1, StreamPurpose::Snapshot)).await;
     let header = LegacyHeader {
         message: Some(message.clone()),

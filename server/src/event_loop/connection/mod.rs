@@ -486,7 +486,7 @@ mod tests {
         let (requests, _) = mpsc::channel(1);
         let origin = Origin { node: 1, incarnation: 1 };
         let (config, status) = (Config::default(), Arc::new(Status::default()));
-        let env = Env::new(config, SystemClock, Rc::new(()));
+        let env = Env::new(config, Arc::new(SystemClock), Rc::new(()));
         let raft = RaftHandle::new(&env, status, requests, origin);
         let mut event_loop = EventLoop::new(env, raft, Rc::new(()), None);
         // only small requests are accepted during startup

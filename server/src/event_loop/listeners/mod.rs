@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_replication::ports::Net;
 use tokio::time::sleep;
 
 pub(crate) use self::set::spawn;
@@ -82,7 +81,7 @@ pub(crate) struct ListenerKind {
 
 impl ListenerKind {
     /// Sets the socket options of an accepted stream, and returns its endpoints.
-    pub(crate) fn prepare<N: Net>(
+    pub(crate) fn prepare<N: Listeners>(
         &self,
         net: &N,
         stream: &N::Stream,

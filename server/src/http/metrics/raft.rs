@@ -15,7 +15,7 @@ pub(in crate::http) fn add_status(
     families: &mut MetricFamilies,
     node: u64,
     status: &Status,
-    clock: &impl Clock,
+    clock: &dyn Clock,
 ) {
     add_role_and_members(families, node, status);
     add_state_health(families, status);
@@ -35,7 +35,7 @@ pub(in crate::http) fn add_status(
 }
 
 /// Adds the term, the leader, and this node's progress in the log.
-fn add_raft_state(families: &mut MetricFamilies, status: &Status, clock: &impl Clock) {
+fn add_raft_state(families: &mut MetricFamilies, status: &Status, clock: &dyn Clock) {
     let has_leader = status.leader_id() != 0;
     for (name, help, value) in [
         ("steadfast_raft_term", "Current Raft term", status.term() as f64),

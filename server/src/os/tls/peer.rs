@@ -2,11 +2,11 @@
 //! CA, and the listener's certificate must also match the dialled host.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use steadfast_replication::ports::Net;
+use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConnection, ServerConne
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificates::Credentials;
-use crate::os::net::{self, TokioNet};
+use crate::os::net;
 
 /// The TLS send buffer limit. It is small because the link's timeout applies to flushing the whole
 /// buffer.
@@ -40,14 +40,11 @@ impl PeerNet {
     }
 }
 
-/// A stream between nodes. An accepted stream performs its handshake on first use, so that it does
-/// not block the accept loop.
-pub struct PeerStream(PeerStreamState);
-
-enum PeerStreamState {
-    Plain(TcpStream),
+/// A TLS stream between nodes. An accepted stream performs its handshake on first use, so that it
+/// does not block the accept loop.
+enum PeerTlsStream {
     Accepting(Box<Accept<TcpStream>>),
-    Tls(Box<TlsStream<TcpStream>>),
+    Open(Box<TlsStream<TcpStream>>),
     Failed,
 }
 
@@ -76,72 +73,80 @@ fn classify_error(error: io::Error) -> io::Error {
 }
 
 impl Net for PeerNet {
-    type Stream = PeerStream;
-    type Listener = TcpListener;
-
-    async fn bind(&self, host: &str, port: u16) -> io::Result<TcpListener> {
-        TokioNet.bind(host, port).await
+    fn bind<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let listener = net::listen_tcp(host, port).await?;
+            Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
+        })
     }
 
-    async fn accept(&self, listener: &mut TcpListener) -> io::Result<(PeerStream, SocketAddr)> {
-        let (stream, address) = TokioNet.accept(listener).await?;
-        let state = match self.tls() {
-            None => PeerStreamState::Plain(stream),
-            Some((acceptor, _)) => {
-                let limit_buffer = |session: &mut ServerConnection| {
-                    session.set_buffer_limit(Some(SESSION_BYTES_MAX));
-                };
-                PeerStreamState::Accepting(Box::new(acceptor.accept_with(stream, limit_buffer)))
-            }
-        };
-        Ok((PeerStream(state), address))
-    }
-
-    async fn connect(&self, host: &str, port: u16) -> io::Result<PeerStream> {
-        let stream = net::connect(host, port, self.source).await?;
-        let Some((_, connector)) = self.tls() else {
-            return Ok(PeerStream(PeerStreamState::Plain(stream)));
-        };
-        let name = ServerName::try_from(host.to_owned()).map_err(untrusted)?;
-        let limit_buffer =
-            |session: &mut ClientConnection| session.set_buffer_limit(Some(SESSION_BYTES_MAX));
-        match connector.connect_with(name, stream, limit_buffer).await {
-            Ok(stream) => Ok(PeerStream(PeerStreamState::Tls(Box::new(stream.into())))),
-            Err(error) => Err(match error.kind() {
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                    untrusted("it closed the connection; does it run with --tls-cluster yes?")
-                }
-                _ => classify_error(error),
-            }),
-        }
-    }
-}
-
-/// A readable and writable stream.
-trait Duplex: AsyncRead + AsyncWrite + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Duplex for S {}
-
-impl PeerStream {
-    /// Drives the handshake, and returns the stream once it is complete.
-    fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut dyn Duplex>> {
-        if let PeerStreamState::Accepting(accept) = &mut self.0 {
-            let result = ready!(Pin::new(&mut **accept).poll(context));
-            self.0 = PeerStreamState::Failed;
-            let stream = result.map_err(classify_error)?;
-            self.0 = PeerStreamState::Tls(Box::new(stream.into()));
-        }
-        Poll::Ready(match &mut self.0 {
-            PeerStreamState::Plain(stream) => Ok(stream),
-            PeerStreamState::Tls(stream) => Ok(&mut **stream),
-            PeerStreamState::Accepting(_) | PeerStreamState::Failed => {
-                Err(io::ErrorKind::NotConnected.into())
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let stream = net::connect(host, port, self.source).await?;
+            let Some((_, connector)) = self.tls() else {
+                return Ok(Box::new(stream) as _);
+            };
+            let name = ServerName::try_from(host.to_owned()).map_err(untrusted)?;
+            let limit_buffer =
+                |session: &mut ClientConnection| session.set_buffer_limit(Some(SESSION_BYTES_MAX));
+            match connector.connect_with(name, stream, limit_buffer).await {
+                Ok(stream) => Ok(Box::new(PeerTlsStream::Open(Box::new(stream.into()))) as _),
+                Err(error) => Err(match error.kind() {
+                    io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+                        untrusted("it closed the connection; does it run with --tls-cluster yes?")
+                    }
+                    _ => classify_error(error),
+                }),
             }
         })
     }
 }
 
-impl AsyncRead for PeerStream {
+struct PeerListener {
+    listener: TcpListener,
+    net: PeerNet,
+}
+
+impl Listener for PeerListener {
+    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+        Box::pin(async move {
+            let (stream, address) = net::accept(&self.listener).await?;
+            let Some((acceptor, _)) = self.net.tls() else {
+                return Ok((Box::new(stream) as _, address));
+            };
+            let limit_buffer =
+                |session: &mut ServerConnection| session.set_buffer_limit(Some(SESSION_BYTES_MAX));
+            let handshake = Box::new(acceptor.accept_with(stream, limit_buffer));
+            Ok((Box::new(PeerTlsStream::Accepting(handshake)) as _, address))
+        })
+    }
+}
+
+impl PeerTlsStream {
+    /// Drives the handshake, and returns the stream once it is complete.
+    fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TcpStream>>> {
+        if let Self::Accepting(accept) = self {
+            let result = ready!(Pin::new(&mut **accept).poll(context));
+            *self = Self::Failed;
+            let stream = result.map_err(classify_error)?;
+            *self = Self::Open(Box::new(stream.into()));
+        }
+        Poll::Ready(match self {
+            Self::Open(stream) => Ok(&mut **stream),
+            Self::Accepting(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
+        })
+    }
+}
+
+impl AsyncRead for PeerTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -153,7 +158,7 @@ impl AsyncRead for PeerStream {
     }
 }
 
-impl AsyncWrite for PeerStream {
+impl AsyncWrite for PeerTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

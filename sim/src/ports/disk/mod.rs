@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use steadfast_replication::ports;
+use steadfast_replication::ports::LocalBoxFuture;
 
 use crate::base::heap;
 use crate::base::rng::SimRng;
@@ -445,21 +446,19 @@ impl SimDisk {
         self.kill_if_reached(&mut *self.lock_if_alive()?, kill_at, IoPhase::During)
     }
 
-    fn file(&self, inode: u64) -> SimFile {
-        SimFile { disk: self.clone(), inode }
+    fn file(&self, inode: u64) -> Box<dyn ports::File> {
+        Box::new(SimFile { disk: self.clone(), inode })
     }
 }
 
 impl ports::Disk for SimDisk {
-    type File = SimFile;
-
-    fn open(&self, name: &str) -> io::Result<SimFile> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
         let opened =
             self.run_instant(IoKind::Open, IoTarget::Name(name), (0, 0), |disk| disk.open(name));
         opened.map(|inode| self.file(inode))
     }
 
-    fn create(&self, name: &str) -> io::Result<SimFile> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
         let created = self
             .run_instant(IoKind::Create, IoTarget::Name(name), (0, 0), |disk| disk.create(name));
         created.map(|inode| self.file(inode))
@@ -486,21 +485,23 @@ impl ports::Disk for SimDisk {
     }
 
     /// After a failure the operations stay pending, because the file system journal retries them.
-    async fn sync_directory(&self) -> io::Result<()> {
-        let (before, mut kill_at) = {
-            let _owner = heap::untracked();
-            let (image, pending_kill) =
-                self.begin(IoKind::SyncDirectory, IoTarget::Name(""), 0, 0)?;
-            (image.operations, pending_kill)
-        };
-        self.wait_for_sync(&mut kill_at).await?;
-        let mut image = self.lock_if_alive()?;
-        let outcome = image.sync_outcome();
-        if let Ok(true) = outcome {
-            image.end_sync_directory(before);
-        }
-        self.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
-        outcome.map(drop)
+    fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (before, mut kill_at) = {
+                let _owner = heap::untracked();
+                let (image, pending_kill) =
+                    self.begin(IoKind::SyncDirectory, IoTarget::Name(""), 0, 0)?;
+                (image.operations, pending_kill)
+            };
+            self.wait_for_sync(&mut kill_at).await?;
+            let mut image = self.lock_if_alive()?;
+            let outcome = image.sync_outcome();
+            if let Ok(true) = outcome {
+                image.end_sync_directory(before);
+            }
+            self.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
+            outcome.map(drop)
+        })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -519,7 +520,7 @@ impl ports::Disk for SimDisk {
 
 /// An open file.
 #[derive(Debug)]
-pub struct SimFile {
+struct SimFile {
     disk: SimDisk,
     inode: u64,
 }
@@ -536,7 +537,7 @@ impl Drop for SimFile {
 }
 
 impl ports::File for SimFile {
-    fn try_clone(&self) -> io::Result<Self> {
+    fn try_clone(&self) -> io::Result<Box<dyn ports::File>> {
         self.disk.lock_if_alive()?.inode(self.inode).handles += 1;
         Ok(self.disk.file(self.inode))
     }
@@ -569,24 +570,26 @@ impl ports::File for SimFile {
         })
     }
 
-    async fn sync(&mut self) -> io::Result<()> {
-        let (pending, mut kill_at) = {
-            let (mut image, pending_kill) =
-                self.disk.begin(IoKind::Sync, IoTarget::Inode(self.inode), 0, 0)?;
+    fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (pending, mut kill_at) = {
+                let (mut image, pending_kill) =
+                    self.disk.begin(IoKind::Sync, IoTarget::Inode(self.inode), 0, 0)?;
+                let _owner = heap::untracked();
+                (image.inode(self.inode).begin_sync(), pending_kill)
+            };
+            self.disk.wait_for_sync(&mut kill_at).await?;
             let _owner = heap::untracked();
-            (image.inode(self.inode).begin_sync(), pending_kill)
-        };
-        self.disk.wait_for_sync(&mut kill_at).await?;
-        let _owner = heap::untracked();
-        let mut image = self.disk.lock_if_alive()?;
-        let outcome = image.sync_outcome();
-        match outcome {
-            Ok(true) => image.inode(self.inode).end_sync(pending),
-            Ok(false) => {}
-            Err(_) => image.inode(self.inode).fail_sync(&pending),
-        }
-        self.disk.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
-        outcome.map(drop)
+            let mut image = self.disk.lock_if_alive()?;
+            let outcome = image.sync_outcome();
+            match outcome {
+                Ok(true) => image.inode(self.inode).end_sync(pending),
+                Ok(false) => {}
+                Err(_) => image.inode(self.inode).fail_sync(&pending),
+            }
+            self.disk.kill_if_reached(&mut image, &mut kill_at, IoPhase::After)?;
+            outcome.map(drop)
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the simulated disk: durability, injected faults and triggers.
 
 use super::*;
-use ports::{Disk as _, File as _};
+use ports::{Disk as _, File};
 use std::future::Future;
 use std::task::{Context, Poll, Waker};
 
@@ -83,10 +83,11 @@ fn sync_covers_only_data_written_before_it_began() {
     let mut file = disk.create("a").expect("create succeeds");
     poll_once(disk.sync_directory()).expect("sync succeeds");
     file.write_at(&[1; 1024], 0).expect("the disk has space");
-    let pending = image.lock().inode(file.inode).begin_sync();
+    let inode = image.lock().names["a"];
+    let pending = image.lock().inode(inode).begin_sync();
     let early = image.copy();
     file.write_at(&[2; 512], 512).expect("the disk has space");
-    image.lock().inode(file.inode).end_sync(pending);
+    image.lock().inode(inode).end_sync(pending);
     early.lock().lose_unsynced();
     assert_eq!(read_file(&early.mount(), "a"), b"");
     let mut kept = BTreeSet::new();
@@ -115,7 +116,7 @@ fn full_disk_rejects_growth() {
 }
 
 /// Creates a disk with one durable file, `log-1`, of three sectors.
-fn disk_with_synced_file() -> (SharedDiskImage, SimDisk, SimFile) {
+fn disk_with_synced_file() -> (SharedDiskImage, SimDisk, Box<dyn File>) {
     let image = SharedDiskImage::default();
     let disk = image.mount();
     let mut file = disk.create("log-1").expect("create succeeds");
@@ -192,7 +193,7 @@ fn misdirected_write_overwrites_other_data() {
     other.write_at(&[5; 600], 0).expect("the disk has space");
     poll_once(other.sync()).expect("sync succeeds");
     poll_once(disk.sync_directory()).expect("sync succeeds");
-    let misdirect = |misdirection, file: &mut SimFile| {
+    let misdirect = |misdirection, file: &mut Box<dyn File>| {
         image.lock().faults.misdirect_next = Some(misdirection);
         file.write_at(&[2; 512], 512).expect("the write reports success");
         image.lock().lose_unsynced();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-use steadfast_replication::ports::Net;
+use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
 use steadfast_server::ports::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
@@ -54,7 +54,7 @@ pub struct NodeEnvironment {
     pub tap: Option<Arc<dyn Tap>>,
 }
 
-/// An implementation of `Net` on top of turmoil.
+/// The networks for peers and for clients, on top of turmoil.
 #[derive(Clone)]
 pub struct TurmoilNet {
     persistence: Arc<dyn Tap>,
@@ -102,7 +102,8 @@ impl TurmoilNet {
     }
 }
 
-impl Net for TurmoilNet {
+/// Clients connect only by TCP.
+impl Listeners for TurmoilNet {
     type Stream = WatchedStream;
     type Listener = TcpListener;
 
@@ -120,21 +121,52 @@ impl Net for TurmoilNet {
         let reads_until_panic = self.reads_until_panic;
         Ok((WatchedStream { inner, monitor, window, reads_until_panic }, address))
     }
+}
 
-    async fn connect(&self, host: &str, port: u16) -> io::Result<WatchedStream> {
-        let stream = self.while_alive(TcpStream::connect((host, port))).await?;
-        let is_peer = port == PEER_PORT;
-        let NodeEnvironment { node, tap, .. } = &self.environment;
-        let monitor = is_peer.then(|| {
-            StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())
-        });
-        let inner = self.stream(stream, is_peer);
-        Ok(WatchedStream { inner, monitor, window: None, reads_until_panic: None })
+impl Net for TurmoilNet {
+    fn bind<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let listener = Listeners::bind(self, host, port).await?;
+            Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
+        })
+    }
+
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let stream = self.while_alive(TcpStream::connect((host, port))).await?;
+            let is_peer = port == PEER_PORT;
+            let NodeEnvironment { node, tap, .. } = &self.environment;
+            let monitor = is_peer.then(|| {
+                StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())
+            });
+            let inner = self.stream(stream, is_peer);
+            let stream = WatchedStream { inner, monitor, window: None, reads_until_panic: None };
+            Ok(Box::new(stream) as _)
+        })
     }
 }
 
-/// Clients connect only by TCP.
-impl Listeners for TurmoilNet {}
+struct PeerListener {
+    listener: TcpListener,
+    net: TurmoilNet,
+}
+
+impl Listener for PeerListener {
+    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+        Box::pin(async move {
+            let (stream, address) = self.net.accept(&mut self.listener).await?;
+            Ok((Box::new(stream) as _, address))
+        })
+    }
+}
 
 /// A simulated TCP stream with fault injection, frame monitoring and flow control.
 pub struct WatchedStream {

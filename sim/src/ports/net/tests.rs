@@ -55,7 +55,7 @@ fn echo_network(seed: u64) -> EchoNetwork {
     sim.host("n1", move || {
         let net = net(&first, 1);
         async move {
-            let mut listener = net.bind("n1", PEER_PORT).await?;
+            let mut listener = Listeners::bind(&net, "n1", PEER_PORT).await?;
             loop {
                 let (mut stream, _) = net.accept(&mut listener).await?;
                 while let Ok(body) = frame::read(&mut stream, 1 << 20, TIMEOUT).await {
@@ -161,7 +161,7 @@ fn slow_client_causes_backpressure() {
         let (net, counted, host_ended) =
             (net(&NodeEnvironment::default(), 1), Rc::clone(&counted), Rc::clone(&ended_flag));
         async move {
-            let mut listener = net.bind("n1", CLIENT_PORT).await?;
+            let mut listener = Listeners::bind(&net, "n1", CLIENT_PORT).await?;
             let (mut stream, _) = net.accept(&mut listener).await?;
             while let Ok(count) = stream.write(&[7; 10_000]).await {
                 counted.set(counted.get() + count);

@@ -17,7 +17,7 @@ pub(super) struct PendingPurge {
     group: u64,
 }
 
-impl<D: Disk> LogWriter<D> {
+impl LogWriter {
     /// Removes the files that the retained snapshots make obsolete, or adds them to the history. If
     /// `newest_only` is set, retains only the newest snapshot.
     pub(super) async fn compact(

@@ -24,7 +24,7 @@ use history_jobs::PendingPurge;
 use super::reader::SpanReader;
 use super::segment::{AppendError, LogStore};
 use super::syncer::SyncerTask;
-use crate::ports::Disk;
+use crate::ports::LocalBoxFuture;
 use crate::storage::dir::obsolete::ObsoleteFiles;
 use crate::storage::scrub::ScrubTarget;
 use crate::storage::snapshot::worker::{self, WorkerEvent, WorkerHandle, WorkerJob};
@@ -60,15 +60,15 @@ struct PendingSave {
     group: u64,
 }
 
-struct LogWriter<D: Disk> {
-    store: LogStore<D>,
+struct LogWriter {
+    store: LogStore,
     done: mpsc::Sender<LogEvent>,
-    worker: WorkerHandle<D::File>,
+    worker: WorkerHandle,
     /// Checks the writes that the driver requests.
     accepted: WriteOrder,
     saving: Option<PendingSave>,
     /// Cached readers for peers that are far behind.
-    readers: VecDeque<SpanReader<D::File>>,
+    readers: VecDeque<SpanReader>,
     /// The number of local snapshots started.
     saves: u64,
     /// The number of incoming snapshots started.
@@ -101,59 +101,61 @@ struct LogWriter<D: Disk> {
 }
 
 /// The event that woke the loop.
-enum Wakeup<F> {
+enum Wakeup {
     Request(Option<LogRequest>),
-    Done(Option<WorkerEvent<F>>),
+    Done(Option<WorkerEvent>),
 }
 
 /// Runs the log writer until it receives `Close`, the driver exits, or the log fails.
-pub async fn write_loop<D: Disk>(
-    store: LogStore<D>,
-    worker: WorkerHandle<D::File>,
+pub fn write_loop(
+    store: LogStore,
+    worker: WorkerHandle,
     mut requests: mpsc::Receiver<LogRequest>,
     done: mpsc::Sender<LogEvent>,
-) {
-    let now = Instant::now();
-    let mut writer = LogWriter {
-        sealed: store.group,
-        accepted: WriteOrder::new(store.last_index(), store.hard_state),
-        store,
-        done,
-        worker,
-        saving: None,
-        readers: VecDeque::new(),
-        saves: 0,
-        receives: 0,
-        had_space: true,
-        install: None,
-        entries: Vec::new(),
-        hard_state: None,
-        must_sync: false,
-        bytes: 0,
-        unreported: VecDeque::new(),
-        no_space: false,
-        last_write: now,
-        last_space_check: now,
-        scrub_at: None,
-        obsolete: ObsoleteFiles::new(),
-        reported_history: HistorySummary::default(),
-        purge: None,
-    };
-    writer.schedule_scrub();
-    loop {
-        match writer.step(&mut requests).await {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(error) => {
-                coverage::reached(Mark::LogStopped);
-                writer.report(LogEvent::Fatal(error)).await;
-                return;
+) -> LocalBoxFuture<'static, ()> {
+    Box::pin(async move {
+        let now = Instant::now();
+        let mut writer = LogWriter {
+            sealed: store.group,
+            accepted: WriteOrder::new(store.last_index(), store.hard_state),
+            store,
+            done,
+            worker,
+            saving: None,
+            readers: VecDeque::new(),
+            saves: 0,
+            receives: 0,
+            had_space: true,
+            install: None,
+            entries: Vec::new(),
+            hard_state: None,
+            must_sync: false,
+            bytes: 0,
+            unreported: VecDeque::new(),
+            no_space: false,
+            last_write: now,
+            last_space_check: now,
+            scrub_at: None,
+            obsolete: ObsoleteFiles::new(),
+            reported_history: HistorySummary::default(),
+            purge: None,
+        };
+        writer.schedule_scrub();
+        loop {
+            match writer.step(&mut requests).await {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => {
+                    coverage::reached(Mark::LogStopped);
+                    writer.report(LogEvent::Fatal(error)).await;
+                    return;
+                }
             }
         }
-    }
+    })
 }
 
-impl<D: Disk> LogWriter<D> {
+impl LogWriter {
     /// Runs one iteration: handles requests, then one step of background work, so that neither
     /// starves the other. Returns `false` to stop.
     async fn step(
@@ -565,7 +567,7 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Handles an event from a worker.
-    async fn done(&mut self, done: WorkerEvent<D::File>) -> Result<(), StoreError> {
+    async fn done(&mut self, done: WorkerEvent) -> Result<(), StoreError> {
         match done {
             WorkerEvent::Saved(saved) => self.saved(saved).await,
             WorkerEvent::Received(received) => self.received(received).await,
@@ -588,11 +590,11 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    async fn send_job(&self, job: WorkerJob<D::File>) -> Result<(), StoreError> {
+    async fn send_job(&self, job: WorkerJob) -> Result<(), StoreError> {
         self.worker.jobs.send(job).await.map_err(|_| worker_exited())
     }
 
-    async fn send_task(&self, task: SyncerTask<D::File>) -> Result<(), StoreError> {
+    async fn send_task(&self, task: SyncerTask) -> Result<(), StoreError> {
         self.worker.tasks.send(task).await.map_err(|_| worker_exited())
     }
 

@@ -9,7 +9,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::{Install, LogEvent, LogWriter, PendingSave};
-use crate::ports::Disk;
+use crate::ports::{Disk, File};
 use crate::storage::dir::remove_if_exists;
 use crate::storage::snapshot;
 use crate::storage::snapshot::receive::{
@@ -22,7 +22,7 @@ use crate::storage::snapshot::worker::{
 use crate::storage::{IoContext, StoreError};
 use crate::types::{EntryRange, LogEntry, SnapshotMeta};
 
-impl<D: Disk> LogWriter<D> {
+impl LogWriter {
     /// Starts saving a local snapshot. The worker writes the encoder's chunks to the file.
     pub(super) async fn begin_save(
         &mut self,
@@ -50,7 +50,7 @@ impl<D: Disk> LogWriter<D> {
 
     /// Handles a finished save job. The log up to the snapshot is synced before the header is
     /// written, because the header records the last durable group.
-    pub(super) async fn saved(&mut self, saved: SaveResult<D::File>) -> Result<(), StoreError> {
+    pub(super) async fn saved(&mut self, saved: SaveResult) -> Result<(), StoreError> {
         let SaveResult { file, number, outcome } = saved;
         let size_and_checksum = match outcome {
             Ok(measured) => measured,
@@ -141,7 +141,7 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    fn create_receive_file(&self, name: &str, bytes: u64) -> Result<D::File, StoreError> {
+    fn create_receive_file(&self, name: &str, bytes: u64) -> Result<Box<dyn File>, StoreError> {
         let (disk, config) = (&*self.store.disk, &self.store.config);
         let operation = || format!("receive {bytes} bytes into {}", disk.describe(name));
         if disk.free_bytes().context(operation)?
