@@ -11,26 +11,29 @@ WORKDIR /dependencies
 COPY .cargo/config.toml .cargo/
 COPY Cargo.toml Cargo.lock ./
 COPY core/Cargo.toml core/
+COPY core/base/Cargo.toml core/base/
 COPY core/generate/Cargo.toml core/generate/
 COPY core/lua/Cargo.toml core/lua/
 COPY replication/Cargo.toml replication/
 COPY replication/protobuf-build replication/protobuf-build
 COPY server/Cargo.toml server/
 COPY server/bench/Cargo.toml server/bench/
+COPY server/cli/Cargo.toml server/cli/
 COPY server/console/Cargo.toml server/console/
+COPY server/tools/Cargo.toml server/tools/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
-RUN for package in core core/generate core/lua replication server server/bench server/console sim fuzz; do \
-      mkdir $package/src && touch $package/src/lib.rs; done \
- && mkdir server/cli && echo 'fn main() {}' | tee server/cli/main.rs > sim/src/main.rs \
- && cargo static -p steadfast-server \
+RUN for package in core core/* replication server server/* sim fuzz; do \
+      if [ -d $package ]; then mkdir $package/src && touch $package/src/lib.rs; fi; done \
+ && echo 'fn main() {}' | tee server/cli/src/main.rs > sim/src/main.rs \
+ && cargo static -p steadfast \
  && rm -rf $CARGO_TARGET_DIR/*/dist/.fingerprint/steadfast-*
 
 WORKDIR /src
 COPY . .
 # A release is optimized with the profile that .ci/profile has recorded.
 RUN if [ -f .cargo/release.profdata ]; then export CARGO_BUILD_RUSTFLAGS=-Cprofile-use=/src/.cargo/release.profdata; fi \
- && cargo static -p steadfast-server && target/*/dist/steadfast --version | grep steadfast
+ && cargo static -p steadfast && target/*/dist/steadfast --version | grep steadfast
 
 # The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
 # certificates for `redis-cli --tls`, and the users of the official image.

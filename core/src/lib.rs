@@ -8,7 +8,6 @@ extern crate alloc;
 pub mod acl;
 pub mod base;
 pub mod commands;
-pub mod entry;
 pub mod machine;
 pub mod rdb;
 pub mod script;
@@ -20,3 +19,5 @@ pub mod txn;
 mod keyspace;
 mod search;
 mod types;
+
+pub use steadfast_base::entry;

@@ -13,7 +13,7 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
-use steadfast_replication::storage::recover_from_bytes;
+use steadfast_replication::storage::memory::recover_from_bytes;
 use steadfast_server::redis_format::{InputReader, RdbItem, RdbReader, next_command};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_server::resp::{Decoded, Decoder, RequestLimits, read_reply};
@@ -126,7 +126,8 @@ pub fn log_recover(input: &[u8]) {
 
 /// Returns the files of a valid log, keyed by file name.
 fn example_log() -> BTreeMap<String, Vec<u8>> {
-    use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
+    use steadfast_replication::storage::memory::example_log_files;
+    use steadfast_replication::storage::{LogConfig, NodeMeta};
     use steadfast_replication::types::LogEntry;
     let entry = |index| LogEntry { index, term: 1, kind: 0, payload: vec![index as u8; 40].into() };
     let meta = NodeMeta { node_id: 1, storage_id: 77, incarnation: 1, ..NodeMeta::default() };

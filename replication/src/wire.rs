@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::entry::DIGEST_VERSION;
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::entry::DIGEST_VERSION;
 
 use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
@@ -280,7 +280,7 @@ pub struct StateDigest {
     /// Lower half of the digest.
     #[prost(fixed64, tag = "3")]
     pub low: u64,
-    /// The digest algorithm's version (`steadfast_core::entry::DIGEST_VERSION`). Digests of
+    /// The digest algorithm's version (`steadfast_base::entry::DIGEST_VERSION`). Digests of
     /// different versions are not comparable.
     #[prost(uint32, tag = "4")]
     pub version: u32,

@@ -1,6 +1,5 @@
 //! The Steadfast server as a library: the Redis protocol, the event loop and node-local commands.
-//! `run::run` runs one node until it stops; the binary (`server/cli`) and the simulator both call
-//! it.
+//! `run::run` runs one node until it stops; `start` and the simulator both call it.
 
 pub mod commands;
 pub mod config;
@@ -19,6 +18,7 @@ pub mod redis_format;
 pub mod replica;
 pub mod resp;
 pub mod run;
+pub mod start;
 
 mod banner;
 mod client;

@@ -10,9 +10,7 @@
 //! * Hooks for the simulator: `canary` (injected bugs), `coverage`.
 
 pub mod budget;
-pub mod canary;
 pub mod cost;
-pub mod coverage;
 pub(crate) mod cursor;
 pub mod error;
 pub mod glob;
@@ -23,5 +21,6 @@ pub mod prefetch;
 pub mod quoting;
 pub mod reply;
 pub(crate) mod rng;
-pub mod stamp;
-pub(crate) mod xxh3;
+
+pub(crate) use steadfast_base::xxh3;
+pub use steadfast_base::{canary, coverage, stamp};

@@ -1,5 +1,5 @@
 //! Checks that every command in the table has a golden script that runs it.
-//! `server/tests/node/command_info.rs` compares the table entries with real servers.
+//! `server/cli/tests/node/command_info.rs` compares the table entries with real servers.
 
 use std::fs;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::stamp::Stamp;
+use steadfast_base::stamp::Stamp;
 use tokio::sync::mpsc;
 
 pub use error::{FatalError, FencedError};
@@ -35,7 +35,7 @@ pub const PROPOSALS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub enum DriverRequest {
     /// Submits a proposal from this gateway. Within an incarnation, a `sequence` always refers to
-    /// the same `op` (see `steadfast_core::entry`). The driver resends the proposal until `Applied`
+    /// the same `op` (see `steadfast_base::entry`). The driver resends the proposal until `Applied`
     /// reports that it was applied.
     Proposal {
         /// Starts at 1 and has no gaps within an incarnation.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, O
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::stamp::WallOffset;
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::stamp::WallOffset;
 
 use super::MemberInfo;
 use crate::histogram::LatencyHistogram;

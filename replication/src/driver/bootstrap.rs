@@ -1,7 +1,7 @@
 //! Runs the driver until its node belongs to a cluster. Feeds peer reports to `Bootstrapper`, and
 //! stores the cluster secret and the result.
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 

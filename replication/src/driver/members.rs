@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::{ReplicationConfig, RunningDriver};
 use crate::api::{FatalError, FencedError, MemberInfo, MembershipChange};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::wal_queue::LOG_MESSAGES_MAX;

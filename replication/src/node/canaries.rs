@@ -3,7 +3,7 @@
 
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeV2, ConfState, Message, MessageType};
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::Node;
 

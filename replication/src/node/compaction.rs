@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raft::{SnapshotStatus, StateRole, Storage as _};
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::io::Output;
 use super::{Node, NodeConfig, marks, repair};

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::stamp::WallOffset;
-use steadfast_core::entry::{self, FIRST_LEVEL, Op};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::{self, FIRST_LEVEL, Op};
+use steadfast_base::stamp::WallOffset;
 
 /// The state of one gateway according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -174,7 +174,7 @@ impl GatewaySessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steadfast_core::entry::BatchPart;
+    use steadfast_base::entry::BatchPart;
 
     fn admits(sessions: &mut GatewaySessions, op: &[u8]) -> bool {
         sessions.admit(&entry::decode_op(op).expect("the op was just encoded"))

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;

@@ -2,7 +2,7 @@
 //! break them. `WriteOrder` checks the rules for individual writes.
 
 use raft::eraftpb::{Message, MessageType};
-use steadfast_core::entry::{self, Op};
+use steadfast_base::entry::{self, Op};
 
 use super::Node;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::stamp::Stamp;
+use steadfast_base::stamp::Stamp;
 
 pub use super::rejoin::KnownVoters;
 

@@ -17,8 +17,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 /// The lease is shorter than the election timeout by `1 / DRIFT_DIVISOR`, to allow for clock drift.
 /// A clock that is being slewed can run fast or slow by 1/12 (chrony's `maxslewrate`), and two

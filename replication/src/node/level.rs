@@ -2,9 +2,9 @@
 //! once every member runs a release that supports it.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::entry;
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry;
 
 use super::Node;
 use super::dedup::GatewaySessions;

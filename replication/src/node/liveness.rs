@@ -4,9 +4,9 @@
 //! the expiry when it applies that entry, and continues with its next sequence number.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::entry;
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry;
 
 use super::Node;
 

@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use crate::types::TimeSample;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 /// The maximum slew rate is one part in this many (500 ppm).
 const SLEW_DIVISOR: u64 = 2000;

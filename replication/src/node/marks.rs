@@ -3,7 +3,7 @@
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole, Storage};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 /// Records marks after a tick. `before` is the node's previous role.
 pub(crate) fn after_tick<S: Storage>(before: StateRole, raft: &Raft<S>) {

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::StateRole;
 use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::io::Output;
 use super::ready::is_change;

@@ -50,10 +50,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, StateRole};
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, BatchPart, Op};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::{self, BatchPart, Op};
+use steadfast_base::stamp::{Stamp, UnixMillis};
 
 pub use config::{InitialState, NodeConfig, ReplayedEntries};
 pub use error::{LostEntries, NodeError, RepeatedDivergence};

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{StateRole, Storage as _};
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::canaries::is_sent_before_sync;
 use super::io::Output;

@@ -27,8 +27,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::Node;
 use super::io::Output;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::ProgressState;
 use raft::eraftpb::MessageType;
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 use super::io::Output;
 use super::{COMMITTED_BYTES_MAX, Node, NodeError, RepeatedDivergence, ready};

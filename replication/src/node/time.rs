@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::stamp::WallOffset;
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::stamp::WallOffset;
 
 use super::dedup::GatewaySessions;
 use super::log_clock::LogClock;

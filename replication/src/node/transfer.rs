@@ -2,8 +2,8 @@
 //! request, when its disk is full, or when its disk is persistently slower than a follower's.
 
 use raft::StateRole;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::Node;
 

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::log_clock::{ClockEstimate, SLEWED_MAX_US, micros};
 use crate::types::ClockReading;

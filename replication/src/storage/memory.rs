@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::{LogConfig, NodeMeta, Recovered, StoreError, open};
 use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::types::{HardState, LogEntry};
 
 const SECTOR_BYTES: usize = 512;
 
@@ -450,4 +452,33 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
             return value;
         }
     }
+}
+
+/// Runs recovery on arbitrary files and returns the recovered data. Used for fuzzing.
+pub fn recover_from_bytes(files: BTreeMap<String, Vec<u8>>) -> Result<Recovered, StoreError> {
+    let disk = MemoryDisk::with_files(files);
+    block_on(open(Arc::new(disk), LogConfig::default())).map(|(_, recovered)| recovered)
+}
+
+/// Returns the files of a log that holds these entries, each synced separately. Used for fuzzing
+/// and tests.
+pub fn example_log_files(
+    meta: NodeMeta,
+    config: LogConfig,
+    entries: impl Iterator<Item = LogEntry>,
+) -> BTreeMap<String, Vec<u8>> {
+    let disk = MemoryDisk::default();
+    let written = block_on(async {
+        let (mut store, _) = open(Arc::new(disk.clone()), config).await?;
+        store.save_meta(meta).await?;
+        for entry in entries {
+            let hard_state = Some(HardState { term: entry.term, vote: 1, commit: entry.index - 1 });
+            let group = store.write_group(hard_state, &[entry]).await;
+            group.map_err(|_| StoreError::damaged(String::new(), 0, "disk full"))?;
+            store.sync().await?;
+        }
+        Ok::<(), StoreError>(())
+    });
+    written.expect("in-memory writes should succeed");
+    disk.files()
 }

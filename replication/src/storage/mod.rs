@@ -20,13 +20,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 mod backup;
 mod check;
 mod create;
 mod dir;
 mod history;
+#[cfg(feature = "test-util")]
 pub mod memory;
 mod recovery;
 mod recovery_scan;
@@ -43,7 +44,7 @@ pub use history::{
     Archive, ArchiveError, ArchiveReport, HistoryLimits, HistoryPolicy, HistoryReader,
     HistorySnapshot, HistorySummary, LogRecord, remove_history,
 };
-pub use recovery::{Recovered, example_log_files, open, read_meta, recover_from_bytes};
+pub use recovery::{Recovered, open, read_meta};
 pub use salvage::{EntryId, Salvage};
 pub use snapshot::receive::{IncomingChunk, IncomingSnapshot, ReceiveOutcome};
 pub use snapshot::worker::{

@@ -14,13 +14,12 @@
 //! A *copy* of a directory may have been taken file by file (by `tar`, for example) while the log
 //! was being written. See `partial_log`.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::backup::file_set::{self, FileSet};
 use super::backup::isolation::IsolatedDisk;
@@ -28,7 +27,6 @@ use super::backup::{self, Origin, partial_log};
 use super::dir::meta::{NodeMeta, RejoinState};
 use super::dir::quarantine::{is_quarantined, quarantine};
 use super::dir::{remove_if_exists, reserve, unused};
-use super::memory::MemoryDisk;
 use super::recovery_scan::{RecoveryScan, scan_segments, snapshot_indexes};
 use super::wal::log_end::{self, LogEnd};
 use super::wal::reader::{EntryInfo, LogSpan, SpanReader};
@@ -506,41 +504,13 @@ async fn reopen_last(
     Ok(())
 }
 
-/// Runs recovery on arbitrary files and returns the recovered data. Used for fuzzing.
-pub fn recover_from_bytes(files: BTreeMap<String, Vec<u8>>) -> Result<Recovered, StoreError> {
-    let disk = MemoryDisk::with_files(files);
-    super::memory::block_on(open(Arc::new(disk), LogConfig::default()))
-        .map(|(_, recovered)| recovered)
-}
-
-/// Returns the files of a log that holds these entries, each synced separately. Used for fuzzing
-/// and tests.
-pub fn example_log_files(
-    meta: NodeMeta,
-    config: LogConfig,
-    entries: impl Iterator<Item = LogEntry>,
-) -> BTreeMap<String, Vec<u8>> {
-    let disk = MemoryDisk::default();
-    let written = super::memory::block_on(async {
-        let (mut store, _) = open(Arc::new(disk.clone()), config).await?;
-        store.save_meta(meta).await?;
-        for entry in entries {
-            let hard_state = Some(HardState { term: entry.term, vote: 1, commit: entry.index - 1 });
-            let group = store.write_group(hard_state, &[entry]).await;
-            group.map_err(|_| StoreError::damaged(String::new(), 0, "disk full"))?;
-            store.sync().await?;
-        }
-        Ok::<(), StoreError>(())
-    });
-    written.expect("in-memory writes should succeed");
-    disk.files()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::membership::Membership;
-    use crate::storage::example_log_files;
+    use crate::storage::memory::{MemoryDisk, block_on, example_log_files, recover_from_bytes};
     use crate::storage::wal::record::SECTOR_BYTES;
     use crate::storage::wal::segment::segment_of;
 
@@ -558,7 +528,7 @@ mod tests {
         let mut file = snapshot::create(&disk, "part").expect("create snapshot file");
         file.write_at(state, snapshot::header_len(&header.meta)).expect("write state");
         let written = snapshot::finish(&disk, 5, &header, file, "part");
-        super::super::memory::block_on(written).expect("finish snapshot");
+        block_on(written).expect("finish snapshot");
         disk.files()
     }
 
@@ -571,7 +541,7 @@ mod tests {
         let vote = HardState { term: 2, vote: 3, commit: 0 };
         let disk = MemoryDisk::default();
         let entry = LogEntry { index: 1, term: 2, kind: 0, payload: Bytes::from_static(b"first") };
-        let written = super::super::memory::block_on(async {
+        let written = block_on(async {
             let (mut store, _) = open(Arc::new(disk.clone()), LogConfig::default()).await?;
             store.save_meta(meta).await?;
             let no_space = |_| StoreError::damaged(String::new(), 0, "disk full");

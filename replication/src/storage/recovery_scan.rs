@@ -2,8 +2,8 @@
 //! the rules.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::backup::partial_log;
 use super::dir::meta::NodeMeta;

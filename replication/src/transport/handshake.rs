@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 
 use super::InitialList;
 use crate::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus, removed_message};

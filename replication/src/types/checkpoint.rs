@@ -1,8 +1,8 @@
 //! Checkpoints: the entries at which replicas compare the digests of their states, and the reports
 //! that they exchange.
 
-use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::DIGEST_VERSION;
+use steadfast_base::entry::DIGEST_VERSION;
+use steadfast_base::stamp::UnixMillis;
 
 /// The maximum number of entries between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 64;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use steadfast_core::base::stamp::Stamp;
-use steadfast_core::entry;
+use steadfast_base::entry;
+use steadfast_base::stamp::Stamp;
 
 use crate::membership::Membership;
 
@@ -17,7 +17,7 @@ pub struct LogEntry {
     pub term: u64,
     /// Raft's entry type: 0 for the state machine, 1 or 2 for a membership change.
     pub kind: u8,
-    /// The payload (`steadfast_core::entry`), which may be empty.
+    /// The payload (`steadfast_base::entry`), which may be empty.
     pub payload: Bytes,
 }
 
@@ -35,7 +35,7 @@ pub struct CommittedEntry {
     pub index: u64,
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// The payload (`steadfast_core::entry`). It is empty if the entry only advances the applied
+    /// The payload (`steadfast_base::entry`). It is empty if the entry only advances the applied
     /// index.
     pub payload: Bytes,
 }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use disk::ModelDisk;
-use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, BatchPart};
+use steadfast_base::entry::{self, BatchPart};
+use steadfast_base::stamp::{Stamp, UnixMillis};
 use steadfast_replication::membership::Membership;
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{InitialState, Node, NodeConfig};

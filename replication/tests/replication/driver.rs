@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steadfast_core::entry::{self, BatchPart};
+use steadfast_base::entry::{self, BatchPart};
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};

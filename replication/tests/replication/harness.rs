@@ -15,8 +15,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_core::base::stamp::{Stamp, UnixMillis};
-use steadfast_core::entry::{self, BatchPart, Op};
+use steadfast_base::entry::{self, BatchPart, Op};
+use steadfast_base::stamp::{Stamp, UnixMillis};
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, DriverEvent, DriverRequest, Status};
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::membership::Member;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use steadfast_core::entry::{self, Op};
+use steadfast_base::entry::{self, Op};
 use steadfast_replication::membership::{MemberChange, MemberEntry, Membership};
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{InitialState, Node, NodeConfig};

@@ -28,10 +28,9 @@ use log_harness::{
 };
 use proptest::prelude::*;
 use steadfast_replication::driver::OpenError;
-use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
+use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk, recover_from_bytes};
 use steadfast_replication::storage::{
     Fsync, LogConfig, LogEvent, LogRequest, NodeMeta, Recovered, StoreError, open,
-    recover_from_bytes,
 };
 use steadfast_replication::types::HardState;
 use tokio::time::timeout;

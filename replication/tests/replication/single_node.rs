@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::entry::{self, BatchPart};
+use steadfast_base::entry::{self, BatchPart};
 use steadfast_replication::membership::{LearnerGoal, MemberChange, MemberEntry, Membership};
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{InitialState, Node, NodeConfig};

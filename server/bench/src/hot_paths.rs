@@ -12,7 +12,8 @@ use steadfast_core::entry::{
     BatchPart, encode_bootstrap, encode_entry, encode_proposal, encode_register, push_command,
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
-use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
+use steadfast_replication::storage::memory::example_log_files;
+use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::LogEntry;
 use steadfast_server::os::SpillingAllocator;
 use steadfast_server::replica::sandbox::LuaSandbox;

@@ -1,24 +1,30 @@
-//! Parses the reply to `INFO`.
+//! Parses the reply to `INFO`, for the console and the command-line tools.
 
 use std::collections::BTreeMap;
 
 /// The fields of one node's `INFO` reply.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Info(BTreeMap<String, String>);
+pub struct Info(BTreeMap<String, String>);
 
 impl Info {
-    pub(crate) fn parse(reply: &str) -> Self {
+    /// Parses lines of the form `name:value`, and ignores all other lines.
+    pub fn parse(reply: &str) -> Self {
         let fields = reply.lines().filter_map(|line| line.split_once(':'));
         Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
+    /// Returns a field, or `None` if it is missing.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
     /// Returns a field, or an empty string if it is missing.
-    pub(crate) fn text(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
+    pub fn text(&self, name: &str) -> &str {
+        self.get(name).unwrap_or_default()
     }
 
     /// Returns a numeric field, or 0 if it is missing.
-    pub(crate) fn number(&self, name: &str) -> u64 {
+    pub fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(0)
     }
 
@@ -27,13 +33,13 @@ impl Info {
     }
 
     /// Returns the fields whose name is `prefix` followed by a number, ordered by that number.
-    pub(crate) fn numbered(&self, prefix: &str) -> BTreeMap<u64, &str> {
+    pub fn numbered(&self, prefix: &str) -> BTreeMap<u64, &str> {
         let number = |name: &str| name.strip_prefix(prefix)?.parse().ok();
         self.0.iter().filter_map(|(name, value)| Some((number(name)?, value.as_str()))).collect()
     }
 
     /// Returns the number of keys in each database that has any.
-    pub(crate) fn key_counts(&self) -> BTreeMap<u64, u64> {
+    pub fn key_counts(&self) -> BTreeMap<u64, u64> {
         let count = |fields| attribute(fields, ',', "keys").parse().unwrap_or(0);
         self.numbered("db").into_iter().map(|(db, fields)| (db, count(fields))).collect()
     }

@@ -42,6 +42,7 @@ pub(crate) use net::listen_tcp;
 pub use null_disk::NullDisk;
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
+pub(crate) use service::reap_orphans;
 pub use service::{daemonize, notify_parent};
 pub use spill::SpillingAllocator;
 pub(crate) use thread::spawn_thread;

@@ -13,6 +13,9 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use rustix::process::{WaitOptions, wait};
+use tokio::signal::unix::{SignalKind, signal};
+
 use super::DaemonError;
 use super::title::set_process_title;
 use crate::config::Config;
@@ -106,4 +109,13 @@ fn notify(address: &[u8]) -> io::Result<usize> {
         return socket.send_to_addr(READY.as_bytes(), &SocketAddr::from_abstract_name(name)?);
     }
     socket.send_to(READY.as_bytes(), std::ffi::OsStr::from_bytes(address))
+}
+
+/// Reaps orphaned processes, such as those left by `docker exec`. PID 1 in a container is
+/// responsible for this. The server has no children of its own.
+pub(crate) async fn reap_orphans() {
+    let Ok(mut sigchld) = signal(SignalKind::child()) else { return };
+    while sigchld.recv().await.is_some() {
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+    }
 }

@@ -1,7 +1,7 @@
 """The image as a replacement for redis:7-alpine: the Dockerfile, the Compose files, launchpad.sh, and the container commands of the users'
 document, verbatim. The tests use a real Docker Engine and both versions of Docker Compose.
 
-They need a statically linked executable (`cargo static -p steadfast-server`) and `.ci/install containers`."""
+They need a statically linked executable (`cargo static -p steadfast`) and `.ci/install containers`."""
 
 import contextlib
 import json
@@ -35,7 +35,7 @@ CONTAINER, VOLUME = "ai-launchpad_redis_1", "ai-launchpad_redis_data"
 CARGO_STUB = """\
 #!/bin/sh
 set -ex
-[ "$*" = "static -p steadfast-server" ]
+[ "$*" = "static -p steadfast" ]
 for member in {members}; do [ -f $member/Cargo.toml ]; done
 mkdir -p $CARGO_TARGET_DIR/host/dist
 cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast

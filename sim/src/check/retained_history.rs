@@ -102,7 +102,8 @@ mod tests {
     use steadfast_core::base::stamp::{Stamp, UnixMillis};
     use steadfast_core::entry::{encode_entry, encode_tick};
     use steadfast_replication::ports::{Disk, File};
-    use steadfast_replication::storage::{LogConfig, NodeMeta, example_log_files};
+    use steadfast_replication::storage::memory::example_log_files;
+    use steadfast_replication::storage::{LogConfig, NodeMeta};
     use steadfast_replication::types::LogEntry;
     use steadfast_server::replica::sandbox::LuaSandbox;
 

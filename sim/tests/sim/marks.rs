@@ -12,9 +12,7 @@ fn sources(directory: &Path, found: &mut String) {
         let path = entry.expect("the directory entry is readable").path();
         if path.is_dir() {
             sources(&path, found);
-        } else if path.extension().is_some_and(|e| e == "rs")
-            && !path.ends_with("core/src/base/coverage.rs")
-        {
+        } else if path.extension().is_some_and(|e| e == "rs") {
             found.push_str(&fs::read_to_string(&path).expect("the file is UTF-8"));
         }
     }

@@ -43,31 +43,22 @@ fn rust_files() -> Vec<(PathBuf, String)> {
     rust.map(|path| (path.clone(), fs::read_to_string(path).expect("the file is UTF-8"))).collect()
 }
 
-/// `server` depends on `replication`, which depends on `core`. `sim` may depend on all of them, and
-/// nothing depends on `sim` or `fuzz`.
+/// `server` depends on `replication` and `core`, which share only `core/base`. `sim` may depend on
+/// all of them, and nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 8] = [
-        ("core", &[]),
-        ("core/generate", &["steadfast-core"]),
-        ("core/lua", &["steadfast-core"]),
-        ("replication", &["steadfast-core"]),
+    let allowed: [(&str, &[&str]); 11] = [
+        ("core/base", &[]),
+        ("core", &["base"]),
+        ("core/generate", &["core"]),
+        ("core/lua", &["core"]),
+        ("replication", &["base"]),
         ("server/console", &[]),
-        (
-            "server",
-            &["steadfast-console", "steadfast-core", "steadfast-lua", "steadfast-replication"],
-        ),
-        (
-            "sim",
-            &[
-                "steadfast-core",
-                "steadfast-generate",
-                "steadfast-lua",
-                "steadfast-replication",
-                "steadfast-server",
-            ],
-        ),
-        ("fuzz", &["steadfast-core", "steadfast-lua", "steadfast-replication", "steadfast-server"]),
+        ("server", &["console", "core", "lua", "replication"]),
+        ("server/tools", &["console", "core", "replication", "server"]),
+        ("server/cli", &["base", "server", "tools"]),
+        ("sim", &["core", "generate", "lua", "replication", "server"]),
+        ("fuzz", &["core", "lua", "replication", "server"]),
     ];
     for (directory, allowed_crates) in allowed {
         let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml"))
@@ -81,7 +72,8 @@ fn dependencies_point_one_way() {
                 section == "[dependencies]" && line.starts_with("steadfast-");
             let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
             assert!(
-                !is_workspace_dependency || allowed_crates.contains(&name),
+                !is_workspace_dependency
+                    || allowed_crates.contains(&name.trim_start_matches("steadfast-")),
                 "{directory} must not depend on {name}"
             );
         }
@@ -149,7 +141,7 @@ fn every_page_is_in_the_table_of_contents() {
 /// The feature `canaries` must never be enabled by default.
 #[test]
 fn injected_bugs_stay_out_of_releases() {
-    for directory in ["core", "core/lua", "replication", "server"] {
+    for directory in ["core", "core/base", "core/lua", "replication", "server"] {
         let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml"))
             .expect("the manifest exists");
         let on =

@@ -2,7 +2,7 @@
 //! peer needs them. A node that cannot apply entries fast enough stops accepting new ones.
 
 use raft::StateRole;
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 use crate::node::Node;
 use crate::node::io::Output;

@@ -12,7 +12,7 @@
 use std::io;
 
 use prost::Message as _;
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::{creation_time, read_file, remove_if_exists};
 use crate::codec::ByteCursor;

@@ -5,7 +5,7 @@
 //! shrunk one chunk at a time and refilled afterwards. Releasing it all at once would be unsafe: if
 //! startup were then interrupted, another process could take the space before the next attempt.
 
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 use super::remove_if_exists;
 use crate::ports::{Disk, File};

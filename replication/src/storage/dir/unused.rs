@@ -4,7 +4,7 @@
 //! The first startup writes the first segment, then `meta`, then `origin`. The node does not write
 //! any record or contact any peer until all three exist.
 
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::coverage::{self, Mark};
 
 use super::{check_length, creation_time, meta, read_prefix, remove_if_exists};
 use crate::ports::{Disk, File};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::{HistoryPolicy, HistorySummary, history_name};
 use crate::storage::snapshot::{self, SnapshotHeader};

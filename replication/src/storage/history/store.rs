@@ -1,7 +1,7 @@
 //! The open log's side of the history: finds the files at startup, renames obsolete files, and
 //! removes history whenever anything else needs its disk space.
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::{HistorySummary, files, history_name, is_log_file, original_name};
 use crate::ports::{Disk, File};

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::files;
 use crate::ports::Disk;

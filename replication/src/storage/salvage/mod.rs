@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use raft::eraftpb::ConfChangeType;
-use steadfast_core::base::stamp::Stamp;
+use steadfast_base::stamp::Stamp;
 
 use read_only::ReadOnlyDisk;
 use scan::{EntryRun, LogScan};

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use steadfast_core::base::stamp::Stamp;
+use steadfast_base::stamp::Stamp;
 
 use super::EntryId;
 use crate::ports::{Disk, File};

@@ -13,7 +13,7 @@ pub(super) mod receive;
 pub(super) mod worker;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::dir::{
     check_length, creation_time, read_prefix, read_range, read_up_to, remove_if_exists,

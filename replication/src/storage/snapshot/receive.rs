@@ -2,7 +2,7 @@
 //! the state that it replaces.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 

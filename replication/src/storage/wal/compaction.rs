@@ -1,6 +1,6 @@
 //! Selects the snapshots and segments that the open log no longer needs.
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::segment::{LogStore, segment_name};
 use crate::ports::Disk;

@@ -13,7 +13,7 @@
 //! overwritten, so a torn write always leaves one valid slot.
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use super::record::{HEADER_BYTES, SECTOR_BYTES, SegmentHeader, SegmentId};
 use super::segment::{segment_name, segment_of};

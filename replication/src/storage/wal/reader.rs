@@ -358,7 +358,9 @@ mod tests {
         let config =
             LogConfig { segment_bytes: 512, cached_entry_bytes: 0, ..LogConfig::default() };
         let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
-        let disk = MemoryDisk::with_files(crate::storage::example_log_files(meta, config, entries));
+        let disk = MemoryDisk::with_files(crate::storage::memory::example_log_files(
+            meta, config, entries,
+        ));
         let (store, recovered) = block_on(open(Arc::new(disk.clone()), config)).expect("open log");
         let (needed, ..) = *recovered.span.segments.get(3).expect("expected several segments");
         let mut entries = store.entries(&recovered.span).expect("open segments");

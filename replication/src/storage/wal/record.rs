@@ -34,7 +34,7 @@
 
 use bitflags::bitflags;
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_base::canary::{Canary, is_injected};
 
 use crate::codec::ByteCursor;
 use crate::types::{HardState, LogEntry, RecordedDigest, RecordedDigests};

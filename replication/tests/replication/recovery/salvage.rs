@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use steadfast_replication::membership::bootstrap::BootstrapRecord;
-use steadfast_replication::storage::{EntryId, Salvage, create, example_log_files};
+use steadfast_replication::storage::memory::example_log_files;
+use steadfast_replication::storage::{EntryId, Salvage, create};
 use steadfast_replication::types::LogEntry;
 use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 

@@ -21,7 +21,7 @@ const CRATES: [Crate; 4] = [
         modules_max: 16,
         layers: &[
             &["base"],
-            &["entry", "spec", "types"],
+            &["spec", "types"],
             &["rdb", "acl", "script", "keyspace"],
             &["search"],
             &["state"],
@@ -46,7 +46,7 @@ const CRATES: [Crate; 4] = [
     },
     Crate {
         folder: "server",
-        modules_max: 22,
+        modules_max: 23,
         layers: &[
             &["errors", "resp", "lifecycle", "private_files"],
             &["redis_format"],
@@ -61,6 +61,7 @@ const CRATES: [Crate; 4] = [
             &["event_loop"],
             &["http", "import", "history", "banner"],
             &["run"],
+            &["start"],
         ],
     },
     Crate {
@@ -121,7 +122,10 @@ impl Source {
 
     /// Returns the names that this file imports from the crate root.
     fn imports(&self) -> BTreeSet<&str> {
-        &self.names_after("crate::") | &self.names_after(&"super::".repeat(self.module.len()))
+        let mut names =
+            &self.names_after("crate::") | &self.names_after(&"super::".repeat(self.module.len()));
+        names.remove("entry"); // `core` exports it from `core/base`, which is below every layer
+        names
     }
 
     /// Returns the types for which this file has an inherent `impl` block.
@@ -226,23 +230,12 @@ fn modules_import_only_from_lower_layers() {
 #[test]
 fn tools_import_only_from_lower_layers() {
     let layers: &[&[&str]] = &[
-        &["client", "logged_requests"],
-        &["past", "replay"],
-        &[
-            "archive",
-            "check",
-            "cluster",
-            "dev",
-            "entrypoint",
-            "history",
-            "inspect",
-            "migrate",
-            "recover",
-            "redis_cli",
-        ],
+        &["client"],
+        &["cluster", "dev", "entrypoint", "offline", "redis_cli"],
+        &["transfer"],
         &["args"],
     ];
-    let sources = sources_in(&root().join("server/cli"));
+    let sources = sources_in(&root().join("server/tools/src"));
     let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
     assert_eq!(present, layers.concat().into_iter().collect());
     assert_none(&upward_imports(&sources, layers));
@@ -259,19 +252,6 @@ fn inherent_impl_blocks_stay_in_the_module_of_their_type() {
                 if !neighbors().any(|neighbor| neighbor.declares(name)) {
                     violations.push(format!("{} has `impl {name}`", source.path.display()));
                 }
-            }
-        }
-    }
-    assert_none(&violations);
-}
-
-#[test]
-fn replication_imports_only_base_and_entry_from_core() {
-    let mut violations = Vec::new();
-    for source in sources("replication") {
-        for name in source.names_after("steadfast_core::") {
-            if !["base", "entry"].contains(&name) {
-                violations.push(format!("{} imports `{name}` of core", source.path.display()));
             }
         }
     }

@@ -12,8 +12,8 @@ mod snapshot_jobs;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,8 @@
 use std::io;
 
 use bytes::Bytes;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
 use tokio::sync::mpsc;
 
 use super::{Install, LogEvent, LogWriter, PendingSave};

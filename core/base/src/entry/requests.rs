@@ -1,0 +1,107 @@
+//! Encodes transactions, and modifies already encoded requests. The format is described in the
+//! parent module.
+
+use alloc::vec::Vec;
+
+use super::once::ONCE_KIND;
+use super::{EntryError, EntryReader, Principal, WatchedKey, framed, put_call, put_length};
+use crate::stamp::UnixMillis;
+
+/// Appends a transaction request with the preconditions `watched`. Each call is a
+/// `(database, argv)` pair.
+pub fn push_transaction(
+    batch: &mut Vec<u8>,
+    client: u64,
+    latest: UnixMillis,
+    watched: &[WatchedKey],
+    calls: &[(u16, Vec<Vec<u8>>)],
+) {
+    push_transaction_from(
+        batch,
+        client,
+        latest,
+        watched,
+        calls.iter().map(|(db, argv)| (*db, argv)),
+    );
+}
+
+/// Appends a transaction request, taking its calls from an iterator of `(database, argv)` pairs.
+pub fn push_transaction_from<W: AsRef<[u8]>>(
+    batch: &mut Vec<u8>,
+    client: u64,
+    latest: UnixMillis,
+    watched: &[WatchedKey],
+    calls: impl Iterator<Item = (u16, impl AsRef<[W]>)>,
+) {
+    framed(batch, |batch| {
+        batch.push(2);
+        batch.extend_from_slice(&client.to_le_bytes());
+        batch.extend_from_slice(&latest.0.to_le_bytes());
+        put_length(batch, watched.len());
+        for watch in watched {
+            batch.extend_from_slice(&watch.db.to_le_bytes());
+            batch.push(u8::from(watch.present));
+            batch.extend_from_slice(&watch.revision.to_le_bytes());
+            put_length(batch, watch.key.len());
+            batch.extend_from_slice(&watch.key);
+        }
+        let (count_at, mut count) = (batch.len(), 0_u32);
+        put_length(batch, 0);
+        for (db, argv) in calls {
+            put_call(batch, db, argv.as_ref());
+            count += 1;
+        }
+        batch[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
+    });
+}
+
+/// Appends the request that `encode` writes, wrapped to run as `principal`. The request runs only
+/// if `password` is still valid for that user.
+pub fn push_with_password(
+    batch: &mut Vec<u8>,
+    principal: Principal<'_>,
+    password: &[u8; 32],
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
+    framed(batch, |batch| {
+        batch.push(6);
+        for bytes in [principal.user, principal.renamed.0] {
+            put_length(batch, bytes.len());
+            batch.extend_from_slice(bytes);
+        }
+        batch.extend_from_slice(password);
+        encode(batch);
+    });
+}
+
+impl<'a> EntryReader<'a> {
+    /// Reads the password hash of a request, if requests of this kind have one.
+    pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a [u8; 32]>, EntryError> {
+        if kind != 6 {
+            return Ok(None);
+        }
+        let (password, rest) = self.rest.split_first_chunk().ok_or(EntryError::Truncated)?;
+        self.rest = rest;
+        Ok(Some(password))
+    }
+}
+
+/// Raises the `latest` time of an encoded request to at least `latest`. Returns `None` if the bytes
+/// are not a valid request.
+#[inline]
+pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
+    let mut body = EntryReader { rest: request.get(4..)? };
+    let mut kind = body.u8().ok()?;
+    if kind == 4 || kind == 6 {
+        let (_user, _renamed, _password) =
+            (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
+        kind = body.enter().ok()?;
+    }
+    if kind == ONCE_KIND {
+        body.once_id().and_then(|_| body.enter()).ok()?;
+    }
+    let at = request.len() - body.rest.len() + size_of::<u64>(); // after the client
+    let stamp = request.get_mut(at..)?.first_chunk_mut()?;
+    *stamp = u64::from_le_bytes(*stamp).max(latest.0).to_le_bytes();
+    Some(())
+}

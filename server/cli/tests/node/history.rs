@@ -1,0 +1,471 @@
+//! Tests of point-in-time recovery with real nodes: `steadfast history`, `restore --to`, `export
+//! --to` and `archive`.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Stdio;
+
+use steadfast_core::base::stamp::{Stamp, UnixMillis};
+use steadfast_core::entry;
+use steadfast_replication::ports::Clock;
+use steadfast_replication::storage::memory::example_log_files;
+use steadfast_replication::storage::{LogConfig, NodeMeta};
+use steadfast_replication::types::LogEntry;
+use steadfast_server::history::format_time;
+use steadfast_server::os::SystemClock;
+
+use crate::harness::{
+    Client, Node, TempDir, next_reply, query, startup_error, steadfast, wait_for,
+};
+use crate::recover::{SMALL_SEGMENTS, corrupt};
+
+/// A running node and a client.
+struct Setup {
+    node: Node,
+    client: Client,
+    dir: TempDir,
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("temporary paths are UTF-8")
+}
+
+/// Runs a tool that must succeed, and returns its standard output and its standard error.
+fn run(line: &str) -> (String, String) {
+    let output = steadfast(&line.split(' ').collect::<Vec<_>>()).output().expect("the tool runs");
+    assert!(output.status.success(), "{line}: {output:?}");
+    let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
+    (text(&output.stdout), text(&output.stderr))
+}
+
+fn error_of(line: &str) -> String {
+    startup_error(&line.split(' ').collect::<Vec<_>>())
+}
+
+impl Setup {
+    fn new(flags: &[&str]) -> Self {
+        let dir = TempDir::new();
+        let node = Node::start(dir.path(), &[&SMALL_SEGMENTS, flags].concat());
+        Self { client: node.client(), node, dir }
+    }
+
+    /// Runs commands that are separated by commas, and returns their replies.
+    fn send(&mut self, lines: &str) -> String {
+        lines.split(", ").map(|line| query(&mut self.client, line)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn dir(&self) -> &str {
+        text(self.dir.path())
+    }
+
+    fn restore_line(&self, flags: &str) -> String {
+        format!("restore --dir {} -p {} --to {flags}", self.dir(), self.node.port)
+    }
+
+    fn restore(&self, flags: &str) -> String {
+        run(&self.restore_line(flags)).0
+    }
+
+    fn number(&self, field: &str) -> u64 {
+        self.node.info(field).and_then(|it| it.parse().ok()).expect("INFO has the field")
+    }
+
+    /// Fills some segments and saves a snapshot, `count` times.
+    fn save(&mut self, count: usize) {
+        let filler = "x".repeat(40_000);
+        for _ in 0..count {
+            self.send(&format!("SET filler {filler}, SET filler y{filler}, DEL filler"));
+            let index = self.number("raft_applied_index");
+            assert_eq!(self.send("SAVE"), "OK");
+            wait_for("the snapshot is saved", || {
+                (self.number("snapshot_index") >= index).then_some(())
+            });
+        }
+    }
+
+    fn files_with(&self, marker: &str) -> Vec<String> {
+        let files = fs::read_dir(self.dir.path()).expect("the directory is readable").flatten();
+        let has_marker =
+            |bytes: Vec<u8>| bytes.windows(marker.len()).any(|it| it == marker.as_bytes());
+        let files = files.filter(|file| fs::read(file.path()).is_ok_and(has_marker));
+        files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
+    }
+}
+
+#[test]
+fn flush_is_undone_after_saves_and_a_restart() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET kept old, RPUSH list a b, SET session s EX 9000, SET lock me NX EX 9000");
+    setup.send("SELECT 3, HSET hash f v, SELECT 0");
+    setup.save(1);
+    setup.send("SET late 1, FLUSHALL, FLUSHALL, SET kept new");
+    setup.save(3);
+    assert!(setup.number("history_bytes") > 0 && setup.number("history_oldest_time") > 0);
+    setup.node.kill_and_restart_with(&[]);
+    setup.client = setup.node.client();
+    setup.save(1);
+
+    let list = run(&format!("history list --dir {}", setup.dir())).0;
+    assert!(list.starts_with("recoverable: entries 0 to ") && list.lines().count() == 2, "{list}");
+    assert!(list.contains(" 6 keys removed by FLUSHALL (user default, node 1, client "), "{list}");
+    let planned = setup.restore("before-flush --missing-only --dry-run");
+    assert_eq!(planned, "would restore 4 keys, keep 1 existing key, skip 1 lock");
+    assert_eq!(setup.send("DBSIZE"), "1");
+
+    // As with `docker exec`, the working directory is the data directory.
+    let port = setup.node.port.to_string();
+    let mut tool = steadfast(&["restore", "--to", "before-flush", "--missing-only", "-p", &port]);
+    let output = tool.current_dir(setup.dir.path()).output().expect("the tool runs");
+    assert_eq!(output.stdout, b"restored 4 keys, kept 1 existing key, skipped 1 lock\n");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("matches the node's digests"));
+    let found = setup.send("GET kept, LRANGE list 0 -1, GET late, EXISTS lock, PERSIST session");
+    assert_eq!(found, "new, [a b], 1, 0, 1");
+    assert_eq!(setup.send("SELECT 3, HGET hash f"), "OK, v");
+}
+
+#[test]
+fn list_names_the_flushed_database_and_restore_asks_for_the_password() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET other 1, SELECT 2, SET key 1, FLUSHDB, CONFIG SET requirepass secret");
+    let list = run(&format!("history list --dir {}", setup.dir())).0;
+    let (_, flags) = list.split_once("undo with --to ").expect("the flush is listed");
+    assert!(flags.ends_with(" --db 2"), "{list}");
+    let error = error_of(&setup.restore_line(flags));
+    assert!(
+        error.contains("requires a password") && error.contains("Nothing was changed"),
+        "{error}"
+    );
+    assert_eq!(setup.restore(&format!("{flags} -a secret")), "restored 1 key");
+}
+
+#[test]
+fn writes_in_the_entry_of_the_flush_are_restored() {
+    let mut setup = Setup::new(&[]);
+    // One write to the socket becomes one entry.
+    let mut socket = TcpStream::connect(("127.0.0.1", setup.node.port)).expect("the node listens");
+    let pipeline = "SET a 1\r\nSET b 2\r\nFLUSHALL\r\nSET c 3\r\nDEL c\r\nSET a 4\r\nQUIT\r\n";
+    socket.write_all(pipeline.as_bytes()).expect("the connection is open");
+    socket.read_to_end(&mut Vec::new()).expect("the node replies");
+    setup.send("FLUSHALL");
+    let (done, notes) = run(&setup.restore_line("before-flush"));
+    assert_eq!((&*done, &*setup.send("MGET a b c")), ("restored 1 key", "[4 Nil Nil]"));
+    let earlier = notes.split_whitespace().find(|word| word.starts_with("before-flush:"));
+    assert_eq!(setup.restore(earlier.expect("the earlier flush is named")), "restored 2 keys");
+    assert_eq!(setup.send("MGET a b c"), "[1 2 Nil]");
+    assert!(error_of(&setup.restore_line("before-flush:1")).contains("flushed no key"));
+}
+
+#[test]
+fn flush_in_a_gap_is_not_mistaken_for_an_earlier_one() {
+    let (mut setup, archive) = (Setup::new(&[]), TempDir::new());
+    let update = format!("archive --dir {} --to {} --once", setup.dir(), text(archive.path()));
+    setup.send("SET old 1, FLUSHALL, SET new 1");
+    run(&update);
+    setup.send("FLUSHALL");
+    run(&format!("history purge -p {}", setup.node.port));
+    setup.save(1);
+    setup.send("SET later 1");
+    run(&update);
+    let line = format!("restore --dir {} -p {} --to", text(archive.path()), setup.node.port);
+    let error = error_of(&format!("{line} before-flush"));
+    assert!(error.contains("a later flush may be in a part"), "{error}");
+    let named = error.split('`').nth(1).expect("the error names the earlier flush");
+    assert_eq!(run(&format!("{line} {named}")).0, "restored 1 key");
+}
+
+#[test]
+fn flush_in_a_damaged_end_of_the_log_is_not_mistaken_for_an_earlier_one() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET old 1, FLUSHALL, SET a 1, SET new damaged-value, FLUSHALL, SET z 1, SET z 2");
+    setup.node.signal("TERM");
+    assert_eq!(setup.node.exit_code(), Some(0));
+    corrupt(setup.dir.path(), "log-0000000000000001", "damaged-value");
+    let error = error_of(&format!("export {0}/out.rdb --dir {0} --to before-flush", setup.dir()));
+    assert!(error.contains("a later flush may be in a part"), "{error}");
+}
+
+#[test]
+fn other_files_with_the_prefix_of_the_history_are_left_alone() {
+    let mut setup = Setup::new(&[]);
+    let file = setup.dir.path().join("history-before.rdb");
+    fs::write(&file, "mine").expect("the directory is writable");
+    fs::create_dir(setup.dir.path().join("history-notes")).expect("the directory is writable");
+    setup.node.kill_and_restart_with(&[]);
+    assert_eq!(query(&mut setup.node.client(), "SET key 1"), "OK");
+    run(&format!("history purge -p {}", setup.node.port));
+    assert!(file.exists());
+}
+
+/// The node has never saved a snapshot, so the replay starts at entry 1.
+#[test]
+fn restore_selects_keys_and_overwrites_or_empties() {
+    let mut setup = Setup::new(&[]);
+    setup.send("MSET a:1 old a:2 old b old, SELECT 1, SET a:1 old, SELECT 0");
+    let index = setup.number("raft_applied_index");
+    setup.send("MSET a:1 new a:3 new b new, DEL a:2, SELECT 1, SET a:1 new, SELECT 0");
+    let state = |setup: &mut Setup| setup.send("MGET a:1 a:2 a:3 b, SELECT 1, GET a:1, SELECT 0");
+    assert_eq!(setup.restore(&format!("{index} --match a:* --db 0")), "restored 2 keys");
+    assert_eq!(state(&mut setup), "[old old new new], OK, new, OK");
+    let flags = format!("{index} --match a:* --empty-first");
+    assert_eq!(
+        setup.restore(&format!("{flags} --dry-run")),
+        "would restore 3 keys, first delete 4 keys"
+    );
+    assert_eq!(setup.restore(&flags), "restored 3 keys, first deleted 4 keys");
+    assert_eq!(state(&mut setup), "[old old Nil new], OK, old, OK");
+
+    setup.send("CONFIG SET maxmemory 1");
+    let error = error_of(&setup.restore_line(&index.to_string()));
+    assert!(
+        error.contains("OOM") && error.contains(&format!("again with --to {index}")),
+        "{error}"
+    );
+}
+
+#[test]
+fn key_that_has_expired_since_is_skipped() {
+    let mut setup = Setup::new(&[]);
+    // The key exists after its own entry, however slow the machine is.
+    setup.send("SET brief old PX 50");
+    wait_for("the key expires", || (setup.send("EXISTS brief") == "0").then_some(()));
+    setup.send("SET brief new");
+    let changes = run(&format!("history key brief --json --dir {}", setup.dir())).0;
+    let parse = |line| serde_json::from_str(line).expect("each line is JSON");
+    let changes: Vec<serde_json::Value> = changes.lines().map(parse).collect();
+    assert_eq!(
+        changes.iter().map(|it| &it["event"]).collect::<Vec<_>>(),
+        ["created", "expired", "created"]
+    );
+    let done = setup.restore(&changes[0]["entry"].to_string());
+    assert_eq!(
+        (&*done, &*setup.send("GET brief")),
+        ("restored 0 keys, skipped 1 expired key", "new")
+    );
+}
+
+#[test]
+fn export_goes_back_to_a_time_and_unknown_points_name_the_ranges() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET key first");
+    // The time of the next entry must differ, so let a deadline pass.
+    setup.send("SET pause 1 PX 5");
+    wait_for("the key expires", || (setup.send("EXISTS pause") == "0").then_some(()));
+    setup.send("SET key second");
+    let changes = run(&format!("history key key --dir {}", setup.dir())).0;
+    let time = changes.split(' ').nth(2).expect("a change has a time");
+    let out = TempDir::new();
+    let export =
+        |to: &str| format!("export {}/dump.rdb --dir {} --to {to}", text(out.path()), setup.dir());
+    for point in ["999999", "2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z", "before-flush"] {
+        let error = error_of(&export(point));
+        assert!(error.contains("in the history, which has entries 0 to "), "{error}");
+    }
+    assert!(error_of(&export("yesterday")).contains("steadfast history list"));
+    run(&export(time));
+    assert_eq!(query(&mut Node::start(out.path(), &[]).client(), "GET key"), "first");
+}
+
+#[test]
+fn key_history_names_the_author_of_each_change() {
+    let mut setup = Setup::new(&[]);
+    setup.send("ACL SETUSER worker on nopass ~* +@all");
+    let mut worker = setup.node.client();
+    assert_eq!(query(&mut worker, "AUTH worker any"), "OK");
+    worker.send(&["BRPOP", "jobs", "0"]).expect("the connection is open");
+    wait_for("the worker is blocked", || (setup.number("blocked_clients") == 1).then_some(()));
+    setup.send("LPUSH jobs secret");
+    assert_eq!(next_reply(&mut worker), "[jobs secret]");
+    setup.send("SELECT 1, SET jobs elsewhere, SELECT 0, SET other 1");
+    setup.send("EVAL redis.call('SET','jobs',1) 0, MULTI, INCR jobs, EXEC, SETNX jobs 5, FLUSHDB");
+    setup.send("SET jobs 1, CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
+    wait_for("the key is evicted", || (setup.send("DBSIZE") == "0").then_some(()));
+
+    let history = |flags: &str| run(&format!("history key jobs --dir {}{flags}", setup.dir())).0;
+    let events = |flags| {
+        let event = |line: &str| {
+            let rest = line.splitn(4, ' ').last().unwrap_or_default();
+            rest.split(", node").next().unwrap_or_default().to_owned()
+        };
+        history(flags).lines().map(event).collect::<Vec<_>>()
+    };
+    let expected = [
+        r#"created by LPUSH "jobs" "secret" (user default"#,
+        r#"deleted by BRPOP "jobs" "0" (user worker"#,
+        r#"created by EVAL "redis.call(\'SET\',\'jobs\',1)" "0" (user default"#,
+        r#"changed by MULTI: INCR "jobs" (user default"#,
+        "flushed by FLUSHDB (user default",
+        r#"created by SET "jobs" "1" (user default"#,
+        "evicted",
+    ];
+    assert_eq!(events(""), expected);
+    assert_eq!(events(" --since before-flush"), expected[4..]);
+    assert!(
+        history(" --db 1").contains("elsewhere") && !history(" --no-values").contains("secret")
+    );
+}
+
+#[test]
+fn purge_erases_deleted_data_on_a_running_node() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET card secret-number, SET other kept");
+    setup.save(3);
+    setup.send("DEL card");
+    assert!(setup.files_with("secret-number").len() > 3);
+    assert!(
+        error_of(&format!("history purge --dir {}", setup.dir())).contains("a node is running")
+    );
+    let message = run(&format!("history purge -p {}", setup.node.port)).0;
+    assert!(message.contains("RDB file"), "{message}");
+    assert_eq!(setup.files_with("secret-number"), ["dump.rdb"]);
+    assert_eq!(setup.number("history_bytes"), 0);
+    assert!(error_of(&setup.restore_line("3")).contains("entry 3 is not in the history"));
+    setup.node.kill_and_restart_with(&[]);
+    assert_eq!(query(&mut setup.node.client(), "GET other"), "kept");
+    let ticket = query(&mut setup.node.client(), "RAFT PURGE");
+    wait_for("the node reports the ticket", || {
+        (setup.node.info("history_purged_ticket")? == ticket).then_some(())
+    });
+
+    setup.node.kill();
+    fs::write(setup.dir.path().join("history-log-0000000000000001"), "secret").expect("write");
+    let message = run(&format!("history purge --dir {}", setup.dir())).0;
+    assert!(message.starts_with("removed 1 history files") && message.contains("start the node"));
+}
+
+#[test]
+fn limits_apply_at_runtime_and_memory_only_mode_has_no_history() {
+    let mut setup = Setup::new(&[]);
+    setup.save(3);
+    assert!(setup.number("history_bytes") > 0);
+    assert_eq!(setup.send("CONFIG SET history-max-bytes 0"), "OK");
+    wait_for("the history is trimmed", || (setup.number("history_bytes") == 0).then_some(()));
+
+    let mut setup = Setup::new(&["--save", "", "--appendonly", "no"]);
+    setup.save(3);
+    assert_eq!((setup.number("history_bytes"), setup.number("history_oldest_time")), (0, 0));
+    assert!(error_of(&setup.restore_line("1")).contains("without persistence has no history"));
+}
+
+#[test]
+fn damage_shortens_the_history_and_is_reported() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET key in-the-first-segment");
+    let index = setup.number("raft_applied_index");
+    setup.save(2);
+    setup.send("FLUSHALL");
+    setup.save(1);
+    setup.node.kill();
+    for prefix in ["log-0000000000000001", "history-log-0000000000000001"] {
+        if setup.dir.path().join(prefix).exists() {
+            corrupt(setup.dir.path(), prefix, "in-the-first-segment");
+        }
+    }
+    let (list, warnings) = run(&format!("history list --dir {}", setup.dir()));
+    assert!(list.matches("recoverable").count() == 2 && list.contains("1 key removed"), "{list}");
+    assert!(warnings.contains("log-0000000000000001 has damaged or missing records"), "{warnings}");
+    let error = error_of(&format!("export {0}/out.rdb --dir {0} --to {index}", setup.dir()));
+    assert!(error.contains("is not in the history"), "{error}");
+}
+
+/// Replaces `old` by `new` in the first segment, and corrects the record's checksums. For a replay,
+/// this is the same as a release that applies the entry differently.
+fn alter_entry(dir: &Path, old: &[u8], new: &[u8]) {
+    let path = dir.join("log-0000000000000001");
+    let mut bytes = fs::read(&path).expect("the segment is readable");
+    let at = bytes.windows(old.len()).position(|it| it == old).expect("the value is in the log");
+    bytes[at..at + new.len()].copy_from_slice(new);
+    let record =
+        bytes[..at].windows(4).rposition(|it| it == b"FCER").expect("a record has a magic");
+    let length = u32::from_le_bytes(bytes[record + 4..record + 8].try_into().expect("four bytes"));
+    let body = crc32fast::hash(&bytes[record + 40..][..length as usize]);
+    bytes[record + 32..record + 36].copy_from_slice(&body.to_le_bytes());
+    let header = crc32fast::hash(&[&bytes[8..24], &bytes[record..record + 36]].concat());
+    bytes[record + 36..record + 40].copy_from_slice(&header.to_le_bytes());
+    fs::write(path, bytes).expect("the segment is writable");
+}
+
+/// The difference shows in a later snapshot, in a digest in the log, or in the flushed keys.
+#[test]
+fn replay_that_gives_another_past_is_an_error() {
+    for later in ["BGREWRITEAOF", "INCR counter", "FLUSHALL"] {
+        let mut setup = Setup::new(&[]);
+        setup.send("SET balance one-hundred");
+        let index = setup.number("raft_applied_index");
+        setup.send(&format!("INCR counter, {later}"));
+        let export = |name: &str| {
+            format!("export {0}/{name} --dir {0} --to {index}", text(setup.dir.path()))
+        };
+        let mut attempts = 0..;
+        wait_for("a later digest is recorded", || {
+            query(&mut setup.client, "INCRBY counter 2");
+            let name = format!("{}.rdb", attempts.next()?);
+            (0..16 * usize::from(later == "INCR counter"))
+                .for_each(|_| drop(query(&mut setup.client, later)));
+            run(&export(&name)).1.contains("matches the node's digests").then_some(())
+        });
+        setup.node.kill();
+        alter_entry(setup.dir.path(), b"one-hundred", b"two-hundred");
+        let error = error_of(&export("altered.rdb"));
+        assert!(error.contains("digest mismatch at entry"), "{later}: {error}");
+    }
+}
+
+#[test]
+fn unchecked_entries_are_stated_and_later_semantics_are_refused() {
+    let dir = TempDir::new();
+    let operations = [entry::encode_tick(), entry::encode_level(2), entry::encode_tick()];
+    let entries = (1..).zip(&operations).map(|(index, op)| {
+        let payload = entry::encode_entry(Stamp::new(UnixMillis(index), 0), [&op[..]]).into();
+        LogEntry { index, term: 1, kind: 0, payload }
+    });
+    let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
+    let config = LogConfig { segment_bytes: 4096, ..LogConfig::default() };
+    for (name, bytes) in example_log_files(meta, config, entries) {
+        fs::write(dir.path().join(name), bytes).expect("the directory is writable");
+    }
+    let export = |to| format!("export {0}/{to}.rdb --dir {0} --to {to}", text(dir.path()));
+    assert!(run(&export(1)).1.contains("entries 1 to 1 are not checked"));
+    assert!(error_of(&export(2)).contains("semantics level 2"));
+}
+
+#[test]
+fn archive_follows_a_node_and_restores_after_its_loss() {
+    let (mut setup, archive) = (Setup::new(&[]), TempDir::new());
+    let (source, target) = (setup.dir().to_owned(), text(archive.path()));
+    setup.send("SET first 1");
+    run(&format!("archive --dir {source} --to {target} --once"));
+    let mut tool = steadfast(&["archive", "--dir", &source, "--to", target, "--every", "1"]);
+    let mut archiver = tool.stdout(Stdio::null()).spawn().expect("the tool starts");
+    setup.save(3);
+    setup.send("SET second 2, FLUSHALL");
+    let is_archived = std::panic::catch_unwind(|| {
+        let list = || run(&format!("history list --dir {target}")).0;
+        wait_for("the flush is archived", || list().contains("2 keys removed").then_some(()));
+    });
+    archiver.kill().and_then(|()| archiver.wait()).expect("the tool can be killed");
+    assert!(is_archived.is_ok());
+    drop(setup);
+
+    let mut other = Setup::new(&[]);
+    run(&format!("restore --dir {target} --to before-flush -p {}", other.node.port));
+    assert_eq!(other.send("MGET first second"), "[1 2]");
+    // The archive cannot tell what happened after its last entry.
+    let now = format_time(SystemClock.wall_ms());
+    let error = error_of(&format!("restore --dir {target} --to {now} -p {}", other.node.port));
+    assert!(error.contains("is not in the history"), "{error}");
+    let archive_to = |to| error_of(&format!("archive --dir {} --to {to} --once", other.dir()));
+    assert!(archive_to(target).contains("belongs to another node"));
+    assert!(archive_to(other.dir()).contains("is a data directory"));
+}
+
+#[test]
+fn a_restore_includes_pending_jobs_and_locks_on_request() {
+    let mut setup = Setup::new(&[]);
+    setup.send("QUEUE SET q, LPUSH q job, BRPOP q 0, BSETNX lock a 9000000 0, SET key 1, FLUSHALL");
+    assert_eq!(setup.restore("before-flush --missing-only"), "restored 2 keys, skipped 1 lock");
+    assert_eq!(setup.send("LRANGE q 0 -1, EXISTS lock"), "[job], 0");
+    setup.restore("before-flush --missing-only --with-locks");
+    assert_eq!(setup.send("LRANGE q 0 -1, GET lock"), "[job], a");
+}

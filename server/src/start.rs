@@ -1,0 +1,176 @@
+//! Sets up the process for `steadfast server`: loads the settings, starts logging, applies the
+//! resource limits, and calls `run` with the real disk, network and clock.
+
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use steadfast_replication::ports::Disk;
+use tokio::runtime::{Builder, LocalOptions};
+
+use crate::config::{Config, LoadedConfig, LogFormat};
+use crate::http;
+use crate::import::{self, InitialImport};
+use crate::os::{
+    ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
+    SystemClock, SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, logging,
+    notify_parent, random_seed, reap_orphans, set_process_title, set_up_allocator, stop_signal,
+};
+use crate::private_files::make_directory_private;
+use crate::replica::rdb_save::RdbDirectory;
+use crate::run::{NodeDependencies, Placement, run};
+
+/// A scrub interval long enough to disable scrubbing.
+const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+/// Startup errors that no other module reports.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
+    Environment(String),
+    #[error("cannot start: {0}")]
+    System(#[source] io::Error),
+}
+
+/// Replaces the server's arguments in the process title with its address, as Redis does.
+fn hide_arguments(config: &Config) {
+    let host = config.bind.split_ascii_whitespace().next().unwrap_or("*");
+    let title = match (config.port, config.tls.port) {
+        (0, 0) => format!("unixsocket:{}", config.unixsocket),
+        (0, port) | (port, _) => format!("{host}:{port}"),
+    };
+    if let Err(error) = set_process_title(&title) {
+        tracing::info!(
+            "cannot hide the command line from other users of this machine: {error}. Pass passwords in a file or in REDIS_PASSWORD"
+        );
+    }
+}
+
+/// Makes `allocator` spill to a file in `dir` near the memory limit. Logs a warning if it cannot.
+pub fn limit_allocator(allocator: &SpillingAllocator, config: &Config, dir: &Path) {
+    if let Err(error) = allocator.set_limit(config.memory_bytes(), dir) {
+        tracing::warn!(
+            "cannot set up a temporary file in {} for spilling excess memory: {error}. The node \
+             runs without it, and may exceed its memory limit when its heap is fragmented",
+            dir.display()
+        );
+    }
+}
+
+/// Runs a node until it stops, and returns the exit code. `args` has the syntax of `redis-server`,
+/// without the program name. `allocator` must be the global allocator. Errors go to standard error.
+pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
+    let result = read_config(args);
+    let started = result.and_then(|LoadedConfig { mut config, notes, stdin }| {
+        if daemonize(&mut config, args, stdin.reveal())? {
+            return Ok(());
+        }
+        let logs_in_dir = Path::new(&config.logs.file).parent() == Some(config.dir.as_ref());
+        if logs_in_dir && !config.persistence.is_off() {
+            // any failure is reported when the log file is opened
+            let _ = std::fs::create_dir_all(&config.dir);
+        }
+        logging::start(&config.logs)?;
+        notes.iter().for_each(|note| tracing::info!("{note}"));
+        // The error is printed to stderr below. Also log it if the log goes to a file or is
+        // machine-readable.
+        let logs_to_console = config.logs.file.is_empty() && config.logs.format == LogFormat::Text;
+        start(config, allocator).inspect_err(|error| {
+            if !logs_to_console {
+                tracing::error!("{error}");
+            }
+        })
+    });
+    match started {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            notify_parent(&error.to_string());
+            eprintln!("steadfast: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dyn Error>> {
+    hide_arguments(&config);
+    set_up_allocator();
+    adjust_open_files_limit(&mut config);
+    detect_memory_limit(&mut config);
+    let credentials = Credentials::new(&config.tls)?;
+    import::warn_about_dump_in_working_directory(&config);
+    if config.persistence.is_off() {
+        config.scrub_pause = NEVER; // no files to scrub
+        let rdb_directory = RdbDirectory::new(&config.dir, None);
+        let initial_import = import::start_in_memory_import(&config, &rdb_directory)?;
+        return run_on(
+            Arc::new(NullDisk::default()),
+            config,
+            credentials,
+            rdb_directory,
+            initial_import,
+        );
+    }
+    let disk = FileDisk::open(&config.dir)?;
+    make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
+    limit_allocator(allocator, &config, config.dir.as_ref());
+    let handle = disk.handle().map_err(StartError::System)?;
+    let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
+    let initial_import = import::start_initial_import(&config, &disk, &rdb_directory)?;
+    run_on(Arc::new(disk), config, credentials, rdb_directory, initial_import)
+}
+
+/// Runs the node on `disk` until it stops.
+fn run_on(
+    disk: Arc<dyn Disk>,
+    config: Config,
+    credentials: Credentials,
+    rdb_directory: RdbDirectory,
+    initial_import: Option<InitialImport>,
+) -> Result<(), Box<dyn Error>> {
+    let http_requests = http::open(&config, &credentials)?;
+    let _pid_file = PidFile::write(&config.pidfile);
+    let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+    let runtime = runtime.map_err(StartError::System)?;
+    if std::process::id() == 1 {
+        runtime.spawn_local(reap_orphans());
+    }
+    let seed = random_seed();
+    let tracker = Rc::new(ApplyTracker::new((!config.persistence.is_off()).then_some(&config.dir)));
+    let stop = stop_signal(config.dir.clone().into());
+    let dependencies = NodeDependencies {
+        net: ClientNet::new(credentials.clone(), config.tcp_backlog),
+        peers: Box::new(PeerNet::new(credentials, config.bind_source_addr)),
+        disk,
+        clock: Arc::new(SystemClock),
+        process: Rc::new(SystemProcess),
+        seed,
+        observer: tracker.clone(),
+        placement: Placement::Threads,
+        initial_import,
+        rdb_directory: Some(rdb_directory),
+        http_requests,
+    };
+    let result = runtime.block_on(run(config, dependencies, stop));
+    tracker.end_replay();
+    Ok(result?)
+}
+
+/// Loads the configuration. Fails if an environment variable is not valid UTF-8, because a
+/// non-UTF-8 password would otherwise be treated as unset.
+fn read_config(args: &[String]) -> Result<LoadedConfig, Box<dyn Error>> {
+    let invalid = std::cell::Cell::new(None);
+    let loaded = Config::load(args, &|name| {
+        std::env::var_os(name)?
+            .into_string()
+            .inspect_err(|_| invalid.set(Some(name.to_owned())))
+            .ok()
+    });
+    match invalid.take() {
+        Some(name) => Err(StartError::Environment(name).into()),
+        None => Ok(loaded?),
+    }
+}

@@ -1,0 +1,325 @@
+//! Discovers the nodes of a cluster, starting from the seed node given on the command line.
+//!
+//! The seed is contacted at the given address, and the other nodes at their announced client
+//! addresses. Even if those addresses are unreachable from this machine, the tool can still
+//! identify the leader.
+
+use std::io;
+use std::time::Duration;
+
+use steadfast_console::Info;
+use steadfast_server::config::{address, parse_address};
+use steadfast_server::resp::Frame;
+
+use super::args::ClusterArgs;
+use super::error::ClusterError;
+use crate::client::args::password;
+use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error};
+
+/// The timeout for connecting to a node, and for each reply.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The error kind used when a node accepts the connection but does not report its state. Any other
+/// kind may simply mean that the node is unreachable from this machine.
+pub(super) const NO_REPORT: io::ErrorKind = io::ErrorKind::ResourceBusy;
+
+/// A node as listed by `RAFT NODES`.
+#[derive(Debug)]
+pub(super) struct ListedNode {
+    pub(super) id: u64,
+    /// The address at which the tool contacts the node.
+    pub(super) host_port: (String, u16),
+    /// Whether this is the seed node.
+    is_seed: bool,
+}
+
+impl ListedNode {
+    /// Creates a node that is not the seed.
+    #[cfg(test)]
+    pub(super) fn at(id: u64, host: &str) -> Self {
+        Self { id, host_port: (host.to_owned(), 6379), is_seed: false }
+    }
+
+    /// Returns `host:port`.
+    pub(super) fn address(&self) -> String {
+        address(&self.host_port.0, self.host_port.1)
+    }
+}
+
+/// The state that a node reports in `INFO`.
+#[derive(Debug, Default)]
+pub(super) struct NodeReport {
+    pub(super) id: u64,
+    pub(super) role: String,
+    pub(super) term: u64,
+    /// The ID of the leader according to this node, or 0 if it knows of no leader.
+    pub(super) leader: u64,
+    pub(super) applied: u64,
+    pub(super) digest: String,
+    /// The Steadfast version. Digests of different versions may not be comparable.
+    pub(super) release: String,
+    /// The ID of each member, and whether it is a voter.
+    pub(super) members: Vec<(u64, bool)>,
+    /// The ticket and reason of each membership change that the node rejected.
+    pub(super) rejected_changes: Vec<(i64, String)>,
+    /// The members that the node is not connected to.
+    pub(super) links_down: Vec<u64>,
+    /// The reason why the node rejects clients, if it does.
+    pub(super) not_serving: Option<String>,
+    /// Whether the node is restoring its log from its peers. It does not vote until that is
+    /// complete.
+    pub(super) is_rejoining: bool,
+    /// Whether the node rejects writes because its disk is full.
+    pub(super) is_disk_full: bool,
+}
+
+impl NodeReport {
+    pub(super) fn is_leader(&self) -> bool {
+        self.role == "leader"
+    }
+}
+
+/// A node, and its report or the error from fetching it.
+pub(super) type ProbedNode = (ListedNode, io::Result<NodeReport>);
+
+/// A connection to the leader, and the report that the leader sent when the connection was opened.
+pub(super) struct Leader {
+    pub(super) id: u64,
+    pub(super) report: NodeReport,
+    connection: Connection,
+}
+
+impl Leader {
+    /// Sends a command to the leader and returns the reply.
+    pub(super) fn call(&mut self, command: &[&str]) -> Result<Frame, ClusterError> {
+        self.connection
+            .call(command)
+            .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
+    }
+
+    /// Fetches a new report from the leader.
+    pub(super) fn refresh(&mut self) -> Result<NodeReport, ClusterError> {
+        fetch_report(&mut self.connection)
+            .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
+    }
+}
+
+/// Returns all nodes that the seed lists, with their reports, ordered by ID.
+pub(super) fn probe_all(args: &ClusterArgs) -> Result<Vec<ProbedNode>, ClusterError> {
+    let (mut connection, seed_report) = connect_to_seed(args)?;
+    let nodes = nodes(args, &mut connection)?;
+    let mut unused_seed_report = Some(seed_report);
+    let with_report = |node: ListedNode| {
+        let seed_report = if node.is_seed { unused_seed_report.take() } else { None };
+        let result = seed_report.map_or_else(|| probe(args, &node).map(|(_, report)| report), Ok);
+        (node, result)
+    };
+    Ok(nodes.into_iter().map(with_report).collect())
+}
+
+/// Connects to the leader. Tries the seed, then the leader that the seed reports, then all other
+/// nodes.
+///
+/// # Errors
+/// Fails if the seed does not respond, there is no leader, or the leader is unreachable from here.
+pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
+    let (mut connection, report) = connect_to_seed(args)?;
+    if report.is_leader() {
+        return Ok(Leader { id: report.id, report, connection });
+    }
+    let mut others = nodes(args, &mut connection)?;
+    others.retain(|node| !node.is_seed);
+    others.sort_by_key(|node| (node.id != report.leader, node.id));
+    let mut probed = Vec::new();
+    for node in others {
+        let result = match probe(args, &node) {
+            Ok((connection, report)) if report.is_leader() => {
+                return Ok(Leader { id: report.id, report, connection });
+            }
+            other => other.map(|(_, report)| report),
+        };
+        probed.push((node, result));
+    }
+    let reported_leader = unreachable_leader(&probed, Some(&report));
+    Err(reported_leader
+        .map_or(ClusterError::NoLeader, |(node, error)| leader_unreachable_error(node, error)))
+}
+
+/// If the leader is unreachable from this machine, returns it along with its connection error. If
+/// the reports disagree about the leader, the one with the highest term wins.
+pub(super) fn unreachable_leader<'a>(
+    probed: &'a [ProbedNode],
+    seed: Option<&NodeReport>,
+) -> Option<(&'a ListedNode, &'a io::Error)> {
+    let reports = probed.iter().filter_map(|(_, result)| result.as_ref().ok()).chain(seed);
+    let latest = reports.filter(|report| report.leader != 0).max_by_key(|report| report.term)?;
+    let (node, result) = probed.iter().find(|(node, _)| node.id == latest.leader)?;
+    result.as_ref().err().map(|error| (node, error))
+}
+
+pub(super) fn leader_unreachable_error(node: &ListedNode, error: &io::Error) -> ClusterError {
+    ClusterError::LeaderUnreachable {
+        id: node.id,
+        address: node.address(),
+        reason: error.to_string(),
+    }
+}
+
+/// Returns a copy of `args` that uses a node other than `leaving` as the seed, if one is reachable.
+/// This is needed because a node stops responding once it is removed.
+pub(super) fn avoid_node(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
+    let others = connect_to_seed(args).and_then(|(mut connection, report)| {
+        if report.id == leaving { nodes(args, &mut connection) } else { Ok(Vec::new()) }
+    });
+    let mut others = others.unwrap_or_default().into_iter().filter(|node| !node.is_seed);
+    let staying = others.find(|node| probe(args, node).is_ok());
+    let (host, port) =
+        staying.map_or_else(|| (args.node.host.clone(), args.node.port), |node| node.host_port);
+    ClusterArgs { node: args.node.with_address(host, port), ..args.clone() }
+}
+
+/// Connects to the seed node and fetches its report.
+fn connect_to_seed(args: &ClusterArgs) -> Result<(Connection, NodeReport), ClusterError> {
+    let reply = connect(args, &args.node.host, args.node.port).and_then(|mut connection| {
+        let report = fetch_report(&mut connection)?;
+        Ok((connection, report))
+    });
+    reply.map_err(|error| seed_error(args, error))
+}
+
+fn seed_error(args: &ClusterArgs, source: io::Error) -> ClusterError {
+    let address = address(&args.node.host, args.node.port);
+    match parse_loading_error(&source.to_string()) {
+        Some(reason) => ClusterError::Loading { address, reason: reason.to_owned() },
+        None => ClusterError::NoNodeList { address, source },
+    }
+}
+
+/// Returns the nodes that the seed lists, ordered by ID.
+fn nodes(args: &ClusterArgs, connection: &mut Connection) -> Result<Vec<ListedNode>, ClusterError> {
+    let text = query_text(connection, &["RAFT", "NODES"]);
+    let text = text.map_err(|error| seed_error(args, error))?;
+    let mut nodes: Vec<ListedNode> = text.lines().filter_map(parse_node_line).collect();
+    // Keep using the seed's address from the command line, not the address that it announces.
+    let seeds = nodes.iter_mut().filter(|node| node.is_seed);
+    seeds.for_each(|node| node.host_port = (args.node.host.clone(), args.node.port));
+    nodes.sort_by_key(|node| node.id);
+    Ok(nodes)
+}
+
+/// Parses `name host:port@port flags ...`. The name ends with the node ID in hex.
+fn parse_node_line(line: &str) -> Option<ListedNode> {
+    let mut fields = line.split(' ');
+    let (name, client_address, flags) = (fields.next()?, fields.next()?, fields.next()?);
+    let id = u64::from_str_radix(name.get(32..)?, 16).ok()?;
+    let host_port = parse_address(client_address.split_once('@')?.0)?;
+    Some(ListedNode { id, host_port, is_seed: flags.split(',').any(|flag| flag == "myself") })
+}
+
+/// Connects to a node at its announced address and fetches its report. Also checks the node ID,
+/// because port mapping may route the address to a different node.
+fn probe(args: &ClusterArgs, node: &ListedNode) -> io::Result<(Connection, NodeReport)> {
+    let mut connection = connect(args, &node.host_port.0, node.host_port.1)?;
+    let report = fetch_report(&mut connection).map_err(|error| io::Error::new(NO_REPORT, error))?;
+    if report.id != node.id {
+        return Err(io::Error::other(format!("this address belongs to node {}", report.id)));
+    }
+    Ok((connection, report))
+}
+
+fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
+    let info = Info::parse(&query_text(connection, &["INFO", "server", "persistence", "raft"])?);
+    let field = |name: &str| {
+        let value = info.get(name).map(str::to_owned);
+        value.ok_or_else(|| io::Error::other(format!("INFO has no field {name}")))
+    };
+    let number = |name: &str| {
+        field(name)?
+            .parse()
+            .map_err(|_| io::Error::other(format!("INFO field {name} is not a number")))
+    };
+    let is = |name: &str, value: &str| info.text(name) == value;
+    // Each member has the form `peer=host:port,link=up,votes=yes`.
+    let members = info.numbered("raft_member_");
+    let without_link = members.iter().filter(|(_, member)| member.contains(",link=down"));
+    let rejected = info.numbered("raft_change_refused_").into_iter();
+    let not_serving = is("loading", "1").then(|| fetch_loading_reason(connection));
+    Ok(NodeReport {
+        id: number("raft_node_id")?,
+        role: field("raft_role")?,
+        term: number("raft_term")?,
+        leader: number("raft_leader_id")?,
+        applied: number("raft_applied_index")?,
+        digest: field("raft_state_digest")?,
+        release: field("steadfast_version")?,
+        members: members.iter().map(|(id, member)| (*id, member.ends_with("votes=yes"))).collect(),
+        rejected_changes: rejected
+            .map(|(ticket, reason)| (ticket as i64, reason.to_owned()))
+            .collect(),
+        links_down: without_link.map(|(id, _)| *id).collect(),
+        not_serving,
+        is_rejoining: is("raft_rejoining", "1"),
+        is_disk_full: is("aof_last_write_status", "err"),
+    })
+}
+
+/// Returns the reason why a node is not serving, taken from its error reply to `PING`.
+fn fetch_loading_reason(connection: &mut Connection) -> String {
+    let error = match connection.call(&["PING"]) {
+        Ok(Frame::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
+        _ => String::new(),
+    };
+    parse_loading_error(&error).unwrap_or("the node is loading its data").to_owned()
+}
+
+/// Extracts the reason from a `LOADING` error. Returns `None` for other errors.
+pub(super) fn parse_loading_error(error: &str) -> Option<&str> {
+    error.strip_prefix("LOADING ")?.split("; nothing was applied").next()
+}
+
+/// Sends a command and returns its text reply.
+fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<String> {
+    let reply = connection
+        .call(command)
+        .map_err(|error| io::Error::new(error.kind(), io_error_message(&error)))?;
+    let text = String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
+    match reply {
+        Frame::Bulk(_) | Frame::Verbatim(..) => Ok(text),
+        Frame::Error(_) => Err(io::Error::other(text)),
+        _ => Err(io::Error::other("unexpected reply type")),
+    }
+}
+
+fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> {
+    let endpoint = Endpoint {
+        host: host.to_owned(),
+        port,
+        socket: None,
+        tls: args.node.tls.clone(),
+        connect_timeout: Some(NODE_TIMEOUT),
+        reply_timeout: Some(NODE_TIMEOUT),
+        prefers_ipv4: None,
+    };
+    let mut connection = Connection::open(&endpoint)?;
+    if let Some(password) = password(args.node.password.as_ref()) {
+        let command = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];
+        let argv: Vec<&str> = command.into_iter().flatten().collect();
+        let reply = connection
+            .call(&argv)
+            .map_err(|error| io::Error::new(NO_REPORT, io_error_message(&error)))?;
+        if let Frame::Error(text) = reply {
+            let error = String::from_utf8_lossy(&text).into_owned();
+            let can_continue = if parse_loading_error(&error).is_some() {
+                // A member that is still starting up cannot check passwords. It does serve INFO if
+                // no password is required.
+                query_text(&mut connection, &["INFO", "raft"]).is_ok()
+            } else {
+                // A password from the environment may be meant for a different server.
+                args.node.password.is_none() && is_no_password_error(&text)
+            };
+            if !can_continue {
+                return Err(io::Error::new(NO_REPORT, error));
+            }
+        }
+    }
+    Ok(connection)
+}

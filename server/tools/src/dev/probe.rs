@@ -1,0 +1,43 @@
+//! Connects to the nodes of a local cluster, with timeouts that suit a node that may be paused.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use steadfast_console::Info;
+use steadfast_server::resp::Frame;
+
+use crate::client::tls::TlsArgs;
+use crate::client::{Connection, Endpoint};
+
+/// How long to wait for a connection or a reply.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Connects to the client port of a node.
+pub(super) fn connect(address: SocketAddr) -> io::Result<Connection> {
+    Ok(Connection::open(&Endpoint {
+        host: address.ip().to_string(),
+        port: address.port(),
+        socket: None,
+        tls: TlsArgs::default(),
+        connect_timeout: Some(TIMEOUT),
+        reply_timeout: Some(TIMEOUT),
+        prefers_ipv4: None,
+    })?)
+}
+
+/// Returns whether the node answers a read, which needs a leader and a majority. A node that asks
+/// for a password, which a user has set in an earlier run, also counts.
+pub(super) fn is_serving(address: SocketAddr) -> bool {
+    match connect(address).and_then(|mut node| node.call(&["DBSIZE"])) {
+        Ok(Frame::Error(text)) => text.starts_with(b"NOAUTH"),
+        reply => reply.is_ok(),
+    }
+}
+
+/// Returns whether the node reports that it is the leader.
+pub(super) fn is_leader(address: SocketAddr) -> bool {
+    let info = connect(address).and_then(|mut node| node.call(&["INFO", "raft"]));
+    let text = info.as_ref().ok().and_then(Frame::text).unwrap_or_default();
+    Info::parse(&String::from_utf8_lossy(text)).text("raft_role") == "leader"
+}

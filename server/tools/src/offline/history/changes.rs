@@ -1,0 +1,210 @@
+//! Finds the changes to one key, or the flushes, during a replay, and the request that made each.
+//!
+//! The state machine reports the key names that a request has touched, in any database. The key's
+//! revision then tells whether the key in the selected database has changed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+use steadfast_core::entry::Request;
+use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::state::local::stats::FlushedKeys;
+use steadfast_core::state::local::tracking::TrackedKeys;
+use steadfast_server::history::format_time;
+
+use crate::offline::logged_requests::{commands, user};
+
+/// The number of arguments to show for each command, with and without values.
+const SHOWN_ARGUMENTS: usize = 16;
+const SHOWN_ARGUMENTS_WITHOUT_VALUES: usize = 1;
+/// The number of blocked requests that are remembered. A request that is cancelled without a reply
+/// is never reported as served.
+const BLOCKED_MAX: usize = 100_000;
+
+/// What to look for.
+#[derive(Clone, Copy)]
+pub(super) enum Subject<'a> {
+    Key { db: usize, key: &'a [u8] },
+    Flushes,
+}
+
+/// A request and the client that sent it.
+#[derive(Clone, Serialize)]
+struct Author {
+    node: u64,
+    client: u64,
+    user: String,
+    command: String,
+}
+
+/// One line of output.
+#[derive(Serialize)]
+pub(super) struct Change {
+    pub(super) entry: u64,
+    time: String,
+    event: String,
+    /// `None` for an expiry or an eviction, and for a blocked command from before the replay.
+    #[serde(flatten)]
+    author: Option<Author>,
+    /// The database that the request has flushed, if it has flushed exactly one.
+    #[serde(skip)]
+    flushed_db: Option<u64>,
+}
+
+impl Change {
+    /// Returns the flag that limits a restore to the database of a FLUSHDB, with a leading space.
+    /// It is empty for other requests.
+    pub(super) fn db_flag(&self) -> String {
+        let is_flushdb =
+            self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"));
+        match self.flushed_db {
+            _ if !is_flushdb => String::new(),
+            Some(db) => format!(" --db {db}"),
+            None => " --db DB".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} {} {}", self.entry, self.time, self.event)?;
+        self.author.as_ref().map_or(Ok(()), |Author { node, client, user, command }| {
+            write!(f, " by {command} (user {user}, node {node}, client {client})")
+        })
+    }
+}
+
+/// The parts of the state that are compared after each request.
+#[derive(Clone, Copy)]
+struct Observed {
+    /// `None` if the key is missing.
+    revision: Option<u64>,
+    flushed_keys: FlushedKeys,
+    evicted_keys: u64,
+}
+
+impl Observed {
+    fn of(subject: Subject<'_>, state: &StateMachine) -> Self {
+        let revision = match subject {
+            Subject::Key { db, key } => state.stored_revision(db, key),
+            Subject::Flushes => None,
+        };
+        let evicted_keys = state.statistics().evicted_keys;
+        Self { revision, flushed_keys: state.flushed_keys(), evicted_keys }
+    }
+}
+
+/// A sink that collects the changes to a subject.
+pub(super) struct ChangeRecorder<'a> {
+    subject: Subject<'a>,
+    shown_arguments: usize,
+    before: Observed,
+    /// The gateway of the current batch.
+    node: u64,
+    /// The request that is running and has no outcome yet.
+    running: Option<Author>,
+    /// The blocked requests, by sequence number, position and client id.
+    blocked: BTreeMap<(u64, u32, u64), Author>,
+    /// The client whose blocked request has just run again, and whether it changed the subject.
+    unblocked: Option<(u64, bool)>,
+    /// The event, the author and the flushed database of each change in the current entry.
+    changes: Vec<(String, Option<Author>, Option<u64>)>,
+}
+
+impl<'a> ChangeRecorder<'a> {
+    pub(super) fn new(subject: Subject<'a>, shows_values: bool, state: &StateMachine) -> Self {
+        Self {
+            subject,
+            shown_arguments: if shows_values {
+                SHOWN_ARGUMENTS
+            } else {
+                SHOWN_ARGUMENTS_WITHOUT_VALUES
+            },
+            before: Observed::of(subject, state),
+            node: 0,
+            running: None,
+            blocked: BTreeMap::new(),
+            unblocked: None,
+            changes: Vec::new(),
+        }
+    }
+
+    /// Returns the changes in the entry that has just been applied to `state`.
+    pub(super) fn finish_entry(&mut self, state: &StateMachine) -> Vec<Change> {
+        let change = |(event, author, flushed_db)| {
+            let time = format_time(state.last_stamp().wall_ms());
+            Change { entry: state.applied_index(), time, event, author, flushed_db }
+        };
+        self.changes.drain(..).map(change).collect()
+    }
+}
+
+impl Sink for ChangeRecorder<'_> {
+    /// Only local requests are reported with their clients.
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
+        true
+    }
+
+    fn batch_started(&mut self, node: u64) {
+        self.node = node;
+    }
+
+    fn set_current_request(&mut self, request: Option<&Request<'_>>) {
+        self.running = request.map(|request| Author {
+            node: self.node,
+            client: request.client,
+            user: user(request),
+            command: commands(request, self.shown_arguments),
+        });
+    }
+
+    fn keys_touched(&mut self, client: Option<u64>, _: &TrackedKeys, state: &StateMachine) {
+        let now = Observed::of(self.subject, state);
+        let before = std::mem::replace(&mut self.before, now);
+        let removed = now.flushed_keys.since(before.flushed_keys).unwrap_or_default();
+        let flushed = removed.count;
+        let by_request = self.running.as_ref().filter(|_| client.is_some());
+        let is_internal = by_request.is_none_or(|author| author.client == 0);
+        let event = match (before.revision, now.revision) {
+            _ if matches!(self.subject, Subject::Flushes) && flushed > 0 => {
+                Some(format!("{flushed} key{} removed", if flushed == 1 { "" } else { "s" }))
+            }
+            (before, now) if before == now => None,
+            (_, None) if is_internal && now.evicted_keys > before.evicted_keys => {
+                self.changes.push(("evicted".to_owned(), None, None));
+                return;
+            }
+            (_, None) if client.is_none() => Some("expired".to_owned()),
+            (_, Some(_)) if client.is_none() => Some("fields expired".to_owned()),
+            (_, None) => Some(if flushed > 0 { "flushed" } else { "deleted" }.to_owned()),
+            (None, Some(_)) => Some("created".to_owned()),
+            (Some(_), Some(_)) => Some("changed".to_owned()),
+        };
+        self.unblocked = client.filter(|_| by_request.is_none()).map(|it| (it, event.is_some()));
+        self.changes.extend(event.map(|event| (event, by_request.cloned(), removed.database())));
+    }
+
+    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {
+        self.running = None;
+    }
+
+    fn blocked(&mut self, sequence: u64, position: u32) {
+        if let Some(author) = self.running.take() {
+            self.blocked.insert((sequence, position, author.client), author);
+        }
+        if self.blocked.len() > BLOCKED_MAX {
+            self.blocked.pop_first();
+        }
+    }
+
+    fn served(&mut self, sequence: u64, position: u32, _outcome: Outcome<'_>) {
+        let Some((client, has_changed)) = self.unblocked.take() else { return };
+        let author = self.blocked.remove(&(sequence, position, client));
+        if let Some(last) = self.changes.last_mut().filter(|_| has_changed) {
+            last.1 = author;
+        }
+    }
+
+    fn proposal_applied(&mut self, _sequence: u64) {}
+}

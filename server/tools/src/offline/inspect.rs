@@ -1,0 +1,336 @@
+//! `steadfast inspect`: prints the log or the snapshot of a data directory, as text or JSON lines.
+//! Read-only.
+use std::error::Error;
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use serde::Serialize;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::{self, BatchPart, Call, Op, RequestBody};
+use steadfast_core::machine::{ReadOutcome, StateMachine};
+use steadfast_core::snapshot::SnapshotError;
+use steadfast_replication::storage::dry_run_recovery;
+use steadfast_replication::types::LogEntry;
+use steadfast_server::os::FileDisk;
+
+use crate::offline::logged_requests::RequestNumbers;
+use crate::offline::replay;
+
+/// The subcommands of `steadfast inspect`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum InspectTarget {
+    /// Print the log entries after the newest snapshot, one line per request.
+    Log {
+        /// The data directory.
+        dir: String,
+        /// The first entry to print. It may be older than the newest snapshot if the log has not
+        /// been compacted.
+        #[arg(long)]
+        from: Option<u64>,
+        /// The last entry to print.
+        #[arg(long, default_value_t = u64::MAX)]
+        to: u64,
+        /// Print the lengths of command arguments instead of their values.
+        #[arg(long)]
+        no_values: bool,
+        /// Print each line as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Print the number of keys in each database of the newest snapshot.
+    Snapshot {
+        /// The data directory.
+        dir: String,
+        /// Print each key with its type and expiry time.
+        #[arg(long)]
+        keys: bool,
+        /// Print each line as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// An error from loading the snapshot.
+#[derive(Debug, thiserror::Error)]
+enum InspectError {
+    #[error("there is no snapshot yet; all data is in the log. Use `steadfast inspect log`.")]
+    NoSnapshot,
+    #[error("cannot read the snapshot: {0}.")]
+    Snapshot(#[source] SnapshotError),
+}
+
+/// One line of output. Empty fields are omitted.
+#[derive(Clone, Debug, Default, Serialize)]
+struct OutputLine {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entry: Option<u64>,
+    /// The number of the request within its entry, as used by `steadfast recover --skip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
+    /// The cluster's wall time in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    db: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<i64>,
+    /// The key's expiry time in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<i64>,
+    /// The kind of log operation, or the type of a key.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    description: String,
+    /// A command and its arguments, or a key. Bytes other than printable ASCII are escaped as
+    /// `\x..`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    args: Vec<String>,
+}
+
+impl OutputLine {
+    fn new(description: impl Into<String>) -> Self {
+        Self { description: description.into(), ..Self::default() }
+    }
+
+    /// Formats the line as human-readable text.
+    fn to_text(&self) -> String {
+        let numbers = [
+            ("entry", self.entry.map(|number| number.to_string())),
+            ("request", self.request.map(|number| number.to_string())),
+            ("term", self.term.map(|number| number.to_string())),
+            ("time", self.time.map(|number| number.to_string())),
+            ("node", self.node.map(|number| number.to_string())),
+            ("client", self.client.map(|number| number.to_string())),
+            ("db", self.db.map(|number| number.to_string())),
+            ("keys", self.keys.map(|number| number.to_string())),
+            ("expires_at", self.expires_at.map(|number| number.to_string())),
+        ];
+        let fields =
+            numbers.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
+        let args = self.args.iter().map(|arg| format!("\"{arg}\""));
+        let description = Some(self.description.clone()).filter(|text| !text.is_empty());
+        fields.chain(description).chain(args).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Runs `steadfast inspect`. Fails if the directory cannot be read. For a damaged log, prints a
+/// warning and the readable entries.
+pub(crate) fn run(target: &InspectTarget) -> ExitCode {
+    let (InspectTarget::Log { json, .. } | InspectTarget::Snapshot { json, .. }) = target;
+    let mut print = |line: &OutputLine| {
+        let text = if *json {
+            serde_json::to_string(line).expect("a line contains only numbers and strings")
+        } else {
+            line.to_text()
+        };
+        if let Err(error) = writeln!(io::stdout(), "{text}") {
+            // A closed pipe is the normal end of `steadfast inspect ... | head`.
+            if error.kind() == io::ErrorKind::BrokenPipe {
+                std::process::exit(0);
+            }
+            eprintln!("steadfast: cannot write the output: {error}");
+            std::process::exit(1);
+        }
+    };
+    let result = match target {
+        InspectTarget::Log { dir, from, to, no_values, .. } => {
+            print_log(dir, *from, *to, *no_values, &mut print)
+        }
+        InspectTarget::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(text) => {
+            eprintln!("steadfast: {text}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn print_log(
+    dir: &str,
+    from: Option<u64>,
+    to: u64,
+    no_values: bool,
+    print: &mut impl FnMut(&OutputLine),
+) -> Result<(), Box<dyn Error>> {
+    let log = replay::open(Path::new(dir))?;
+    log.damage().for_each(|damage| eprintln!("steadfast: warning: {damage}"));
+    let from = from.unwrap_or_else(|| log.newest_snapshot() + 1);
+    let mut numbers = RequestNumbers::default();
+    // Start at the beginning of the log, because earlier entries may hold the first parts of a
+    // large request.
+    for entry in log.entries(0..=to) {
+        let entry = entry?;
+        let is_shown = entry.index >= from;
+        let lines = entry_lines(&entry, no_values || !is_shown, &mut numbers);
+        lines.iter().filter(|_| is_shown).for_each(&mut *print);
+    }
+    Ok(())
+}
+
+/// Returns one line for each operation and command in an entry.
+fn entry_lines(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> Vec<OutputLine> {
+    numbers.next_entry();
+    let (mut lines, mut time) = (Vec::new(), None);
+    if entry.kind != 0 {
+        lines.push(OutputLine::new("membership change"));
+    } else if entry.payload.is_empty() {
+        lines.push(OutputLine::new("new leader"));
+    } else {
+        match entry::decode_entry(&entry.payload) {
+            Ok((stamp, ops)) => {
+                time = Some(stamp.wall_ms());
+                for op in ops {
+                    match op {
+                        Ok(op) => push_op_lines(&op, no_values, numbers, &mut lines),
+                        Err(error) => lines.push(OutputLine::new(error.to_string())),
+                    }
+                }
+            }
+            Err(error) => lines.push(OutputLine::new(error.to_string())),
+        }
+    }
+    for line in &mut lines {
+        (line.entry, line.term, line.time) = (Some(entry.index), Some(entry.term), time);
+    }
+    lines
+}
+
+fn push_op_lines(
+    op: &Op<'_>,
+    no_values: bool,
+    numbers: &mut RequestNumbers,
+    lines: &mut Vec<OutputLine>,
+) {
+    let node_line = |node: u64, description: &str| OutputLine {
+        node: Some(node),
+        ..OutputLine::new(description)
+    };
+    let node = if let Op::Proposal(proposal) = op { proposal.node } else { 0 };
+    numbers.visit(op, |number, request| {
+        let base = OutputLine { request: Some(number), ..node_line(node, "") };
+        match request {
+            Some(request) => {
+                let from = OutputLine { client: Some(request.client), ..base };
+                push_request_lines(&request.body, &from, no_values, lines);
+            }
+            None => lines.push(OutputLine {
+                description: "last part of a large request".to_owned(),
+                ..base
+            }),
+        }
+    });
+    lines.push(match op {
+        Op::Bootstrap { cluster_id, .. } => {
+            OutputLine::new(format!("cluster {cluster_id:032x} bootstrapped"))
+        }
+        Op::Register { node, .. } => node_line(*node, "node started"),
+        Op::Retire { node, .. } => node_line(*node, "node session expired"),
+        Op::Unreachable { node, is_unreachable: true, .. } => node_line(*node, "node unreachable"),
+        Op::Unreachable { node, .. } => node_line(*node, "node reachable again"),
+        Op::Tick => OutputLine::new("tick"),
+        Op::Level(level) => OutputLine::new(format!("semantics level {level} activated")),
+        Op::Proposal(proposal) if proposal.part == BatchPart::More => {
+            let description = format!("{} bytes of a large request", proposal.bytes.len());
+            node_line(proposal.node, &description)
+        }
+        Op::Proposal(_) => return,
+    });
+}
+
+/// Appends one line for each command of a request.
+fn push_request_lines(
+    body: &RequestBody<'_>,
+    from: &OutputLine,
+    no_values: bool,
+    lines: &mut Vec<OutputLine>,
+) {
+    let line = |description: &str, call: &Call<'_>| {
+        let mut argv = Vec::new();
+        call.argv_into(&mut argv);
+        let arg = |(at, value): (usize, &&[u8])| {
+            if no_values && at > 0 { format!("({} bytes)", value.len()) } else { escape(value) }
+        };
+        let args = argv.iter().enumerate().map(arg).collect();
+        OutputLine {
+            db: Some(usize::from(call.db)),
+            description: description.to_owned(),
+            args,
+            ..from.clone()
+        }
+    };
+    match body {
+        RequestBody::Command(call) => lines.push(line("command", call)),
+        RequestBody::Transaction(transaction) => {
+            lines.extend(transaction.calls().map(|call| line("in a transaction", &call)));
+        }
+        RequestBody::Unblock { client, .. } => {
+            let description = format!("unblock client {client}");
+            lines.push(OutputLine { description, ..from.clone() });
+        }
+    }
+}
+
+/// Escapes bytes other than printable ASCII as `\x..`.
+fn escape(bytes: &[u8]) -> String {
+    bytes.escape_ascii().to_string()
+}
+
+/// Prints a summary of the newest snapshot, then one line per database or per key.
+fn print_snapshot(
+    dir: &str,
+    keys: bool,
+    print: &mut impl FnMut(&OutputLine),
+) -> Result<(), Box<dyn Error>> {
+    let recovered = dry_run_recovery(&FileDisk::existing(dir)?)?;
+    let (meta, chunks) = recovered.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
+    let machine = StateMachine::restore(&mut chunks.iter().map(|chunk| &chunk[..]));
+    let machine = machine.map_err(InspectError::Snapshot)?;
+    let description = format!("snapshot of {} bytes", meta.bytes);
+    print(&OutputLine {
+        entry: Some(meta.index),
+        term: Some(meta.term),
+        ..OutputLine::new(description)
+    });
+    for db in machine.databases_in_use() {
+        // Read at time 0, so that expired keys in the snapshot are listed too.
+        let query = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
+            ReadOutcome::Reply(reply) => reply,
+            ReadOutcome::AwaitStamp(_) => Reply::Nil,
+        };
+        let db_line = OutputLine { db: Some(db), ..OutputLine::default() };
+        match query(&[b"DBSIZE"]) {
+            Reply::Int(count) if count > 0 && !keys => {
+                print(&OutputLine { keys: Some(count), ..db_line });
+                continue;
+            }
+            Reply::Int(count) if count > 0 => {}
+            _ => continue,
+        }
+        let Reply::Array(names) = query(&[b"KEYS", b"*"]) else { continue };
+        for name in &names {
+            let Reply::Bulk(name) = name else { continue };
+            let Reply::Status(kind) = query(&[b"TYPE", name]) else { continue };
+            let expires_at = match query(&[b"PEXPIRETIME", name]) {
+                Reply::Int(time_ms) if time_ms >= 0 => Some(time_ms),
+                _ => None,
+            };
+            print(&OutputLine {
+                expires_at,
+                description: escape(&kind),
+                args: vec![escape(name)],
+                ..db_line.clone()
+            });
+        }
+    }
+    Ok(())
+}

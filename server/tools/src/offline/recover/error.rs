@@ -1,0 +1,50 @@
+//! Error types for `steadfast recover`.
+
+use std::io;
+use std::path::PathBuf;
+
+use steadfast_replication::storage::StoreError;
+use steadfast_server::os::DirectoryError;
+use thiserror::Error;
+
+use crate::offline::replay::{ReplayError, Skip};
+
+/// An error that prevented the new data directory from being written.
+#[derive(Debug, Error)]
+pub(super) enum RecoverError {
+    #[error("--dir {} is given twice.", .0.display())]
+    DuplicateInput(PathBuf),
+    #[error("cannot determine which cluster {} belongs to. Omit it, or pass it as the only --dir.", .0.display())]
+    UnknownCluster(PathBuf),
+    #[error("{} and {} belong to different clusters.", .0.display(), .1.display())]
+    DifferentClusters(PathBuf, PathBuf),
+    #[error("no snapshot or log entry can be recovered. Restore a backup.")]
+    NothingReadable,
+    #[error("--to {to} is after the last entry that can be recovered, {end}.")]
+    AfterEnd { to: u64, end: u64 },
+    #[error("--skip {skip} is after the last entry to recover, {to}.")]
+    SkipAfterEnd { skip: Skip, to: u64 },
+    #[error("the cluster had no state yet at entry {0}.")]
+    NoState(u64),
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    #[error("acknowledged writes may be lost: {}. To recover anyway, repeat the command with --accept-loss.", .0.join("; "))]
+    LossNotAccepted(Vec<String>),
+    #[error("cannot generate a random ID: {0}.")]
+    Entropy(#[source] io::Error),
+    #[error("cannot start: {0}.")]
+    Runtime(#[source] io::Error),
+    #[error("cannot use --output {}: {source}.", .output.display())]
+    OutputUnusable { output: PathBuf, source: io::Error },
+    #[error("--output {} is inside --dir {}. Choose a directory outside of it.", .output.display(), .input.display())]
+    OutputInsideInput { output: PathBuf, input: PathBuf },
+    #[error("--output {} is not empty. Choose a new or empty directory.", .0.display())]
+    OutputNotEmpty(PathBuf),
+    #[error(transparent)]
+    OpenOutput(#[from] DirectoryError),
+    #[error(
+        "failed to write {output}, which is now incomplete. Empty it before you try again. Cause: \
+         {source}"
+    )]
+    Write { output: String, source: StoreError },
+}

@@ -1,0 +1,135 @@
+//! `steadfast recover`: builds the data directory for a new single-node cluster from the
+//! directories of stopped nodes. The input directories are never modified. If acknowledged writes
+//! may be missing, nothing is written unless `--accept-loss` is given. See
+//! docs/disaster-recovery.md.
+#![allow(clippy::print_stdout)] // command-line tool
+
+mod error;
+mod inputs;
+mod omitted;
+mod output;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use steadfast_server::history::NoClients;
+use steadfast_server::os::logging::format_date;
+use steadfast_server::os::{fill_entropy, set_up_allocator};
+
+use error::RecoverError;
+use inputs::InputDirs;
+
+use crate::offline::replay::{ReplayResult, Skip, replay};
+
+/// Flags of `steadfast recover`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RecoverArgs {
+    /// The data directory of a stopped node, or a copy of it. Repeat this option for every
+    /// directory that is still available.
+    #[arg(long = "dir", value_name = "DIR", required = true)]
+    pub(crate) dirs: Vec<PathBuf>,
+    /// The new data directory. It must be empty or not exist.
+    #[arg(long, value_name = "NEW_DIR")]
+    pub(crate) output: PathBuf,
+    /// Stop after this log entry, and omit all later ones.
+    #[arg(long, value_name = "INDEX")]
+    pub(crate) to: Option<u64>,
+    /// Skip request N of this log entry, or all of the entry's client requests if N is omitted.
+    /// Later requests are kept. May be repeated.
+    #[arg(long = "skip", value_name = "INDEX[:N]")]
+    pub(crate) skips: Vec<Skip>,
+    /// Write the new directory even if it may lack acknowledged writes.
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+}
+
+/// Runs the tool. The report goes to standard output, and errors go to standard error.
+pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
+    set_up_allocator();
+    match recover(args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(text) => {
+            eprintln!("steadfast: {text}\nNothing was recovered, and the input was not changed.");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
+    output::check(&args.output, &args.dirs)?;
+    let inputs = InputDirs::open(&args.dirs)?;
+    inputs.print();
+    let source = inputs.source();
+    let end = source.log.end().index;
+    let to = args.to.unwrap_or(end);
+    let skips: BTreeSet<Skip> = args.skips.iter().copied().collect();
+    if to > end {
+        return Err(RecoverError::AfterEnd { to, end });
+    }
+    if let Some(skip) = skips.last().filter(|skip| skip.index > to) {
+        return Err(RecoverError::SkipAfterEnd { skip: *skip, to });
+    }
+    println!("Recovering from {}, up to entry {to}.", source.dir.display());
+
+    let mut risks = inputs.risks();
+    let requests_cut_off = omitted::print(&source.log, to, inputs.highest_index())?;
+    if requests_cut_off > 0 {
+        risks.push(format!("--to {to} leaves out {requests_cut_off} client requests"));
+    }
+    let ReplayResult { mut machine, skipped, rejected_after_skip } =
+        replay(&source.log, to, &skips)?;
+    if machine.cluster_id() == 0 {
+        return Err(RecoverError::NoState(to));
+    }
+    skipped.iter().for_each(|line| println!("Skipped: request {line}"));
+    if !skipped.is_empty() {
+        // A skipped request may have been applied and acknowledged before it started crashing
+        // nodes. The log does not show whether that happened.
+        risks.push(format!(
+            "--skip leaves out {} requests that may have been acknowledged",
+            skipped.len()
+        ));
+    }
+    if rejected_after_skip > 0 {
+        println!(
+            "Warning: {rejected_after_skip} later requests were refused because memory was full. \
+             Without the skip they might have succeeded."
+        );
+    }
+    let (keys, time) =
+        (machine.memory_stats().keys, format_date(machine.last_stamp().wall_ms() / 1000));
+    println!("The state at entry {to}, written on {time}, has {keys} keys.");
+    confirm(risks, args.accept_loss)?;
+
+    machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut NoClients);
+    output::write(&args.output, random_id()?, &mut machine)?;
+    println!(
+        "Wrote {0}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {0}`.",
+        args.output.display()
+    );
+    Ok(())
+}
+
+/// Prints the risks of losing acknowledged writes, and fails unless the operator has accepted them.
+fn confirm(risks: Vec<String>, accept_loss: bool) -> Result<(), RecoverError> {
+    if risks.is_empty() {
+        println!(
+            "No acknowledged write is missing, unless a directory is a copy that was taken before its node stopped."
+        );
+        return Ok(());
+    }
+    risks.iter().for_each(|risk| println!("Possible loss: {risk}."));
+    if accept_loss {
+        return Ok(());
+    }
+    Err(RecoverError::LossNotAccepted(risks))
+}
+
+/// Returns a random nonzero ID.
+fn random_id() -> Result<u128, RecoverError> {
+    let mut bytes = [0; 16];
+    fill_entropy(&mut bytes).map_err(RecoverError::Entropy)?;
+    Ok(u128::from_le_bytes(bytes).max(1))
+}

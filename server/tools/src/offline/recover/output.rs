@@ -1,0 +1,68 @@
+//! The output directory of `steadfast recover`. It is written in place instead of being renamed
+//! into place, because it is often a mounted volume.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use steadfast_core::machine::StateMachine;
+use steadfast_replication::storage::{LogConfig, create};
+use steadfast_server::os::FileDisk;
+
+use super::RecoverError;
+use crate::offline::replay::ReplayError;
+
+const CHUNK_BYTES: usize = 256 << 10;
+/// File names that are ignored when checking that the directory is empty. A fresh volume or an
+/// unused data directory may contain them.
+const IGNORED: [&str; 2] = ["lost+found", "lock"];
+
+/// Rejects an output directory that is not empty or is inside an input directory.
+pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverError> {
+    let unusable = |source| RecoverError::OutputUnusable { output: output.into(), source };
+    let absolute = std::path::absolute(output).map_err(unusable)?;
+    let existing =
+        absolute.ancestors().find_map(|path| path.canonicalize().ok()).expect("the root exists");
+    let contains = |input: &&PathBuf| input.canonicalize().is_ok_and(|it| existing.starts_with(it));
+    if let Some(input) = inputs.iter().find(contains) {
+        return Err(RecoverError::OutputInsideInput {
+            output: output.into(),
+            input: input.clone(),
+        });
+    }
+    if files_in(output).map_err(unusable)?.is_empty() {
+        Ok(())
+    } else {
+        Err(RecoverError::OutputNotEmpty(output.into()))
+    }
+}
+
+fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !IGNORED.iter().any(|name| path.ends_with(name)));
+    Ok(paths)
+}
+
+/// Writes the state as the data directory of a new node.
+pub(super) fn write(
+    dir: &Path,
+    storage_id: u128,
+    machine: &mut StateMachine,
+) -> Result<(), RecoverError> {
+    let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let runtime = runtime.map_err(RecoverError::Runtime)?;
+    let disk = Arc::new(FileDisk::open(name)?);
+    check(dir, &[])?; // check again, in case a node used the directory during the replay
+    let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
+    let mut state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
+        let (chunk, _) = step.map_err(|_| io::Error::other("the state in memory is corrupted"))?;
+        Ok(chunk)
+    });
+    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, &mut state));
+    created.map_err(|source| RecoverError::Write { output: name.to_owned(), source })
+}

@@ -1,0 +1,266 @@
+//! Rebuilds the state from a data directory without running a node. Used by `steadfast recover` and
+//! `steadfast export`. The snapshot and the log are streamed, so only one copy of the state is held
+//! in memory.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
+use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::snapshot::SnapshotDecoder;
+use steadfast_replication::storage::{Salvage, StoreError};
+use steadfast_server::import::MARKER_FILE;
+use steadfast_server::os::{DirectoryError, FileDisk};
+use steadfast_server::replica::lazy_free::KEYS_PER_STEP;
+use steadfast_server::replica::sandbox::LuaSandbox;
+
+use crate::offline::logged_requests::summary;
+
+/// A request that runs longer than this is reported, so that the operator can skip it.
+const SLOW_REQUEST: Duration = Duration::from_secs(3);
+
+/// An error from reading or replaying a data directory.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayError {
+    #[error("{} is not valid UTF-8.", .0.display())]
+    NotUtf8(PathBuf),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{} holds no data from a Steadfast node.", .0.display())]
+    NoData(PathBuf),
+    #[error(
+        "the node in {} was stopped during an import from Redis, so its data is incomplete. Start \
+         it again to repeat the import.",
+        .0.display()
+    )]
+    ImportUnfinished(PathBuf),
+    #[error(
+        "entry {from} is outside the part of the log that can be replayed to entry {to}: entries were compacted or are damaged. The \
+         directory can provide the state at entries {}.",
+        .available.join(" and ")
+    )]
+    OutOfRange { from: u64, to: u64, available: Vec<String> },
+    #[error("cannot load the snapshot at entry {index}: {source}.")]
+    Snapshot { index: u64, source: Box<dyn Error> },
+    #[error("{0}.")]
+    ReadEntry(#[source] StoreError),
+    #[error("cannot apply entry {index}: {source}. Use the release that wrote it, or recover with --to {}.", .index - 1)]
+    Apply { index: u64, source: EntryError },
+    #[error(
+        "--skip {skip} matches no request. `steadfast inspect log DIR --from {index} --to {index}` lists the entry's requests.",
+        index = .skip.index
+    )]
+    UnusedSkip { skip: Skip },
+}
+
+/// Requests to skip in a replay: `INDEX` or `INDEX:N`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Skip {
+    /// The index of the log entry.
+    pub(crate) index: u64,
+    /// The number of the request within the entry, starting at 1. `None` skips all client requests
+    /// of the entry.
+    pub(crate) request: Option<u64>,
+}
+
+impl FromStr for Skip {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = |text: &str| {
+            let number = text.parse().ok().filter(|number| *number > 0);
+            number.ok_or("expected INDEX or INDEX:N, with numbers from 1")
+        };
+        Ok(match text.split_once(':') {
+            Some((index, request)) => {
+                Self { index: number(index)?, request: Some(number(request)?) }
+            }
+            None => Self { index: number(text)?, request: None },
+        })
+    }
+}
+
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.request {
+            Some(request) => write!(f, "{}:{request}", self.index),
+            None => write!(f, "{}", self.index),
+        }
+    }
+}
+
+/// Opens a data directory for reading. The directory stays locked until the result is dropped.
+pub(crate) fn open(dir: &Path) -> Result<Salvage, ReplayError> {
+    let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
+    let log = Salvage::read(Arc::new(FileDisk::existing(name)?))?;
+    log.ok_or_else(|| ReplayError::NoData(dir.into()))
+}
+
+/// Rejects a directory whose initial import from Redis did not finish.
+pub(crate) fn check_import_finished(dir: &Path) -> Result<(), ReplayError> {
+    if dir.join(MARKER_FILE).exists() {
+        return Err(ReplayError::ImportUnfinished(dir.into()));
+    }
+    Ok(())
+}
+
+/// The result of a replay.
+pub(crate) struct ReplayResult {
+    pub(crate) machine: StateMachine,
+    /// One line for each request that was skipped.
+    pub(crate) skipped: Vec<String>,
+    /// The number of requests that were rejected for lack of memory after the first skip.
+    pub(crate) rejected_after_skip: u64,
+}
+
+/// Rebuilds the state as of entry `to`. All skips must be at or before `to`.
+pub(crate) fn replay(
+    log: &Salvage,
+    to: u64,
+    skips: &BTreeSet<Skip>,
+) -> Result<ReplayResult, ReplayError> {
+    let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
+    let ranges: Vec<_> = log.ranges().collect();
+    let usable = ranges.iter().filter(|range| *range.start() <= latest_start && to <= *range.end());
+    let mut failure = None;
+    for start in usable.map(|range| *range.start()) {
+        match restore(log, start) {
+            Ok(machine) => return with_watchdog(|current| apply(log, machine, to, skips, current)),
+            Err(source) => failure = Some(ReplayError::Snapshot { index: start, source }),
+        }
+    }
+    Err(failure.unwrap_or_else(|| {
+        let ranges = ranges.iter().map(|range| format!("{} to {}", range.start(), range.end()));
+        ReplayError::OutOfRange { from: latest_start, to, available: ranges.collect() }
+    }))
+}
+
+fn restore(log: &Salvage, index: u64) -> Result<StateMachine, Box<dyn Error>> {
+    if index == 0 {
+        return Ok(StateMachine::new());
+    }
+    let mut decoder = SnapshotDecoder::default();
+    for chunk in log.snapshot(index) {
+        decoder.feed(&chunk?)?;
+    }
+    Ok(decoder.finish().map(StateMachine::from)?)
+}
+
+fn apply(
+    log: &Salvage,
+    mut machine: StateMachine,
+    to: u64,
+    skips: &BTreeSet<Skip>,
+    current: &CurrentRequest,
+) -> Result<ReplayResult, ReplayError> {
+    let mut lua = LuaSandbox::new();
+    let mut sink =
+        SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
+    let mut rejected_before_skip = None;
+    for entry in log.entries(machine.applied_index() + 1..=to) {
+        let entry = entry.map_err(ReplayError::ReadEntry)?;
+        let index = entry.index;
+        current.index.store(index, Ordering::Relaxed);
+        current.request.store(0, Ordering::Relaxed);
+        sink.pending.clear();
+        sink.pending.extend(skips.iter().filter(|skip| skip.index == index));
+        if !sink.pending.is_empty() && rejected_before_skip.is_none() {
+            rejected_before_skip = Some(machine.statistics().rejected_oom);
+        }
+        // The payload of a membership change is for Raft, not for the state machine.
+        let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
+        machine
+            .apply(index, payload, &mut lua, &mut sink)
+            .map_err(|source| ReplayError::Apply { index, source })?;
+        if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
+            return Err(ReplayError::UnusedSkip { skip: *unused });
+        }
+        while !machine.reclaim(KEYS_PER_STEP) {}
+    }
+    let rejected = machine.statistics().rejected_oom;
+    let rejected_after_skip = rejected - rejected_before_skip.unwrap_or(rejected);
+    Ok(ReplayResult { machine, skipped: sink.lines, rejected_after_skip })
+}
+
+/// The request that is being applied.
+#[derive(Default)]
+struct CurrentRequest {
+    index: AtomicU64,
+    /// The number of the request within its entry; 0 before the first.
+    request: AtomicU64,
+}
+
+impl CurrentRequest {
+    fn get(&self) -> Skip {
+        let request = Some(self.request.load(Ordering::Relaxed)).filter(|request| *request > 0);
+        Skip { index: self.index.load(Ordering::Relaxed), request }
+    }
+}
+
+/// Runs `work` with a watchdog thread that reports any request that appears to be stuck.
+fn with_watchdog<T>(work: impl FnOnce(&CurrentRequest) -> T) -> T {
+    let current = &CurrentRequest::default();
+    std::thread::scope(|scope| {
+        let (_keep_watching, stop) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let (mut previous, mut reported) = (current.get(), None);
+            while stop.recv_timeout(SLOW_REQUEST) == Err(RecvTimeoutError::Timeout) {
+                let now = current.get();
+                if now == previous && now.index > 0 && reported.replace(now) != Some(now) {
+                    eprintln!(
+                        "steadfast: entry {} is taking a long time. If it does not finish, run `steadfast recover` with --skip {now}.",
+                        now.index
+                    );
+                }
+                previous = now;
+            }
+        });
+        work(current)
+    })
+}
+
+/// Counts the requests of an entry and skips the selected ones.
+struct SkippingSink<'a> {
+    current: &'a CurrentRequest,
+    /// The skips that apply to the current entry.
+    pending: Vec<Skip>,
+    /// The skips that have matched a request.
+    used: BTreeSet<Skip>,
+    lines: Vec<String>,
+}
+
+impl Sink for SkippingSink<'_> {
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
+        false
+    }
+
+    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
+
+    fn proposal_applied(&mut self, _sequence: u64) {}
+
+    fn should_skip(&mut self, request: &Request<'_>) -> bool {
+        let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
+        // Keep unblock requests. Otherwise the client would stay blocked and consume a later
+        // element.
+        let is_command = request.client != INTERNAL_CLIENT
+            && !matches!(request.body, RequestBody::Unblock { .. });
+        let mut matching = self
+            .pending
+            .iter()
+            .filter(|skip| skip.request.map_or(is_command, |wanted| wanted == number))
+            .peekable();
+        let Some(skip) = matching.peek() else { return false };
+        self.lines.push(format!("{}:{number} {}", skip.index, summary(request)));
+        self.used.extend(matching);
+        true
+    }
+}
