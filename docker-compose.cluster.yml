@@ -31,8 +31,9 @@ services:
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes
-    ports: # the web console, for development; reachable only from this machine
-      - "127.0.0.1:9121:9121"
+    ports: # for development; reachable only from this machine
+      - "127.0.0.1:6379:6379"
+      - "127.0.0.1:9121:9121" # the web console
     volumes:
       - redis_data_1:/data
   redis-2:
@@ -44,8 +45,9 @@ services:
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes
-    ports: # the web console, for development; reachable only from this machine
-      - "127.0.0.1:9122:9121"
+    ports: # for development; reachable only from this machine
+      - "127.0.0.1:6380:6379"
+      - "127.0.0.1:9122:9121" # the web console
     volumes:
       - redis_data_2:/data
   redis-3:
@@ -57,8 +59,9 @@ services:
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes
-    ports: # the web console, for development; reachable only from this machine
-      - "127.0.0.1:9123:9121"
+    ports: # for development; reachable only from this machine
+      - "127.0.0.1:6381:6379"
+      - "127.0.0.1:9123:9121" # the web console
     volumes:
       - redis_data_3:/data
 
