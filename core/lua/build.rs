@@ -99,6 +99,14 @@ const PATCHES: &[Patch] = &[
 const PROBE: &str = "STEADFAST_LUA_PROBE";
 
 fn main() -> Result<()> {
+    // This script is the first part of the build that depends on the platform. All later parts
+    // depend on this crate, so no other error follows this one.
+    if !["linux", "macos"].contains(&&*env::var("CARGO_CFG_TARGET_OS")?) {
+        println!(
+            "cargo::error=Steadfast builds only on Linux and macOS, so on Windows use Docker or WSL."
+        );
+        return Ok(());
+    }
     if let Some(directory) = env::var_os(PROBE) {
         lua_src::Build::new()
             .out_dir(directory)

@@ -159,8 +159,8 @@ pub trait Listeners: Clone + 'static {
     fn bind_now(&self, _host: &str, _port: u16, _uses_tls: bool) -> io::Result<Self::Listener> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Binds a Unix socket at the given path. The socket has the given permissions from the moment
-    /// it is created; 0 uses the umask. Dropping the listener removes the socket. The peer address
+    /// Binds a Unix socket at the given path. The socket has the given permissions before it
+    /// accepts clients; 0 uses the umask. Dropping the listener removes the socket. The peer address
     /// of an accepted connection is meaningless.
     fn bind_unix(
         &self,

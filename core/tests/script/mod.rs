@@ -19,6 +19,9 @@ pub fn root() -> PathBuf {
 pub fn scripts() -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for family in fs::read_dir(root()).expect("the scripts are part of the repository").flatten() {
+        if family.file_name() == ".DS_Store" {
+            continue; // written by macOS
+        }
         let files = fs::read_dir(family.path())
             .expect("each command group should be a directory")
             .flatten();

@@ -1,4 +1,7 @@
 //! The data directory on a real file system, locked by one process at a time.
+//!
+//! All syncs go through the standard library, which uses `F_FULLFSYNC` on macOS. There, `fsync`
+//! leaves the data in the drive's cache, so `clippy.toml` forbids direct calls.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -8,13 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::fs::Dir;
+use rustix::fs::{CWD, Dir, RenameFlags, renameat_with};
+use rustix::io::Errno;
 use steadfast_replication::ports::{self, Clock, LocalBoxFuture};
 
 use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{DirWatcher, GRACE};
-use super::{SystemClock, fill_entropy};
+use super::{SystemClock, fill_entropy, platform};
 use crate::private_files::{DIRECTORY_MODE, private_file};
 
 /// A data directory on the file system.
@@ -171,37 +175,11 @@ fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Returns a file's creation time in nanoseconds. Calls `statx` directly, because the standard
-/// library supports it only on some targets.
-#[cfg(target_os = "linux")]
-fn creation_time_ns(path: &Path) -> io::Result<Option<u128>> {
-    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-    let stat = match statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME) {
-        Err(rustix::io::Errno::NOSYS) => return Ok(None),
-        metadata => metadata?,
-    };
-    let is_known = stat.stx_mask & StatxFlags::BTIME.bits() != 0;
-    let (seconds, nanos) = (stat.stx_btime.tv_sec, stat.stx_btime.tv_nsec);
-    let nanos = u128::try_from(seconds).ok().map(|s| s * 1_000_000_000 + u128::from(nanos));
-    Ok(nanos.filter(|_| is_known))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn creation_time(path: &Path) -> io::Result<Option<u128>> {
-    let created = fs::metadata(path)?.created().ok();
-    Ok(created.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()).map(|at| at.as_nanos()))
-}
-
 /// Renames without replacing, atomically if the file system supports it.
 fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::fs::{CWD, RenameFlags, renameat_with};
-        use rustix::io::Errno;
-        match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-            Err(Errno::INVAL | Errno::NOSYS) => {}
-            renamed => return Ok(renamed?),
-        }
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {}
+        renamed => return Ok(renamed?),
     }
     match fs::symlink_metadata(to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(from, to),
@@ -260,10 +238,8 @@ impl ports::Disk for FileDisk {
         Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
-    /// Uses the inode's creation time, which a copy cannot preserve. Inode numbers are unsuitable,
-    /// because some virtual file systems reassign them on each mount.
     fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
-        creation_time_ns(&self.path(name))
+        platform::creation_id(&self.path(name))
     }
 
     #[cfg(target_os = "linux")]

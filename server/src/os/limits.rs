@@ -19,13 +19,7 @@ const FILES_SPARE: u64 = 512;
 /// `maxclients` if the limit is still too low. Otherwise idle clients could exhaust the descriptors
 /// that the log needs, which would stop the node.
 pub fn adjust_open_files_limit(config: &mut Config) {
-    let needed = config.maxclients as u64 + FILES_RESERVED + FILES_SPARE;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let Some(mut limit) = current.filter(|current| *current < needed) else { return };
-    let raised = needed.min(maximum.unwrap_or(needed));
-    if setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok() {
-        limit = raised;
-    }
+    let limit = raise_open_files_limit(config.maxclients as u64 + FILES_RESERVED + FILES_SPARE);
     let max_clients = limit.saturating_sub(FILES_RESERVED).max(1);
     if max_clients < config.maxclients as u64 {
         tracing::warn!(
@@ -35,6 +29,22 @@ pub fn adjust_open_files_limit(config: &mut Config) {
         );
         config.maxclients = max_clients as usize;
     }
+}
+
+/// Raises the soft limit on open files to `needed`, or as far as the OS allows. Returns the limit.
+pub fn raise_open_files_limit(needed: u64) -> u64 {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let (mut limit, mut upper) =
+        (current.unwrap_or(u64::MAX), needed.min(maximum.unwrap_or(needed)));
+    // A binary search, because macOS has a further limit that `getrlimit` does not report.
+    while limit < upper {
+        let middle = limit.midpoint(upper) + 1;
+        match setrlimit(Resource::Nofile, Rlimit { current: Some(middle), maximum }) {
+            Ok(()) => limit = middle,
+            Err(_) => upper = middle - 1,
+        }
+    }
+    limit
 }
 
 /// The mount point and the memory limit file of cgroup v2 and v1.

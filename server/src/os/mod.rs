@@ -5,6 +5,9 @@
 //! `clients` and `net` implement the sockets, `direct` serves them during a long script, and `tls`
 //! manages the certificates. `apply_tracker` records which request is being applied. `watchdog`
 //! logs slow entries and lets SIGTERM terminate a stuck process.
+//!
+//! Code that depends on the operating system belongs in this module. docs/platforms.md lists the
+//! features that exist only on Linux.
 
 mod allocator;
 mod apply_tracker;
@@ -21,8 +24,10 @@ pub mod logging;
 mod net;
 mod null_disk;
 mod pid_file;
+mod platform;
 mod process;
 mod service;
+mod shared_limit;
 mod spill;
 mod thread;
 mod title;
@@ -37,13 +42,15 @@ pub use clock::SystemClock;
 pub use disk::{FileDisk, LOCK_FILE};
 pub use entropy::{fill_entropy, random_seed};
 pub use error::{DaemonError, DirectoryError, LoggingError};
-pub use limits::{adjust_open_files_limit, detect_memory_limit};
+pub use limits::{adjust_open_files_limit, detect_memory_limit, raise_open_files_limit};
 pub(crate) use net::listen_tcp;
 pub use null_disk::NullDisk;
 pub use pid_file::PidFile;
+pub(crate) use platform::MULTIPLEXING_API;
 pub use process::SystemProcess;
 pub(crate) use service::reap_orphans;
 pub use service::{daemonize, notify_parent};
+pub use shared_limit::SharedMemoryLimit;
 pub use spill::SpillingAllocator;
 pub(crate) use thread::spawn_thread;
 pub use title::set_process_title;

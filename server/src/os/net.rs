@@ -34,8 +34,9 @@ pub(super) fn keep_alive(stream: &TcpStream, idle: Duration) -> io::Result<()> {
 /// Accepts one connection and sets its socket options.
 pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, address) = listener.accept().await?;
-    stream.set_nodelay(true)?;
-    keep_alive(&stream, TCP_KEEPALIVE)?;
+    // On macOS, this fails if the connection was already reset. The first read reports that, whereas
+    // an error here would pause the listener.
+    let _ = stream.set_nodelay(true).and_then(|()| keep_alive(&stream, TCP_KEEPALIVE));
     Ok((stream, address))
 }
 

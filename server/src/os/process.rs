@@ -1,41 +1,29 @@
-//! Process statistics and control. The statistics come from `/proc` and are zero on other systems.
+//! Process statistics and control.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
-use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{allocator, disk, service, watchdog};
+use super::{allocator, disk, platform, service, watchdog};
 use crate::ports::{Process, ProcessUsage, StopCause};
 
 /// The current OS process.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemProcess;
 
-/// Field positions in a `stat` file (proc(5)), counted after the process name.
-const USER_TIME: usize = 11;
-const SYSTEM_TIME: usize = 12;
-const RESIDENT_PAGES: usize = 21;
-
 /// How often a sleep checks for SIGTERM.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Process for SystemProcess {
     fn usage(&self) -> ProcessUsage {
-        let process = ProcStat::read("/proc/self/stat");
-        let main = ProcStat::read("/proc/thread-self/stat"); // the caller is the event loop thread
         let path = std::env::current_exe().unwrap_or_default();
         let system = uname();
         let parts = [system.sysname(), system.release(), system.machine()];
         ProcessUsage {
-            resident_bytes: process.number(RESIDENT_PAGES) * page_size() as u64,
-            total_bytes: total_memory(),
-            cpu: process.times(),
-            main_cpu: main.times(),
             system: parts.map(|part| part.to_string_lossy().into_owned()).join(" "),
             executable: path.display().to_string(),
+            ..platform::resource_usage()
         }
     }
 
@@ -78,36 +66,7 @@ impl Process for SystemProcess {
     }
 }
 
-/// The fields of a `stat` file after the process name, which may contain any character. All are 0
-/// without `/proc`.
-struct ProcStat(Vec<u64>);
-
-impl ProcStat {
-    fn read(path: &str) -> Self {
-        let text = fs::read_to_string(path).unwrap_or_default();
-        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
-        Self(fields.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
-    }
-
-    fn number(&self, index: usize) -> u64 {
-        self.0.get(index).copied().unwrap_or(0)
-    }
-
-    fn times(&self) -> (Duration, Duration) {
-        let ticks = clock_ticks_per_second().max(1);
-        let time = |index| Duration::from_millis(self.number(index) * 1000 / ticks);
-        (time(USER_TIME), time(SYSTEM_TIME))
-    }
-}
-
-fn total_memory() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
-}
-
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -115,7 +74,8 @@ mod tests {
     fn usage_is_plausible() {
         let usage = SystemProcess.usage();
         assert!(usage.resident_bytes > 1 << 20 && usage.resident_bytes < usage.total_bytes);
-        assert!(usage.system.starts_with("Linux ") && !usage.executable.is_empty());
+        let kernel = if cfg!(target_os = "macos") { "Darwin " } else { "Linux " };
+        assert!(usage.system.starts_with(kernel) && !usage.executable.is_empty());
         let has_spent =
             |usage: &ProcessUsage| !usage.cpu.0.is_zero() && !usage.main_cpu.0.is_zero();
         while !has_spent(&SystemProcess.usage()) {} // spin until some CPU time has been counted

@@ -73,7 +73,8 @@ fn spawn_daemon(arguments: &[String], stdin: &str) -> io::Result<String> {
         .stderr(Stdio::null())
         .spawn()?;
     parent_end.write_all(stdin.as_bytes())?;
-    parent_end.shutdown(Shutdown::Write)?;
+    // On macOS, this fails if the daemon has already sent its error and exited.
+    let _ = parent_end.shutdown(Shutdown::Write);
     let mut response = String::new();
     parent_end.read_to_string(&mut response)?;
     Ok(response)

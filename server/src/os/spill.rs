@@ -67,14 +67,15 @@ impl SpillingAllocator {
     }
 
     /// Sets the memory limit of the process in bytes, and creates the file in `dir`. Call this
-    /// before other threads start. Does nothing if `bytes` is 0 or a limit is already set.
+    /// before other threads start. Does nothing if `bytes` is 0 or a limit is already set. Also
+    /// does nothing on macOS, which has no cgroups and swaps instead of killing the process.
     ///
     /// # Errors
     /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then has
     /// no limit.
     pub fn set_limit(&self, bytes: u64, dir: &Path) -> io::Result<()> {
         let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
-        if bytes == 0 || self.spill.get().is_some() {
+        if !cfg!(target_os = "linux") || bytes == 0 || self.spill.get().is_some() {
             return Ok(());
         }
         let statm = File::open("/proc/self/statm")?;
@@ -200,17 +201,19 @@ impl SpillHeap {
     }
 }
 
+// The `dev` profile does not optimize the binary's crate, so the methods are not inlined there.
+//
 // SAFETY: every block comes from either the system allocator or the file-backed heap, and its
 // address identifies which. A block is always returned to the heap that it came from, with the
 // caller's layout.
 unsafe impl GlobalAlloc for SpillingAllocator {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let spilled = self.spill_for(layout.size()).and_then(|spill| spill.alloc(layout));
         spilled.unwrap_or_else(|| unsafe { System.alloc(layout) })
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // Unlike calloc, this makes the pages resident before the next measurement.
         let block = unsafe { std::hint::black_box(self.alloc(layout)) };
@@ -220,7 +223,7 @@ unsafe impl GlobalAlloc for SpillingAllocator {
         block
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let new_layout = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         if let Some(spill) = self.spill_of(block) {
@@ -238,7 +241,7 @@ unsafe impl GlobalAlloc for SpillingAllocator {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         match self.spill_of(block) {
             Some(spill) => unsafe { spill.dealloc(block, layout) },
@@ -327,7 +330,7 @@ fn page_size() -> usize {
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -338,6 +341,7 @@ mod tests {
     /// A block keeps its contents when it moves to the file, grows there, and moves back because
     /// the file is full.
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
     fn blocks_move_to_the_file_when_memory_is_full() {
         let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());
         let file_bytes =
@@ -363,6 +367,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
     fn blocks_stay_in_memory_if_they_fit() {
         let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());
         assert!(allocator.set_limit(1, &dir.path().join("missing")).is_err());

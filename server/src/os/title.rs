@@ -16,6 +16,9 @@ const ARG_START_FIELD: usize = 45;
 /// # Errors
 /// The system has no /proc, or does not let the process write to it.
 pub fn set_process_title(title: &str) -> io::Result<()> {
+    if !cfg!(target_os = "linux") {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     let stat = fs::read("/proc/self/stat")?;
     let stat = String::from_utf8_lossy(&stat);
     let (_, fields) = stat.rsplit_once(')').ok_or(io::ErrorKind::InvalidData)?;

@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, fchmod};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
 /// A Unix socket listener that removes its file when it is dropped.
@@ -23,10 +22,12 @@ impl SocketFile {
         let path = PathBuf::from(path);
         remove_stale_socket(&path).await?;
         let socket = UnixSocket::new_stream()?;
+        // macOS has no `fchmod` for sockets. No client can connect before `listen` below.
+        #[cfg(target_os = "linux")]
         if permissions > 0 {
             // The file inherits the socket's mode minus the umask. The masked bits are restored
             // below.
-            fchmod(&socket, Mode::from_raw_mode(permissions))?;
+            rustix::fs::fchmod(&socket, permissions.into())?;
         }
         socket.bind(&path)?;
         if permissions > 0 {

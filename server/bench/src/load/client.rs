@@ -1,14 +1,12 @@
-//! Sends Redis commands in a closed or open loop. Uses epoll directly so that the load generator is
+//! Sends Redis commands in a closed or open loop. Uses mio directly so that the load generator is
 //! not the bottleneck.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
-use std::os::fd::OwnedFd;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rustix::buffer::spare_capacity;
-use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use mio::{Events, Interest, Poll, Registry, Token};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::latency::Recorder;
@@ -67,12 +65,14 @@ impl Client {
     }
 }
 
-fn connect(options: &Options, epoll: &OwnedFd) -> Result<Vec<Client>> {
+fn connect(options: &Options, registry: &Registry) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for port in options.port.iter().cycle().take(options.connections.get()) {
-        let connection = Connection::new(TcpStream::connect(("127.0.0.1", *port))?)?;
-        let flags = EventFlags::IN | EventFlags::OUT | EventFlags::ET;
-        epoll::add(epoll, &connection.stream, EventData::new_u64(clients.len() as u64), flags)?;
+        let stream = TcpStream::connect(("127.0.0.1", *port))?;
+        stream.set_nonblocking(true)?;
+        let mut connection = Connection::new(mio::net::TcpStream::from_std(stream))?;
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        registry.register(&mut connection.stream, Token(clients.len()), interest)?;
         clients.push(Client { connection, pending: VecDeque::new() });
     }
     Ok(clients)
@@ -81,9 +81,9 @@ fn connect(options: &Options, epoll: &OwnedFd) -> Result<Vec<Client>> {
 /// Runs the load and returns the report.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let mut workload = Workload::new(options)?;
-    let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-    let mut clients = connect(options, &epoll)?;
-    let (mut events, mut buffer) = (Vec::with_capacity(1024), vec![0; 256 << 10]);
+    let mut poller = Poll::new()?;
+    let mut clients = connect(options, poller.registry())?;
+    let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 256 << 10]);
     let mut recorder = Recorder::new(options);
     let next_due = |recorder: &Recorder| recorder.next_due(options.rate?.get());
     while !recorder.is_finished() {
@@ -99,15 +99,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             // Wait with ppoll, because epoll_wait rounds its timeout up to a millisecond, which
             // would delay the next unit.
             let timeout = Timespec::try_from(due.saturating_duration_since(Instant::now()))?;
-            if poll(&mut [PollFd::new(&epoll, PollFlags::IN)], Some(&timeout))? == 0 {
+            if poll(&mut [PollFd::new(poller.registry(), PollFlags::IN)], Some(&timeout))? == 0 {
                 continue;
             }
         }
-        events.clear();
-        let timeout = next_due(&recorder).map(|_| Timespec::default());
-        epoll::wait(&epoll, spare_capacity(&mut events), timeout.as_ref())?;
+        poller.poll(&mut events, next_due(&recorder).map(|_| Duration::ZERO))?;
         for event in &events {
-            let client = &mut clients[event.data.u64() as usize];
+            let client = &mut clients[event.token().0];
             client.receive(&mut buffer, &mut recorder)?;
             // Closed loop: an idle connection sends its next batch. A new connection reports
             // "writable", which triggers its first batch.

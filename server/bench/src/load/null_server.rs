@@ -2,19 +2,18 @@
 //! server.
 
 use std::fs::File;
-use std::io::Read;
-use std::net::TcpListener;
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::Duration;
 
-use rustix::buffer::spare_capacity;
-use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use mio::net::TcpListener;
+use mio::{Events, Interest, Poll, Token};
 
 use crate::Result;
 use crate::resp::Connection;
 
-const LISTENER: u64 = u64::MAX;
+const LISTENER: Token = Token(usize::MAX);
 const LOG_BYTES: u64 = 16 << 20;
 
 /// The cheapest possible durable log. It is a preallocated circular file, so a sync writes no
@@ -52,43 +51,61 @@ impl Log {
 /// sent.
 pub(crate) fn serve(port: u16, log: Option<&Path>) -> Result<()> {
     let mut log = log.map(Log::create).transpose()?;
-    let listener = TcpListener::bind(("127.0.0.1", port))?;
-    let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-    epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
+    let mut listener = TcpListener::bind(([127, 0, 0, 1], port).into())?;
+    let mut poller = Poll::new()?;
+    poller.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
     let mut connections: Vec<Option<Connection>> = Vec::new();
-    let (mut events, mut buffer) = (Vec::with_capacity(1024), vec![0; 256 << 10]);
+    let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 256 << 10]);
     loop {
-        events.clear();
         // Group commit: sync only when no more requests are readable.
         let unsynced = log.as_mut().filter(|log| !log.waiting.is_empty());
-        let timeout = unsynced.is_some().then(Timespec::default);
-        epoll::wait(&epoll, spare_capacity(&mut events), timeout.as_ref())?;
+        poller.poll(&mut events, unsynced.is_some().then_some(Duration::ZERO))?;
         if let Some(log) = unsynced.filter(|_| events.is_empty()) {
             log.commit(&mut connections)?;
         }
         for event in &events {
-            if event.data.u64() == LISTENER {
-                let connection = Connection::new(listener.accept()?.0)?;
-                let index = EventData::new_u64(connections.len() as u64);
-                epoll::add(&epoll, &connection.stream, index, EventFlags::IN)?;
-                connections.push(Some(connection));
+            if event.token() == LISTENER {
+                accept_all(&listener, &poller, &mut connections)?;
                 continue;
             }
-            let index = event.data.u64() as usize;
-            let Some(connection) = &mut connections[index] else { continue };
-            let Ok(length @ 1..) = connection.stream.read(&mut buffer) else {
-                connections[index] = None;
-                continue;
-            };
-            for _ in 0..connection.count_messages(&buffer[..length])? {
-                connection.unsent.extend(b"+OK\r\n");
-            }
-            if let Some(log) = &mut log {
-                log.unwritten.extend(&buffer[..length]);
-                log.waiting.push(index);
-            } else {
-                connection.flush()?;
+            let Token(index) = event.token();
+            while let Some(connection) = &mut connections[index] {
+                let length = match connection.stream.read(&mut buffer) {
+                    Ok(length @ 1..) => length,
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    _ => {
+                        connections[index] = None;
+                        break;
+                    }
+                };
+                for _ in 0..connection.count_messages(&buffer[..length])? {
+                    connection.unsent.extend(b"+OK\r\n");
+                }
+                if let Some(log) = &mut log {
+                    log.unwritten.extend(&buffer[..length]);
+                    log.waiting.push(index);
+                } else {
+                    connection.flush()?;
+                }
+                if length < buffer.len() && !event.is_read_closed() {
+                    break; // avoids a read that would return no data
+                }
             }
         }
+    }
+}
+
+fn accept_all(
+    listener: &TcpListener,
+    poller: &Poll,
+    connections: &mut Vec<Option<Connection>>,
+) -> Result<()> {
+    loop {
+        let mut stream = match listener.accept() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+            accepted => accepted?.0,
+        };
+        poller.registry().register(&mut stream, Token(connections.len()), Interest::READABLE)?;
+        connections.push(Some(Connection::new(stream)?));
     }
 }

@@ -1,7 +1,8 @@
 //! A non-blocking connection that counts RESP2 messages without storing them.
 
 use std::io::{ErrorKind, Write};
-use std::net::TcpStream;
+
+use mio::net::TcpStream;
 
 use crate::Result;
 
@@ -19,7 +20,6 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
         Ok(Self { stream, unsent: Vec::new(), elements_left: 0, bytes_left: 0, line: Vec::new() })
     }
 

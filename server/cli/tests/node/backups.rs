@@ -119,6 +119,7 @@ fn restore_and_verify(program: &[&str], archive: &Path, dir: &Path) -> Vec<u64> 
 /// An archive holds one consistent state, with all writes acknowledged before `tar` started. This
 /// also holds when it is unpacked over newer files or over another restored backup.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: inotify")]
 fn tar_of_running_node_is_consistent() {
     for program in tar_programs() {
         let dir = TempDir::new();
@@ -162,6 +163,7 @@ fn tar_of_running_node_is_consistent() {
 /// restarted. The concurrent writes must not alter the unpacked backup, even if an earlier restore
 /// causes the node to reuse file names from the archive.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: inotify")]
 fn backup_unpacked_under_running_node_is_restored() {
     for program in tar_programs() {
         let dir = TempDir::new();

@@ -113,6 +113,7 @@ fn assert_pttl_within_requested_ttl(node: &Node) {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn wall_time_follows_a_corrected_clock_and_survives_restarts() {
     for shift in [-8 * HOUR, 2 * HOUR] {
         let (clocks, dir) = (Clocks::new(&[shift]), TempDir::new());
@@ -133,6 +134,7 @@ fn wall_time_follows_a_corrected_clock_and_survives_restarts() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn clock_set_back_during_restart_applies_to_first_command() {
     let (clocks, dir) = (Clocks::new(&[2 * HOUR]), TempDir::new());
     let mut node = clocks.start(&dir, 2 * HOUR);
@@ -143,6 +145,7 @@ fn clock_set_back_during_restart_applies_to_first_command() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn downtime_of_any_length_counts_against_ttls() {
     let (clocks, dir) = (Clocks::new(&[-5 * YEAR]), TempDir::new());
     let mut node = clocks.start(&dir, -5 * YEAR);
@@ -156,6 +159,7 @@ fn downtime_of_any_length_counts_against_ttls() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn recovery_to_an_entry_before_a_step_does_not_count_the_step_as_downtime() {
     let (clocks, dir, output) = (Clocks::new(&[-8 * HOUR]), TempDir::new(), TempDir::new());
     let mut node = clocks.start(&dir, -8 * HOUR);
@@ -170,6 +174,7 @@ fn recovery_to_an_entry_before_a_step_does_not_count_the_step_as_downtime() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn pttl_never_exceeds_requested_ttl() {
     let dir = TempDir::new();
     assert_pttl_within_requested_ttl(&Node::start(dir.path(), &[]));
@@ -177,6 +182,7 @@ fn pttl_never_exceeds_requested_ttl() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn a_majority_corrects_wall_time_against_its_leader() {
     let clocks = Clocks::new(&[2 * HOUR; 3]);
     let mut cluster = Cluster::start_in(|index| clocks.environment(index), &[]);
@@ -191,6 +197,7 @@ fn a_majority_corrects_wall_time_against_its_leader() {
 }
 
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn three_nodes_follow_clocks_that_were_set_back_during_a_restart() {
     let clocks = Clocks::new(&[2 * HOUR; 3]);
     let mut cluster = Cluster::start_in(|index| clocks.environment(index), &[]);
@@ -205,6 +212,7 @@ fn three_nodes_follow_clocks_that_were_set_back_during_a_restart() {
 /// Only the node with the wrong clock has the last write, so it must become the leader. After all
 /// nodes restart, none of them still has the earlier log time to compare against.
 #[test]
+#[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
 fn one_wrong_clock_does_not_expire_locks_after_full_restart() {
     let clocks = Clocks::new(&[0; 3]);
     let mut cluster = Cluster::start_in(|index| clocks.environment(index), &[]);

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, thread};
 
 use steadfast_core::base::reply::Reply;
+use steadfast_replication::ports::Disk as _;
+use steadfast_server::os::FileDisk;
 
 use crate::harness::{Client, Node, wait_for};
 use crate::three_nodes::{Cluster, increment_until_stopped};
@@ -321,7 +323,8 @@ fn copied_directory_needs_adopt_copy() {
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     cluster.nodes[0].kill();
     let dir = cluster.dirs[0].path();
-    let has_creation_time = fs::metadata(dir).expect("path exists").created().is_ok();
+    let disk = FileDisk::unlocked(&dir.to_string_lossy()).expect("path exists");
+    let has_creation_time = disk.creation_id("meta").expect("path exists").is_some();
     for file in fs::read_dir(dir).expect("path exists") {
         let path = file.expect("path exists").path();
         let copy = path.with_extension("copy");

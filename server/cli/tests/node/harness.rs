@@ -4,17 +4,20 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use steadfast_core::base::reply::Reply;
+use steadfast_server::os::raise_open_files_limit;
 use steadfast_server::resp::read_reply;
 use tokio::net::TcpSocket;
 
 /// How long a test waits for a condition before it fails.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const OPEN_FILES: u64 = 8192;
 
 /// Polls `condition` until it returns a value. Panics after `WAIT_TIMEOUT`.
 pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Option<T>) -> T {
@@ -36,10 +39,16 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
 /// `exec` and then reset any connections to it. The ports are below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    static RAISED: Once = Once::new();
     static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    // Each reservation is an open file, and the default limit on macOS is 256.
+    RAISED.call_once(|| _ = raise_open_files_limit(OPEN_FILES));
     loop {
         let port = 10_000 + NEXT.fetch_add(1, Ordering::Relaxed) % 20_000;
-        let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else { continue };
+        let reservation = match UdpSocket::bind(("127.0.0.1", port)) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => continue,
+            bound => bound.expect("reserve a port"),
+        };
         let probe = TcpSocket::new_v4().expect("create TCP socket");
         probe.set_reuseaddr(true).expect("set SO_REUSEADDR");
         if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
@@ -62,7 +71,8 @@ impl TempDir {
         );
         let path = std::env::temp_dir().join(name);
         fs::create_dir_all(&path).expect("create temporary directory");
-        Self(path)
+        // On macOS, the temporary directory is behind a symbolic link.
+        Self(path.canonicalize().expect("the directory exists"))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -181,29 +191,27 @@ impl Node {
 
     /// Sends the process a signal, such as `STOP`, `CONT` or `TERM`.
     pub(crate) fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .arg(format!("-{name}"))
-            .arg(self.child.id().to_string())
-            .status()
-            .expect("run kill");
-        assert!(status.success());
+        let signal = match name {
+            "CONT" => Signal::CONT,
+            "HUP" => Signal::HUP,
+            "INT" => Signal::INT,
+            "KILL" => Signal::KILL,
+            "STOP" => Signal::STOP,
+            "TERM" => Signal::TERM,
+            _ => panic!("unknown signal {name}"),
+        };
+        kill_process(Pid::from_child(&self.child), signal).expect("the process exists");
     }
 
-    /// Sends SIGSTOP and waits until `/proc` shows all threads as stopped. A thread can run for a
-    /// short time after the signal is sent.
+    /// Sends SIGSTOP and waits until all threads have stopped. A thread can run for a short time
+    /// after the signal is sent.
     pub(crate) fn pause(&self) {
         self.signal("STOP");
-        let tasks = format!("/proc/{}/task", self.child.id());
-        let is_stopped = |task: &Path| {
-            let stat = fs::read_to_string(task.join("stat")).unwrap_or_default();
-            stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
-        };
-        if Path::new(&tasks).exists() {
-            wait_for("all threads have stopped", || {
-                let mut entries = fs::read_dir(&tasks).ok()?.flatten();
-                entries.all(|task| is_stopped(&task.path())).then_some(())
-            });
-        }
+        let (pid, options) =
+            (Pid::from_child(&self.child), WaitOptions::UNTRACED | WaitOptions::NOHANG);
+        let (_, status) =
+            wait_for("the process stops", || waitpid(Some(pid), options).expect("it is a child"));
+        assert!(status.stopped(), "the process has exited: {status:?}");
     }
 
     /// Waits until the node has no lease, so that a read needs a quorum.

@@ -246,7 +246,8 @@ fn values_reflect_the_process() {
     assert!(number(&stats, "total_net_output_bytes") > 0.0);
     let server = fields(&mut client, "server");
     assert_eq!((server["run_id"].len(), &*server["hz"]), (40, "20"));
-    assert!(server["os"].starts_with("Linux ") && !server["executable"].is_empty());
+    let kernel = if cfg!(target_os = "macos") { "Darwin " } else { "Linux " };
+    assert!(server["os"].starts_with(kernel) && !server["executable"].is_empty());
     assert_eq!(server["listener0"], format!("name=tcp,bind=127.0.0.1,port={}", node.port));
     wait_for("CPU time increases", || {
         (number(&fields(&mut client, "cpu"), "used_cpu_user_main_thread") > 0.0).then_some(())

@@ -60,7 +60,7 @@ fn an_unusable_address_changes_nothing() {
 /// `bind` can switch between addresses that cannot be bound to the same port simultaneously. If
 /// binding the new address fails, the node listens on the old one again.
 #[test]
-#[cfg(target_os = "linux")] // other systems have only one loopback address
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: a second loopback address")]
 fn bind_changes_on_the_same_port() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--bind", "127.0.0.1"]);

@@ -180,6 +180,7 @@ fn commands_that_require_a_log_are_rejected() {
 
 /// Neither the log nor snapshots accumulate in memory.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: macOS keeps freed pages resident")]
 fn memory_stays_bounded_under_writes() {
     let dir = TempDir::new();
     let node = Node::start(

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wait_for};
 use crate::rdb_saves::{assert_replies, directory_with};
 use crate::reference::Redis;
@@ -188,9 +190,7 @@ fn running_servers_are_copied() {
         wait_for_key("text");
         from.call(&["EVAL", copy_by_restore, "0"]).expect("the source is serving");
         wait_for_key("done");
-        let interrupted =
-            std::process::Command::new("kill").args(["-INT", &tool.id().to_string()]).status();
-        assert!(interrupted.is_ok_and(|status| status.success()));
+        kill_process(Pid::from_child(&tool), Signal::INT).expect("the tool is running");
         let output = tool.wait_with_output().expect("the tool exits");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         assert_replies(&mut to, reads);

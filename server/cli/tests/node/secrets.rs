@@ -18,8 +18,8 @@ fn set_mode(path: &Path, mode: u32) {
 }
 
 /// The server's title shows only its address, and a tool hides arguments that contain a password.
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
 fn process_title_contains_no_password() {
     let title =
         |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).expect("the process runs");

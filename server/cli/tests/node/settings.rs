@@ -66,7 +66,7 @@ fn key_misses_trigger_notifications() {
 #[test]
 fn mixed_config_set_is_atomic() {
     let dir = TempDir::new();
-    let node = Node::start(dir.path(), &[]);
+    let node = Node::start(dir.path(), &["--maxclients", "100"]);
     let mut client = node.client();
     let maxclients = |client: &mut Client| query(client, "CONFIG GET maxclients");
     let error = query(&mut client, "CONFIG SET notify-keyspace-events KEA maxclients none");
@@ -75,7 +75,7 @@ fn mixed_config_set_is_atomic() {
     assert!(error.contains("Invalid event class character"), "{error}");
     assert_eq!(
         (notify_flags(&mut client).as_str(), maxclients(&mut client).as_str()),
-        ("", "[maxclients 10000]")
+        ("", "[maxclients 100]")
     );
     assert_eq!(query(&mut client, "CONFIG SET maxclients 500 notify-keyspace-events KEA"), "OK");
     assert_eq!(

@@ -263,14 +263,12 @@ fn certificates_are_renewed() {
     node.wait_for_log("keeping the old ones: cannot use --tls-key-file");
     assert_eq!(node.client(&options).server_certificate(), second.server_certificate());
     let settings = &other.settings;
+    let maxclients = first.call("CONFIG GET maxclients").expect("the connection is open");
     let cert_only = format!("CONFIG SET maxclients 7 tls-cert-file {}", settings.certificate);
     let text = "-ERR CONFIG SET failed (possibly related to argument 'tls-cert-file') - Unable to update TLS configuration. Check server \
                 logs.";
     assert_eq!(first.call(&cert_only).expect("the connection is open"), text);
-    assert_eq!(
-        first.call("CONFIG GET maxclients").expect("the connection is open"),
-        "[maxclients 10000]"
-    );
+    assert_eq!(first.call("CONFIG GET maxclients").expect("the connection is open"), maxclients);
     let both =
         format!("CONFIG SET tls-cert-file {} tls-key-file {}", settings.certificate, settings.key);
     assert_eq!(first.call(&both).expect("the connection is open"), "OK");

@@ -23,8 +23,6 @@ use crate::ports::{Acceptor, Listeners};
 /// The pause after a failed `accept` (for example, when the process is out of file descriptors), so
 /// that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The error code on a system without IPv6.
-const EAFNOSUPPORT: i32 = 97;
 
 /// A handle for accepting from a listener while a script blocks the event loop.
 pub(crate) type DirectListener<S> = (ListenerKind, Acceptor<S>);
@@ -161,7 +159,7 @@ pub(crate) async fn bind<'a, L>(
 /// Whether the error means that this machine lacks the address or its address family.
 fn is_address_unavailable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported)
-        || error.raw_os_error() == Some(EAFNOSUPPORT)
+        || error.raw_os_error() == Some(libc::EAFNOSUPPORT) // the system has no IPv6
 }
 
 /// Accepts connections from a listener in a loop.

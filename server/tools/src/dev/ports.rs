@@ -1,7 +1,8 @@
 //! Chooses the ports of a local cluster. All ports follow from the first client port.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
 
 use crate::client::io_error_message;
 
@@ -46,8 +47,7 @@ impl Ports {
         let ports = Self { first, nodes };
         let of_nodes = ports.nodes().flat_map(|node| [node.client, node.http, node.peer]);
         for address in of_nodes.chain([ports.console()]) {
-            TcpListener::bind(address)
-                .map_err(|source| PortError { port: address.port(), source })?;
+            check_free(address).map_err(|source| PortError { port: address.port(), source })?;
         }
         Ok(ports)
     }
@@ -87,6 +87,14 @@ impl Ports {
             peer: address(port + 2 * STRIDE),
         })
     }
+}
+
+fn check_free(address: SocketAddr) -> io::Result<()> {
+    // On macOS, the bind succeeds even if another server listens on all addresses, as Docker does.
+    if TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {
+        return Err(rustix::io::Errno::ADDRINUSE.into());
+    }
+    TcpListener::bind(address).map(drop)
 }
 
 #[cfg(test)]

@@ -1,0 +1,78 @@
+//! The clock, file identity and resource usage on Linux.
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::ports::ProcessUsage;
+
+/// Field positions in a `stat` file (proc(5)), counted after the process name.
+const USER_TIME: usize = 11;
+const SYSTEM_TIME: usize = 12;
+const RESIDENT_PAGES: usize = 21;
+
+/// Reads `CLOCK_BOOTTIME`. Unlike `CLOCK_MONOTONIC`, it counts the time in suspend.
+#[inline]
+pub(in crate::os) fn time_since_boot() -> Duration {
+    let time = clock_gettime(ClockId::Boottime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Returns a file's creation time in nanoseconds, which a copy cannot preserve. Inode numbers are
+/// unsuitable, because some virtual file systems reassign them on each mount.
+pub(in crate::os) fn creation_id(path: &Path) -> io::Result<Option<u128>> {
+    // The standard library does not call `statx` with musl.
+    let stat = match statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME) {
+        Err(rustix::io::Errno::NOSYS) => return Ok(None),
+        metadata => metadata?,
+    };
+    let is_known = stat.stx_mask & StatxFlags::BTIME.bits() != 0;
+    let (seconds, nanos) = (stat.stx_btime.tv_sec, stat.stx_btime.tv_nsec);
+    let nanos = u128::try_from(seconds).ok().map(|s| s * 1_000_000_000 + u128::from(nanos));
+    Ok(nanos.filter(|_| is_known))
+}
+
+/// Returns the memory sizes and CPU times. `main_cpu` is that of the calling thread.
+pub(in crate::os) fn resource_usage() -> ProcessUsage {
+    let process = ProcStat::read("/proc/self/stat");
+    ProcessUsage {
+        resident_bytes: process.number(RESIDENT_PAGES) * page_size() as u64,
+        total_bytes: total_memory(),
+        cpu: process.times(),
+        main_cpu: ProcStat::read("/proc/thread-self/stat").times(),
+        ..ProcessUsage::default()
+    }
+}
+
+/// The fields of a `stat` file after the process name, which may contain any character. All are 0
+/// without `/proc`.
+struct ProcStat(Vec<u64>);
+
+impl ProcStat {
+    fn read(path: &str) -> Self {
+        let text = fs::read_to_string(path).unwrap_or_default();
+        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
+        Self(fields.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
+    }
+
+    fn number(&self, index: usize) -> u64 {
+        self.0.get(index).copied().unwrap_or(0)
+    }
+
+    fn times(&self) -> (Duration, Duration) {
+        let ticks = clock_ticks_per_second().max(1);
+        let time = |index| Duration::from_millis(self.number(index) * 1000 / ticks);
+        (time(USER_TIME), time(SYSTEM_TIME))
+    }
+}
+
+fn total_memory() -> u64 {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
+    kib.unwrap_or(0) * 1024
+}

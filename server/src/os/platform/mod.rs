@@ -1,0 +1,15 @@
+//! The functions that need one implementation for Linux and another for macOS.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+
+#[cfg(target_os = "linux")]
+pub(super) use linux::{creation_id, resource_usage, time_since_boot};
+#[cfg(target_os = "macos")]
+pub(super) use macos::{creation_id, resource_usage, time_since_boot};
+
+/// The interface with which tokio waits for sockets.
+pub(crate) const MULTIPLEXING_API: &str =
+    if cfg!(target_os = "macos") { "kqueue" } else { "epoll" };
