@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::RunningDriver;
 use crate::api::FatalError;
 use crate::node::io::Input;
-use crate::ports::Clock;
 use crate::storage::{HistoryLimits, HistoryPolicy, LogRequest};
 use crate::types::{Checkpoint, RecordedDigests};
 

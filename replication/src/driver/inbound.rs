@@ -9,7 +9,6 @@
 use std::time::Duration;
 
 use super::RunningDriver;
-use crate::ports::Clock;
 
 /// The limit on the wait, so that a voter with a lasting fault cannot keep the other nodes from
 /// becoming ready. It is twice the time for which Kubernetes caches DNS records by default.

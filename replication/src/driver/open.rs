@@ -117,91 +117,91 @@ pub fn open(
     config: ReplicationConfig,
     disk: Arc<dyn Disk>,
 ) -> LocalBoxFuture<'static, Result<RecoveredNode, OpenError>> {
-    Box::pin(async move {
-        // Run these checks before modifying the directory, because their error messages state that
-        // nothing was changed.
-        let mut log = config.log;
-        if let Some(meta) = storage::read_meta(&*disk).map_err(store_error)? {
-            check_owner(&config, &meta)?;
-            log.copies = copy_policy(&config, &meta);
-            log.damage = damage_policy(&meta);
-            // A member of a multi-node cluster may become the leader before replay ends, so it keeps
-            // the log in memory unless memory is limited.
-            let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
-            log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
+    Box::pin(recover_node(config, disk))
+}
+
+async fn recover_node(
+    config: ReplicationConfig,
+    disk: Arc<dyn Disk>,
+) -> Result<RecoveredNode, OpenError> {
+    // Run these checks before modifying the directory, because their error messages state that
+    // nothing was changed.
+    let mut log = config.log;
+    if let Some(meta) = storage::read_meta(&*disk).map_err(store_error)? {
+        check_owner(&config, &meta)?;
+        log.copies = copy_policy(&config, &meta);
+        log.damage = damage_policy(&meta);
+        // A member of a multi-node cluster may become the leader before replay ends, so it keeps
+        // the log in memory unless memory is limited.
+        let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
+        log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
+    }
+    log.keep_snapshot_in_memory = false;
+    let (random_id, entropy) = (disk.random_id(), disk.random_id());
+    let (mut store, mut recovered) = storage::open(disk, log).await.map_err(store_error)?;
+    if is_injected(Canary::RecoverySkipped) {
+        recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
+    }
+    recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    let mut meta = if let Some(meta) = recovered.meta {
+        meta
+    } else {
+        // Anyone who knows the storage id can impersonate this node. The id should therefore not be
+        // derived from the seed, which clients can infer from the cluster id.
+        let from_seed =
+            || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
+        let storage_id = random_id.unwrap_or_else(from_seed);
+        NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
+    };
+    if meta.formation.is_empty() {
+        meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
+    }
+    // `check_owner` allows the id to change until the node belongs to a cluster
+    meta.node_id = config.node_id;
+    meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
+    let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
+    if is_new || !kept {
+        meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
+    }
+    // Only a standalone node forms its cluster here. Peers may know a networked node from before it
+    // lost its disk, so such a node must go through bootstrap.
+    if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
+        form_standalone_cluster(&mut meta, &config);
+    }
+    let random = SecureRng::new(entropy, config.seed, meta.incarnation);
+    update_secret(&mut meta, &config, &random);
+    if is_new || !is_injected(Canary::IncarnationNotSaved) {
+        store.save_meta(meta.clone()).await.map_err(store_error)?;
+    }
+    store.refill_reserve().await.map_err(store_error)?;
+    let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
+    let snapshot = snapshot.map(|(meta, _)| meta);
+    let mut summary = LogSummary::default();
+    // A single node does not need the summary. It has no peers to validate, and it becomes the
+    // leader only after it has read the log time from its restored state.
+    if meta.has_peers() {
+        for chunk in store.entries(&span).map_err(store_error)? {
+            summary.observe(&chunk.map_err(store_error)?);
         }
-        log.keep_snapshot_in_memory = false;
-        let (random_id, entropy) = (disk.random_id(), disk.random_id());
-        let (mut store, mut recovered) = storage::open(disk, log).await.map_err(store_error)?;
-        if is_injected(Canary::RecoverySkipped) {
-            recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
-        }
-        recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
-        let mut meta = if let Some(meta) = recovered.meta {
-            meta
-        } else {
-            // Anyone who knows the storage id can impersonate this node. The id should therefore not be
-            // derived from the seed, which clients can infer from the cluster id.
-            let from_seed = || {
-                (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5)
-            };
-            let storage_id = random_id.unwrap_or_else(from_seed);
-            NodeMeta {
-                node_id: config.node_id,
-                storage_id: storage_id.max(1),
-                ..NodeMeta::default()
-            }
-        };
-        if meta.formation.is_empty() {
-            meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
-        }
-        // `check_owner` allows the id to change until the node belongs to a cluster
-        meta.node_id = config.node_id;
-        meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
-        let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
-        if is_new || !kept {
-            meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
-        }
-        // Only a standalone node forms its cluster here. Peers may know a networked node from before it
-        // lost its disk, so such a node must go through bootstrap.
-        if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
-            form_standalone_cluster(&mut meta, &config);
-        }
-        let random = SecureRng::new(entropy, config.seed, meta.incarnation);
-        update_secret(&mut meta, &config, &random);
-        if is_new || !is_injected(Canary::IncarnationNotSaved) {
-            store.save_meta(meta.clone()).await.map_err(store_error)?;
-        }
-        store.refill_reserve().await.map_err(store_error)?;
-        let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
-        let snapshot = snapshot.map(|(meta, _)| meta);
-        let mut summary = LogSummary::default();
-        // A single node does not need the summary. It has no peers to validate, and it becomes the
-        // leader only after it has read the log time from its restored state.
-        if meta.has_peers() {
-            for chunk in store.entries(&span).map_err(store_error)? {
-                summary.observe(&chunk.map_err(store_error)?);
-            }
-        }
-        let replayed = span.last().map(|last| {
-            let (terms, bytes) = (span.terms().clone(), span.bytes());
-            let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
-            Ok((replayed, store.entries(&span)?))
-        });
-        let replayed = replayed.transpose().map_err(store_error)?;
-        summary.observe(&entries);
-        let incarnations = summary.sessions.incarnations().collect();
-        Ok(RecoveredNode {
-            config,
-            store,
-            meta,
-            random,
-            hard_state,
-            snapshot,
-            replayed,
-            entries,
-            incarnations,
-        })
+    }
+    let replayed = span.last().map(|last| {
+        let (terms, bytes) = (span.terms().clone(), span.bytes());
+        let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
+        Ok((replayed, store.entries(&span)?))
+    });
+    let replayed = replayed.transpose().map_err(store_error)?;
+    summary.observe(&entries);
+    let incarnations = summary.sessions.incarnations().collect();
+    Ok(RecoveredNode {
+        config,
+        store,
+        meta,
+        random,
+        hard_state,
+        snapshot,
+        replayed,
+        entries,
+        incarnations,
     })
 }
 

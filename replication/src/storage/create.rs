@@ -13,7 +13,7 @@ use super::{IoContext, LogConfig, LogStore, NodeMeta, StoreError, backup, open, 
 use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
-use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::ports::{Disk, LocalBoxFuture};
 use crate::types::{HardState, SnapshotMeta};
 
 /// The id of the new node. This is the default id, so the node can be started without flags.

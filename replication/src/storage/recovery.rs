@@ -33,7 +33,7 @@ use super::wal::reader::{EntryInfo, LogSpan, SpanReader};
 use super::wal::record::HEADER_BYTES;
 use super::wal::segment::{ActiveSegment, LogStore, SPARE_NAME, segment_name};
 use super::{DamagePolicy, IoContext, LogConfig, StoreError, remove_history, snapshot};
-use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::ports::{Disk, LocalBoxFuture};
 use crate::types::{HardState, LogEntry, SnapshotMeta};
 
 /// The chunk size for rewriting or zeroing the tail of the log.

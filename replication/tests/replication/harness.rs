@@ -69,6 +69,8 @@ pub fn step_and_flush(node: &mut Node, input: Input) -> Vec<Output> {
 pub fn run<T>(test: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("runtime should build");
+    // Boxed, so that the runtime is not compiled again for each test.
+    let test: LocalBoxFuture<'_, T> = Box::pin(test);
     LocalSet::new().block_on(&runtime, test)
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::driver::{self, OpenError};
-use steadfast_replication::ports::{Disk as _, File as _};
+use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::storage::{self, CopyPolicy, DamagePolicy, LogConfig, RejoinState};
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use steadfast_replication::ports::{Disk as _, File as _};
+use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::MemoryDisk;
 use tokio::time::sleep;
 

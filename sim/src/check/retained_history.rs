@@ -101,7 +101,7 @@ mod tests {
 
     use steadfast_core::base::stamp::{Stamp, UnixMillis};
     use steadfast_core::entry::{encode_entry, encode_tick};
-    use steadfast_replication::ports::{Disk, File};
+    use steadfast_replication::ports::Disk;
     use steadfast_replication::storage::memory::example_log_files;
     use steadfast_replication::storage::{LogConfig, NodeMeta};
     use steadfast_replication::types::LogEntry;

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 
 use super::Origin;
 use crate::codec::ByteCursor;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::dir::meta::{self, NodeMeta};
 use crate::storage::dir::{creation_time, read_file, read_prefix, remove_if_exists};
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};

@@ -17,7 +17,7 @@ pub(super) mod partial_log;
 use super::dir::{creation_time, read_file, remove_if_exists};
 use super::{CopyPolicy, IoContext, StoreError};
 use crate::codec::ByteCursor;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 
 const MAGIC: &[u8; 8] = b"SFORIG\0\x02";
 pub(super) const NAME: &str = "origin";

@@ -18,7 +18,7 @@ use super::{creation_time, read_file, remove_if_exists};
 use crate::codec::ByteCursor;
 use crate::membership::MemberList;
 use crate::membership::voters::VoterSet;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::secret::ClusterSecret;
 use crate::storage::{IoContext, StoreError};
 use crate::types::Checkpoint;

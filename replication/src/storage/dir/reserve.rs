@@ -8,7 +8,7 @@
 use steadfast_base::coverage::{self, Mark};
 
 use super::remove_if_exists;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::{IoContext, StoreError};
 
 const NAME: &str = "reserve";

@@ -7,7 +7,7 @@
 use steadfast_base::coverage::{self, Mark};
 
 use super::{check_length, creation_time, meta, read_prefix, remove_if_exists};
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::backup::{self, Origin, file_set};
 use crate::storage::wal::log_end::LogEnd;
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};

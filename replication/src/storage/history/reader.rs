@@ -6,7 +6,7 @@ use std::io;
 
 use super::stream::{LogRecord, RecordStream};
 use super::{archive, files, original_name};
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::backup::{self, Origin, file_set};
 use crate::storage::dir::read_up_to;
 use crate::storage::wal::log_end::LogEnd;

@@ -4,7 +4,7 @@
 use steadfast_base::canary::{Canary, is_injected};
 
 use super::{HistorySummary, files, history_name, is_log_file, original_name};
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::backup::file_set;
 use crate::storage::dir::quarantine::is_quarantined;
 use crate::storage::dir::remove_if_exists;

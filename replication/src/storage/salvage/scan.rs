@@ -9,7 +9,7 @@ use bytes::Bytes;
 use steadfast_base::stamp::Stamp;
 
 use super::EntryId;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
 use crate::storage::dir::read_prefix;
 use crate::storage::wal::record::{
     ALIGNMENT, Group, HEADER_BYTES, SegmentHeader, SegmentId, decode_group, decode_record_header,

@@ -7,7 +7,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
 use super::worker::StateFile;
-use crate::ports::File;
 use crate::storage::{IoContext, StoreError};
 use crate::types::SnapshotMeta;
 

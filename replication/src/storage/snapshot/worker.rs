@@ -234,7 +234,7 @@ impl SnapshotWorker {
                         WorkerJob::Load(load) => {
                             let loaded = load.run().await;
                             reading.send_modify(|active_loads| {
-                                remove_reader(active_loads, loaded.index)
+                                remove_reader(active_loads, loaded.index);
                             });
                             WorkerEvent::Loaded(loaded)
                         }

@@ -48,7 +48,7 @@ impl Syncer {
                         self.send_result(result_tx, (synced, started.elapsed()));
                     }
                     Ok(SyncerTask::Preallocate(fill, result_tx)) => {
-                        filling = Some((fill, result_tx))
+                        filling = Some((fill, result_tx));
                     }
                     Err(TryRecvError::Disconnected) => return,
                     Err(TryRecvError::Empty) => {

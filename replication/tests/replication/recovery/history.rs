@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use steadfast_replication::ports::{Disk as _, File as _};
+use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
     Archive, ArchiveError, ArchiveReport, HistoryLimits, HistoryPolicy, HistoryReader, LogConfig,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use steadfast_replication::driver::OpenError;
-use steadfast_replication::ports::{Disk, File};
+use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::storage::{Recovered, StoreError};
 use tokio::task::yield_now;

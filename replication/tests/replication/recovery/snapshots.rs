@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use steadfast_replication::ports::{Disk as _, File as _};
+use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
     CHUNKS_MAX, LogEvent, LogRequest, SnapshotStream, StateChunk,

@@ -2,7 +2,7 @@
 //! and backups do not cause false positives.
 
 use steadfast_replication::driver::OpenError;
-use steadfast_replication::ports::{Disk, File};
+use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::storage::{Fsync, LogConfig, StoreError, check_directory, recorded_end};
 
