@@ -79,6 +79,9 @@ const PATCHES: &[Patch] = &[
         "(unsigned LUA_INTFRM_T)luaL_checknumber(L, arg)",
         "sf_to_unsigned(luaL_checknumber(L, arg))",
     ),
+    // Compilers evaluate arguments in different orders, which decides the error that a script sees.
+    ("lmathlib.c", "lua_pushnumber(L, ldexp(", "int exponent = luaL_checkint(L, 2); @"),
+    ("lmathlib.c", "luaL_checkint(L, 2)));", "exponent));"),
     // CVE-2025-49844: the collector could free the name of a chunk while the parser was still using
     // it.
     (
@@ -132,6 +135,7 @@ fn main() -> Result<()> {
         .flag("-fexceptions") // a script is stopped by unwinding
         .flag("-fwrapv") // Lua's range checks assume that signed integers wrap (CVE-2025-46817)
         .flag("-ffp-contract=off") // a fused multiply-add rounds differently
+        .flag("-fsigned-char") // the default differs between amd64 and arm64
         .flag("-fno-strict-aliasing") // `id` is stored in the padding of each object type
         .try_compile("steadfast_lua")?;
     Ok(())

@@ -262,7 +262,10 @@ impl FieldKind {
 /// Parses the weight of a field or of a part of a query. The limit keeps scores finite.
 pub(super) fn parse_weight(text: &[u8]) -> Result<f64> {
     let weight = parse_double(text).filter(|it| (0.0..=10_000.0).contains(it));
-    weight.ok_or(ReplyError::from_static("ERR a weight must be a number from 0 to 10000"))
+    // `abs` removes -0, because the maximum of 0 and -0 depends on the processor.
+    weight
+        .map(f64::abs)
+        .ok_or(ReplyError::from_static("ERR a weight must be a number from 0 to 10000"))
 }
 
 impl VectorField {

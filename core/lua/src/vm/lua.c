@@ -122,6 +122,8 @@ static inline int sf_strcoll(const char *a, const char *b) {
 
 static inline unsigned long sf_strtoul(const char *text, char **end, int base) {
   sf_charge(4 + strlen(text) / 2);
+  /* Only some C libraries accept the prefix `0b`. */
+  if (base == 2 && strpbrk(text, "bB")) return *end = (char *)text, 0;
   return strtoul(text, end, base);
 }
 
@@ -140,11 +142,46 @@ static inline unsigned long sf_to_unsigned(double number) {
   return number >= 0x1p63 ? (unsigned long)sf_to_long(number - 0x1p63) ^ (1UL << 63) : (unsigned long)sf_to_long(number);
 }
 
+/* C leaves the exponent of an infinity or a NaN unspecified, and musl does not write it. */
+static inline double sf_frexp(double number, int *exponent) {
+  *exponent = 0;
+  return isfinite(number) ? frexp(number, exponent) : number;
+}
+
+/* Lua passes one conversion at a time, with at most five flags, and two digits each for the width and the precision. */
+#define SF_FORMAT_BYTES 32
+
+static inline char sf_conversion(const char *format) { return format[strlen(format) - 1]; }
+
+/* Prints `%#g` as the C standard defines it. glibc omits digits if rounding raises the exponent. */
+static int sf_print_alternative_g(char *buffer, const char *format, double number) {
+  size_t prefix = strcspn(format, ".gG");
+  int digits = format[prefix] == '.' ? atoi(format + prefix + 1) : 6;
+  int decimals = digits > 0 ? digits - 1 : 0;
+  sprintf(buffer, "%.*e", decimals, number);
+  int exponent = atoi(strchr(buffer, 'e') + 1);
+  int is_fixed = exponent >= -4 && exponent <= decimals;
+  char equivalent[SF_FORMAT_BYTES];
+  sprintf(equivalent, "%.*s.*%c", (int)prefix, format, is_fixed ? 'f' : sf_conversion(format) == 'g' ? 'e' : 'E');
+  return sprintf(buffer, equivalent, is_fixed ? decimals - exponent : decimals, number);
+}
+
+/* Prints a NaN like a positive number. Its own sign depends on the processor, and macOS would ignore the flags `+` and space. */
+static int sf_print_nan(char *buffer, const char *format) {
+  int length = sprintf(buffer, format, HUGE_VAL);
+  char *name = strpbrk(buffer, "iI");
+  memcpy(name, *name == 'i' ? "nan" : "NAN", 3);
+  return length;
+}
+
 static void sf_print_double(char *buffer, const char *format, double number) {
-  int exponent = 0;
-  if (isfinite(number)) frexp(number, &exponent);
-  /* The sign of a NaN depends on the processor. */
-  sf_charge(60 + abs(exponent) + 4 * sprintf(buffer, format, isnan(number) ? fabs(number) : number));
+  int exponent;
+  sf_frexp(number, &exponent);
+  if (isfinite(number) && strchr(format, '#') && tolower(sf_conversion(format)) == 'g') {
+    sf_charge(2 * (60 + abs(exponent) + 4 * sf_print_alternative_g(buffer, format, number)));
+  } else {
+    sf_charge(60 + abs(exponent) + 4 * (isnan(number) ? sf_print_nan(buffer, format) : sprintf(buffer, format, number)));
+  }
 }
 
 /* The only pointers that Lua prints come from `sf_identity`. */
@@ -156,7 +193,16 @@ static void sf_print_identity(char *buffer, const char *format, void *identity) 
 
 static void *sf_identity(const TValue *value) { return (void *)(size_t)(iscollectable(value) ? gcvalue(value)->gch.id : 0); }
 
-#define sf_print_other(buffer, format, value) sf_charge(20 + sprintf(buffer, format, value) / 4)
+/* C defines only the flag `-` for text. macOS pads it with zeroes for the flag `0`, whereas glibc and musl ignore that flag. */
+static const char *sf_defined_flags(const char *format, char *copy) {
+  size_t flags = strspn(format + 1, "-+ #0");
+  if (flags == 0 || !strchr("cs", sf_conversion(format))) return format;
+  sprintf(copy, "%%%s%s", strchr(format, '-') ? "-" : "", format + 1 + flags);
+  return copy;
+}
+
+#define sf_print_other(buffer, format, value) \
+  sf_charge(20 + sprintf(buffer, sf_defined_flags(format, (char[SF_FORMAT_BYTES]){0}), value) / 4)
 static void sf_print_int(char *buffer, const char *format, int value) { sf_print_other(buffer, format, value); }
 static void sf_print_long(char *buffer, const char *format, long value) { sf_print_other(buffer, format, value); }
 static void sf_print_text(char *buffer, const char *format, const char *value) { sf_print_other(buffer, format, value); }
@@ -181,6 +227,7 @@ static inline void *sf_memcpy(void *to, const void *from, size_t length) {
 }
 static inline size_t sf_strlen(const char *text) { return sf_scanned(strlen(text)); }
 
+#undef frexp
 #undef memchr
 #undef memcmp
 #undef memcpy
@@ -192,6 +239,7 @@ static inline size_t sf_strlen(const char *text) { return sf_scanned(strlen(text
 #undef strpbrk
 #undef strtod
 #undef strtoul
+#define frexp sf_frexp
 #define memchr sf_memchr
 #define memcmp sf_memcmp
 #define memcpy sf_memcpy

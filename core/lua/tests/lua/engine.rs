@@ -396,3 +396,33 @@ fn string_library_matches_lua_5_1() {
         assert_eq!(run(body), Ok(expected), "{body}");
     }
 }
+
+/// C libraries or compilers disagree about each of these. `.ci/full platforms` also runs this test
+/// with musl and on arm64.
+#[test]
+fn results_do_not_depend_on_the_platform() {
+    let cases = [
+        ("math.frexp(1024) and select(2, math.frexp(1/0))", "0"),
+        ("math.frexp(1024) and select(2, math.frexp(0/0))", "0"),
+        ("select(2, pcall(math.ldexp)):match('#%d')", "#2"),
+        ("tonumber('0b1', 2)", "nil"),
+        ("tonumber('0b1', 16)", "177"),
+        (
+            "('%#.3g|%#10.3G|%#g|%#.0g'):format(999.9, 999.9, 0.5, 7)",
+            "1.00e+03|  1.00E+03|0.500000|7.",
+        ),
+        ("('%#.2g|%#.2g|%#.2g|%#g'):format(1e-4, 1e-5, 0, 1/0)", "0.00010|1.0e-05|0.0|inf"),
+        (
+            "('%05s|%010s|%-03c|%03c|%03d'):format('a', 'b', 99, 100, 5)",
+            "    a|         b|c  |  d|005",
+        ),
+        ("('%+f|%06E|%g'):format(0/0, 0/0, -(0/0))", "+nan|   NAN|nan"),
+    ];
+    let results =
+        cases.map(|(code, expected)| (code, run(&format!("return tostring({code})")), expected));
+    let mut wrong = Vec::from(results);
+    wrong.retain(|(_, result, expected)| {
+        result.as_ref().ok() != Some(&Reply::bulk_owned(*expected))
+    });
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
