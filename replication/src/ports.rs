@@ -94,6 +94,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns a value that distinguishes a file from all of its copies, even those on other
     /// machines. Returns `None` if the system provides no such value.
     ///
+    /// The value is derived from the creation time, but may be compared only for equality. File
+    /// headers store its low 64 bits.
+    ///
     /// # Errors
     /// The same errors as `open`.
     fn creation_id(&self, _name: &str) -> io::Result<Option<u128>> {
@@ -143,7 +146,7 @@ pub trait File: Send + 'static {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of `bytes`.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Calls `fdatasync`. A failure may drop dirty pages, so it is never retried and the node
-    /// stops.
+    /// Makes the file's contents durable. A failure may drop dirty pages, so it is never retried
+    /// and the node stops.
     fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>>;
 }

@@ -43,7 +43,9 @@ fn hide_arguments(config: &Config) {
         (0, 0) => format!("unixsocket:{}", config.unixsocket),
         (0, port) | (port, _) => format!("{host}:{port}"),
     };
-    if let Err(error) = set_process_title(&title) {
+    if let Err(error) = set_process_title(&title)
+        && std::env::args_os().len() > 1
+    {
         tracing::info!(
             "cannot hide the command line from other users of this machine: {error}. Pass passwords in a file or in REDIS_PASSWORD"
         );

@@ -265,7 +265,7 @@ fn source_error_texts() -> BTreeSet<String> {
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).expect("failed to read a source directory").flatten() {
             let path: PathBuf = entry.path();
-            if OWN_COMMAND_FILES.iter().any(|file| path.ends_with(file)) {
+            if OWN_COMMAND_FILES.iter().chain(&[".DS_Store"]).any(|file| path.ends_with(file)) {
                 continue;
             }
             if path.is_dir() {

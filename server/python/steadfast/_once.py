@@ -42,6 +42,8 @@ async def resolve(result: Any) -> Any:
 
 def _now() -> float:
     # Records expire on the nodes while this machine is suspended, so that time must count too.
+    if sys.platform == "darwin":
+        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
     return time.clock_gettime(time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic()
 
 

@@ -3,7 +3,7 @@
 //! A section is built as a list of values before it is formatted, so that the metrics can read the
 //! same values (`fields`). A Redis field that has no meaning here gets the value that monitoring
 //! tools treat as healthy. Omitted Redis fields are listed with their reasons in
-//! `tests/node/info.rs`.
+//! `server/cli/tests/node/info.rs`.
 
 mod commands;
 mod eviction;

@@ -89,7 +89,12 @@ impl Listeners for ClientNet {
     }
 
     fn keep_alive(&self, stream: &ClientStream, idle: Duration) -> io::Result<()> {
-        stream.tcp().map_or(Ok(()), |stream| net::keep_alive(stream, idle))
+        let Some(stream) = stream.tcp() else { return Ok(()) };
+        match net::keep_alive(stream, idle) {
+            // macOS rejects options for a connection that was reset. The first read reports the reset.
+            Err(_) if stream.peer_addr().is_err() => Ok(()),
+            result => result,
+        }
     }
 
     async fn bind_tls(&self, host: &str, port: u16) -> io::Result<ClientListener> {

@@ -93,7 +93,21 @@ fn listen_at_first(
     Err(last_error)
 }
 
+/// Fails with `AddrInUse` if a server accepts connections at `address`. Blocks for at most a second.
+///
+/// On macOS, a bind succeeds even if another server listens on all addresses, as Docker does. The
+/// new listener would then receive that server's clients.
+pub fn check_no_listener(address: SocketAddr) -> io::Result<()> {
+    match std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
+        Ok(_) => Err(rustix::io::Errno::ADDRINUSE.into()),
+        Err(_) => Ok(()),
+    }
+}
+
 fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
+    if cfg!(target_os = "macos") && address.ip().is_loopback() {
+        check_no_listener(address)?;
+    }
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;

@@ -201,7 +201,8 @@ impl SpillHeap {
     }
 }
 
-// The `dev` profile does not optimize the binary's crate, so the methods are not inlined there.
+// In the `dev` profile, `#[inline]` would compile these methods in the binary's crate, which is not
+// optimized.
 //
 // SAFETY: every block comes from either the system allocator or the file-backed heap, and its
 // address identifies which. A block is always returned to the heap that it came from, with the

@@ -22,14 +22,8 @@ impl SocketFile {
         let path = PathBuf::from(path);
         remove_stale_socket(&path).await?;
         let socket = UnixSocket::new_stream()?;
-        // macOS has no `fchmod` for sockets. No client can connect before `listen` below.
-        #[cfg(target_os = "linux")]
-        if permissions > 0 {
-            // The file inherits the socket's mode minus the umask. The masked bits are restored
-            // below.
-            rustix::fs::fchmod(&socket, permissions.into())?;
-        }
         socket.bind(&path)?;
+        // No client can connect before `listen`.
         if permissions > 0 {
             fs::set_permissions(&path, Permissions::from_mode(permissions))?;
         }

@@ -144,7 +144,7 @@ impl SnapshotConverter {
 /// Writing to `out` fails, or the state does not match its digest.
 pub fn write_state(
     machine: &StateMachine,
-    mut out: impl Write,
+    mut out: &mut dyn Write,
 ) -> io::Result<(u64, RdbCompatibility)> {
     let compatibility = RdbCompatibility::of(machine);
     let mut converter = SnapshotConverter::new(RdbFileKind::Backup, compatibility, None);

@@ -205,11 +205,17 @@ fn generate(kind: &str, count: usize) {
     }
 }
 
+/// Returns the directories in `parent`, sorted. macOS may have added a file of its own.
+fn subdirectories(parent: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(parent).expect("list directory").flatten();
+    let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(|it| it.is_dir()).collect();
+    paths.sort();
+    paths
+}
+
 /// Starts nodes on copies of a release's directories and verifies the data.
 fn check(release: &Path) {
-    let mut golden_dirs: Vec<PathBuf> =
-        fs::read_dir(release).expect("list directory").flatten().map(|dir| dir.path()).collect();
-    golden_dirs.sort();
+    let golden_dirs = subdirectories(release);
     let dirs: Vec<TempDir> = golden_dirs.iter().map(|_| TempDir::new()).collect();
     for (from, to) in golden_dirs.iter().zip(&dirs) {
         copy(from, to.path());
@@ -232,11 +238,10 @@ fn data_directories_of_all_releases_are_readable() {
         generate("alone", 1);
         generate("three", 3);
     }
-    let releases = fs::read_dir(golden_dir()).expect("list golden directory").flatten();
     let mut checked = 0;
-    for release in releases {
-        for kind in fs::read_dir(release.path()).expect("list directory").flatten() {
-            check(&kind.path());
+    for release in subdirectories(&golden_dir()) {
+        for kind in subdirectories(&release) {
+            check(&kind);
             checked += 1;
         }
     }

@@ -147,8 +147,8 @@ fn interrupted_import_does_not_delete_restored_backup() {
         (dir.path().join("backup.tar.gz"), dir.path().join("interrupted.tar.gz"));
     let mut node = Node::start(&data, &["--import-redis", "supported"]);
     assert_eq!(query(&mut node.client(), "SET kept 1"), "OK");
-    tar(program, &["czf"], &backup, dir.path());
     node.kill();
+    tar(program, &["czf"], &backup, dir.path());
 
     fs::remove_dir_all(&data).expect("the directory is removable");
     fs::create_dir(&data).expect("the directory is writable");

@@ -1,8 +1,7 @@
 //! Chooses the ports of a local cluster. All ports follow from the first client port.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use crate::client::io_error_message;
 
@@ -90,10 +89,7 @@ impl Ports {
 }
 
 fn check_free(address: SocketAddr) -> io::Result<()> {
-    // On macOS, the bind succeeds even if another server listens on all addresses, as Docker does.
-    if TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {
-        return Err(rustix::io::Errno::ADDRINUSE.into());
-    }
+    steadfast_server::os::check_no_listener(address)?;
     TcpListener::bind(address).map(drop)
 }
 
