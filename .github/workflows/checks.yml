@@ -37,6 +37,7 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends procps python3-venv
+          git config --global --add safe.directory '*' # the checkout belongs to another user
       - name: Run the checks
         env:
           SCRIPT: ${{ inputs.script }}

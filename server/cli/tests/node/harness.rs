@@ -17,7 +17,10 @@ use tokio::net::TcpSocket;
 
 /// How long a test waits for a condition before it fails.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit on open files that the test process asks for.
 const OPEN_FILES: u64 = 8192;
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Polls `condition` until it returns a value. Panics after `WAIT_TIMEOUT`.
 pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Option<T>) -> T {
@@ -27,7 +30,8 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
             return value;
         }
         assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting until: {description}");
-        thread::sleep(Duration::from_millis(5));
+        // Each attempt costs the node CPU time, so a long wait polls less often.
+        thread::sleep((started.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }
 
@@ -105,6 +109,7 @@ pub(crate) fn startup_error(arguments: &[&str]) -> String {
 /// A running node.
 pub(crate) struct Node {
     pub(crate) port: u16,
+    program: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(&'static str, PathBuf)>,
     child: Child,
@@ -142,13 +147,15 @@ impl Node {
         arguments.extend(["--port".to_owned(), port.to_string(), "--dir".to_owned()]);
         arguments.push(dir.display().to_string());
         arguments.extend(extra_args.iter().map(|&arg| arg.to_owned()));
-        let child = Self::spawn(&arguments, &environment);
-        Self { port, arguments, environment, child }
+        let program = PathBuf::from(env!("CARGO_BIN_EXE_steadfast"));
+        let child = Self::spawn(&program, &arguments, &environment);
+        Self { port, program, arguments, environment, child }
     }
 
-    fn spawn(arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
-        let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        steadfast(&args)
+    fn spawn(program: &Path, arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
+        Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::null())
             .envs(environment.iter().cloned())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -171,13 +178,19 @@ impl Node {
     pub(crate) fn restart_once_with(&mut self, extra_args: &[&str]) {
         let more = extra_args.iter().map(|&arg| arg.to_owned());
         let arguments: Vec<String> = self.arguments.iter().cloned().chain(more).collect();
-        self.child = Self::spawn(&arguments, &self.environment);
+        self.child = Self::spawn(&self.program, &arguments, &self.environment);
     }
 
     /// Kills the node and restarts it, with extra arguments for this run only.
     pub(crate) fn kill_and_restart_with(&mut self, extra_args: &[&str]) {
         self.kill();
         self.restart_once_with(extra_args);
+    }
+
+    /// Kills the node and restarts it with another executable.
+    pub(crate) fn replace_program(&mut self, program: PathBuf) {
+        self.program = program;
+        self.kill_and_restart_with(&[]);
     }
 
     pub(crate) fn process_id(&self) -> u32 {

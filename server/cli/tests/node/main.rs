@@ -44,6 +44,7 @@ mod once;
 mod passwords;
 mod peers;
 mod pipelines;
+mod platforms;
 mod pubsub;
 mod queues_and_feeds;
 mod rdb_saves;
