@@ -127,7 +127,7 @@ impl StateMachine {
         loop {
             next.clear();
             while next.len() < PREFETCHED_KEYS_MAX
-                && let Some(Ok(request)) = requests.next()
+                && let Some(request) = requests.next()
             {
                 next.push(request);
             }
@@ -165,7 +165,7 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         if self.statistics.requests == 0 && proposal.sequence > 1 {
-            for request in entry::decode_checked_batch(batch).flatten() {
+            for request in entry::decode_checked_batch(batch) {
                 let context = RequestContext::new(
                     &request,
                     rng.next(),

@@ -198,6 +198,7 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     /// Guesses the first key: the argument after the command name, or after `numkeys` for script
     /// calls. This is correct for nearly all commands.
+    #[inline]
     pub fn likely_key(&self) -> Option<&'a [u8]> {
         let mut rest = self.arguments();
         let (name, second) = (rest.next()?, rest.next()?);
@@ -215,6 +216,7 @@ impl<'a> Call<'a> {
     }
 
     /// Replaces the contents of `argv` with the call's arguments, starting with the command name.
+    #[inline]
     pub fn argv_into(&self, argv: &mut Vec<&'a [u8]>) {
         argv.clear();
         argv.extend(self.arguments());
@@ -522,18 +524,22 @@ impl<'a> EntryReader<'a> {
         Ok(from_bytes(*head))
     }
 
+    #[inline]
     fn u8(&mut self) -> Result<u8, EntryError> {
         self.number(u8::from_le_bytes)
     }
 
+    #[inline]
     fn u32(&mut self) -> Result<u32, EntryError> {
         self.number(u32::from_le_bytes)
     }
 
+    #[inline]
     fn u64(&mut self) -> Result<u64, EntryError> {
         self.number(u64::from_le_bytes)
     }
 
+    #[inline]
     fn bytes(&mut self) -> Result<&'a [u8], EntryError> {
         self.try_bytes().ok_or(EntryError::Truncated)
     }
@@ -544,10 +550,12 @@ impl<'a> EntryReader<'a> {
         core::str::from_utf8(bytes).map_err(|_| EntryError::Malformed("invalid UTF-8"))
     }
 
+    #[inline]
     fn end(&self) -> Result<(), EntryError> {
         if self.rest.is_empty() { Ok(()) } else { Err(EntryError::Malformed("trailing bytes")) }
     }
 
+    #[inline]
     fn db(&mut self) -> Result<u16, EntryError> {
         self.number(u16::from_le_bytes)
     }
@@ -570,6 +578,7 @@ impl<'a> EntryReader<'a> {
     }
 
     /// Reads all remaining bytes as a call that has already been validated.
+    #[inline]
     fn checked_call(&mut self) -> Result<Call<'a>, EntryError> {
         let (db, _) = (self.db()?, self.u32()?);
         Ok(Call { db, arguments: core::mem::take(self) })
@@ -722,7 +731,6 @@ impl<'a> Iterator for OpIter<'a> {
 #[derive(Clone, Debug)]
 pub struct RequestIter<'a> {
     rest: EntryReader<'a>,
-    is_checked: bool,
 }
 
 impl<'a> Iterator for RequestIter<'a> {
@@ -733,7 +741,7 @@ impl<'a> Iterator for RequestIter<'a> {
         if self.rest.rest.is_empty() {
             return None;
         }
-        let request = self.rest.request(self.is_checked);
+        let request = self.rest.request(false);
         if request.is_err() {
             self.rest.rest = &[];
         }
@@ -770,12 +778,15 @@ pub fn check_batch(bytes: &[u8]) -> Result<(), EntryError> {
 }
 
 /// Returns an iterator over the requests of a batch.
+#[inline]
 pub fn decode_batch(bytes: &[u8]) -> RequestIter<'_> {
-    RequestIter { rest: EntryReader { rest: bytes }, is_checked: false }
+    RequestIter { rest: EntryReader { rest: bytes } }
 }
 
 /// Like `decode_batch`, but for a batch that has passed `check_batch`. It skips scanning for the
 /// end of each command's arguments.
-pub fn decode_checked_batch(bytes: &[u8]) -> RequestIter<'_> {
-    RequestIter { is_checked: true, ..decode_batch(bytes) }
+#[inline]
+pub fn decode_checked_batch(bytes: &[u8]) -> impl Iterator<Item = Request<'_>> {
+    let mut rest = EntryReader { rest: bytes };
+    core::iter::from_fn(move || rest.request(true).ok())
 }

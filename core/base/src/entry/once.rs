@@ -36,6 +36,7 @@ pub fn push_once(batch: &mut Vec<u8>, id: Option<&OnceId<'_>>, encode: impl FnOn
 
 impl<'a> EntryReader<'a> {
     /// Reads the id in a request of [`ONCE_KIND`].
+    #[inline]
     pub(super) fn once_id(&mut self) -> Result<OnceId<'a>, EntryError> {
         let number = self.u64()?;
         Ok(OnceId { session: self.bytes()?, number })

@@ -76,6 +76,7 @@ pub fn push_with_password(
 
 impl<'a> EntryReader<'a> {
     /// Reads the password hash of a request, if requests of this kind have one.
+    #[inline]
     pub(super) fn password(&mut self, kind: u8) -> Result<Option<&'a [u8; 32]>, EntryError> {
         if kind != 6 {
             return Ok(None);
