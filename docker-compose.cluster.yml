@@ -6,6 +6,9 @@ x-node: &node
   image: steadfast
   build: .
   restart: unless-stopped
+  # To require a password, put REDIS_PASSWORD=... into .env.redis and uncomment the next two lines.
+  # env_file:
+  #   - .env.redis
   networks:
     backend:
       aliases:

@@ -27,7 +27,7 @@ FENCED_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTA
 # An `sh` block that begins with one of these programs needs a toolchain or a network, and is not run.
 EXCLUDED_PROGRAMS = ("cargo", "docker", "git", "pip")
 # The number of such blocks on each page, so that no block is excluded by accident.
-EXCLUDED_BLOCKS = {"README.md": 3, TUTORIAL: 1}
+EXCLUDED_BLOCKS = {"README.md": 2, TUTORIAL: 1}
 
 
 def extract_steps(page):
