@@ -3,11 +3,14 @@
 //! A test can pass without ever executing the path that it is meant to cover. Each mark counts how
 //! many times it was reached, and `steadfast-sim marks` reports the counts.
 //!
-//! The counters exist in every build. Production code never reads them, so they cannot affect
-//! replies, entries or digests. A relaxed increment is cheap, but a contended cache line is not, so
-//! keep marks off the hot path.
+//! Each thread has its own counters. A simulation runs on one thread, so its counts do not include
+//! those of other runs in the process. The counters exist in every build. Production code never
+//! reads them, so they cannot affect replies, entries or digests.
 
-use core::sync::atomic::{AtomicU32, Ordering};
+extern crate std; // for `thread_local!`
+
+use alloc::vec::Vec;
+use core::cell::RefCell;
 
 /// The fraction of seeds in a long sweep that must reach a mark.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -211,23 +214,23 @@ marks! {
     NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log recorded a newer incarnation of the peer.";
 }
 
-static COUNTS: [AtomicU32; Mark::ALL.len()] = [const { AtomicU32::new(0) }; Mark::ALL.len()];
+std::thread_local! {
+    static COUNTS: RefCell<[u32; Mark::ALL.len()]> = const { RefCell::new([0; _]) };
+}
 
 /// Records that `mark` was reached.
 pub fn reached(mark: Mark) {
-    if let Some(count) = COUNTS.get(mark as usize) {
-        count.fetch_add(1, Ordering::Relaxed);
-    }
+    COUNTS
+        .with_borrow_mut(|counts| counts[mark as usize] = counts[mark as usize].saturating_add(1));
 }
 
-/// Returns how many times each mark was reached in this process.
-pub fn counts() -> impl Iterator<Item = (Mark, u32)> {
-    Mark::ALL.iter().copied().zip(COUNTS.iter().map(|count| count.load(Ordering::Relaxed)))
-}
-
-/// Resets all counters to zero.
-pub fn reset() {
-    COUNTS.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+/// Runs `work`. Returns its result, and each mark that it reached on this thread with the number of
+/// times. Calls must not be nested.
+pub fn count<T>(work: impl FnOnce() -> T) -> (T, Vec<(Mark, u32)>) {
+    COUNTS.set([0; _]);
+    let result = work();
+    let counts = Mark::ALL.iter().copied().zip(COUNTS.with_borrow(|counts| *counts));
+    (result, counts.filter(|(_, times)| *times > 0).collect())
 }
 
 #[cfg(test)]
@@ -248,14 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn marks_have_separate_counters() {
-        let count = |target| counts().find(|(mark, _)| *mark == target).map(|(_, count)| count);
+    fn count_excludes_earlier_work_and_other_threads() {
         let last = *Mark::ALL.last().expect("there is at least one mark");
-        let (one, other) = (count(Mark::ElectionLost), count(last));
-        reached(last);
-        assert_eq!(count(Mark::ElectionLost), one);
-        assert_eq!(count(last), other.map(|other| other + 1));
-        reset();
-        assert_eq!(count(last), Some(0));
+        reached(Mark::ElectionLost);
+        let ((), counts) = count(|| {
+            reached(last);
+            let other = std::thread::spawn(|| count(|| reached(Mark::Evicted)).1);
+            assert_eq!(other.join().expect("the thread does not panic"), [(Mark::Evicted, 1)]);
+            reached(last);
+        });
+        assert_eq!(counts, [(last, 2)]);
     }
 }

@@ -42,7 +42,7 @@ pub fn check_determinism(
         }
     })?;
     failed?;
-    progress.finish();
+    progress.clear();
     outputln!("{pairs} seeds run twice, {} pairs differ", diverged.len());
     for plan in &diverged {
         outputln!("seed {} is not deterministic:", plan.header.seed);

@@ -149,7 +149,7 @@ fn run_seeds(
         time_limit.is_none_or(|time_limit| progress.elapsed() < time_limit)
     });
     result?;
-    progress.finish();
+    progress.clear();
     Ok(failed)
 }
 

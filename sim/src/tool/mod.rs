@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 if all checks passed; 1 if a check failed or coverage was insufficient; 2 if two
 //! runs of a seed differ; 3 if an injected bug was not detected; 4 if the command could not be
-//! carried out; 141 if standard output was closed early.
+//! carried out; 5 if a signal ended a sweep; 141 if standard output was closed early.
 
 use std::process::ExitCode;
 
@@ -42,6 +42,8 @@ pub enum ExitStatus {
     BugNotFound = 3,
     /// The command is invalid or could not be carried out.
     Error = 4,
+    /// A signal ended a sweep early. The runs that had finished passed.
+    Interrupted = 5,
     /// The reader closed standard output. A shell reports the same status for a process killed by
     /// SIGPIPE.
     PipeClosed = 141,

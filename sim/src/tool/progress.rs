@@ -1,9 +1,13 @@
-//! Shows a progress line if standard error is a terminal.
+//! Shows the progress of a sweep: one line that is redrawn on a terminal, and a line at regular
+//! intervals in a file.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::outcome::RunOutcome;
+
+/// The time between two progress lines in a file.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks and displays the progress and speed of a sweep.
 pub struct Progress {
@@ -12,6 +16,8 @@ pub struct Progress {
     failed: u64,
     simulated: Duration,
     started_at: Instant,
+    /// When `log` prints its next line, measured from `started_at`.
+    next_log: Duration,
     label: String,
 }
 
@@ -20,7 +26,15 @@ impl Progress {
     #[allow(clippy::disallowed_methods)] // real time, outside the simulation
     pub fn new(label: &str, total: Option<u64>) -> Self {
         let (done, failed, simulated) = (0, 0, Duration::ZERO);
-        Self { total, done, failed, simulated, started_at: Instant::now(), label: label.to_owned() }
+        Self {
+            total,
+            done,
+            failed,
+            simulated,
+            started_at: Instant::now(),
+            next_log: Duration::ZERO,
+            label: label.to_owned(),
+        }
     }
 
     /// Counts one finished run and redraws the line.
@@ -33,6 +47,15 @@ impl Progress {
             // A failure to draw the line is harmless.
             let _ = write!(out, "\r{} ", self.line());
             let _ = out.flush();
+        }
+    }
+
+    /// Prints the line to standard output, unless that is a terminal or the last line is recent.
+    pub fn log(&mut self) {
+        if !std::io::stdout().is_terminal() && self.elapsed() >= self.next_log {
+            self.next_log = self.elapsed() + LOG_INTERVAL;
+            self.clear();
+            outputln!("{}", self.line());
         }
     }
 
@@ -60,8 +83,8 @@ impl Progress {
         )
     }
 
-    /// Clears the line.
-    pub fn finish(&self) {
+    /// Clears the line on the terminal.
+    pub fn clear(&self) {
         let mut out = std::io::stderr();
         if out.is_terminal() {
             let _ = out.write_all(b"\r\x1b[K"); // a failure is harmless

@@ -1,6 +1,11 @@
 //! Runs scenarios over many seeds.
 
+use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::marks::MarkCoverage;
 use super::outcome::RunOutcome;
@@ -30,40 +35,69 @@ pub struct Sweep {
     pub until_failure: bool,
 }
 
-/// Runs a sweep and prints its results.
+/// Runs a sweep. Prints each failure when it occurs, and a summary at the end. SIGINT and SIGTERM
+/// end the sweep early.
 ///
 /// # Errors
 /// Fails if the requested bug is not available, a run cannot be started, or a plan cannot be
 /// written.
 pub fn run(request: &Sweep) -> Result<ExitStatus, ToolError> {
-    find_optional_bug(request.options.bug.as_deref())?;
+    let RunOptions { bug, stop, .. } = &request.options;
+    find_optional_bug(bug.as_deref())?;
+    if let Some(directory) = &request.plans {
+        fs::create_dir_all(directory).map_err(ToolError::at(directory))?;
+    }
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(stop)).map_err(ToolError::Start)?;
+    }
     let (first, plans, time_limit) = request.runs.plans();
     let mut progress = Progress::new(&request.runs.name(), request.runs.count());
-    let mut totals = SweepTotals::default();
-    let result = sweep(plans, &request.options, |plan, outcome| {
+    let (mut totals, mut reported) = (SweepTotals::default(), Ok(()));
+    sweep(plans, &request.options, |plan, outcome| {
+        progress.clear();
+        reported = request.report(plan, &outcome);
         progress.step(&outcome);
-        if request.json {
-            outputln!("{}", serde_json::to_string(&outcome).expect("an outcome is serializable"));
+        if !request.json {
+            progress.log();
         }
         totals.add(plan, outcome);
         let is_timed_out = time_limit.is_some_and(|time_limit| progress.elapsed() >= time_limit);
         let has_failed = request.until_failure && !totals.failed.is_empty();
-        !is_timed_out && !has_failed
-    });
-    result?;
-    progress.finish();
-    if let Some(directory) = &request.plans {
-        totals.save_failed_plans(directory)?;
-    }
-    let checks_coverage = request.options.bug.is_none();
-    let missing = if checks_coverage { totals.missing() } else { Vec::new() };
+        !is_timed_out && !has_failed && reported.is_ok()
+    })?;
+    progress.clear();
+    let missing = if bug.is_none() { totals.missing() } else { Vec::new() };
+    let is_interrupted = stop.load(Ordering::Relaxed);
     if !request.json {
-        outputln!("from seed {first}: {}", progress.line());
-        totals.print(request.options.bug.as_deref());
+        let suffix = if is_interrupted { "; interrupted by a signal" } else { "" };
+        outputln!("from seed {first}: {}{suffix}", progress.line());
+        totals.print(bug.as_deref());
         missing.iter().for_each(|text| outputln!("insufficient coverage: {text}"));
     }
-    let clean = totals.failed.is_empty() && missing.is_empty();
-    Ok(if clean { ExitStatus::Success } else { ExitStatus::Violated })
+    reported?;
+    Ok(if !totals.failed.is_empty() || !missing.is_empty() {
+        ExitStatus::Violated
+    } else if is_interrupted {
+        ExitStatus::Interrupted
+    } else {
+        ExitStatus::Success
+    })
+}
+
+impl Sweep {
+    /// Prints the outcome of one run if it is of interest, and saves the plan of a failed run.
+    fn report(&self, plan: &Plan, outcome: &RunOutcome) -> Result<(), ToolError> {
+        if self.json {
+            outputln!("{}", serde_json::to_string(outcome).expect("an outcome is serializable"));
+        } else if let Some(first) = outcome.violations.first() {
+            outputln!("{} {}: {}", outcome.scenario, outcome.failure_message(), first.text);
+        }
+        let Some(directory) = self.plans.as_ref().filter(|_| !outcome.passed()) else {
+            return Ok(());
+        };
+        let path = directory.join(format!("{}-{}.plan", outcome.scenario, outcome.seed));
+        fs::write(&path, plan.to_text()).map_err(ToolError::at(&path))
+    }
 }
 
 /// The accumulated results of a sweep.
@@ -115,15 +149,5 @@ impl SweepTotals {
         for (plan, outcome) in &self.failed {
             outputln!("{}: {}", outcome.failure_message(), replay_command(plan, bug));
         }
-    }
-
-    fn save_failed_plans(&self, directory: &std::path::Path) -> Result<(), ToolError> {
-        let file_error = ToolError::at(directory);
-        std::fs::create_dir_all(directory).map_err(file_error)?;
-        for (plan, outcome) in &self.failed {
-            let name = format!("{}-{}.plan", outcome.scenario, outcome.seed);
-            std::fs::write(directory.join(name), plan.to_text()).map_err(file_error)?;
-        }
-        Ok(())
     }
 }

@@ -1,14 +1,20 @@
 //! Runs many plans in parallel, each in its own process for isolation. A child reads its plan from
 //! standard input and prints its outcome as one line of JSON.
 
-use std::collections::VecDeque;
-use std::io::{self, Read, Write};
-use std::process::{Child, Command, Stdio};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use super::ToolError;
 use crate::plan::Plan;
 
 use super::outcome::{CRASHED, RunOutcome};
+
+/// How often a sweep checks [`RunOptions::stop`] while it waits for a run.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options for running plans in child processes.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +25,8 @@ pub struct RunOptions {
     pub bug: Option<String>,
     /// Extra environment variables for the child processes. They must not affect a run.
     pub env: Vec<(String, String)>,
+    /// Once this flag is set, a sweep discards its unfinished runs and returns.
+    pub stop: Arc<AtomicBool>,
 }
 
 /// Runs `plans` and passes each plan with its outcome to the callback, in order. The sweep stops
@@ -39,19 +47,32 @@ fn run_all(
     options: &RunOptions,
     mut on_outcome: impl FnMut(&Plan, RunOutcome) -> bool,
 ) -> io::Result<()> {
-    let mut plans = plans.into_iter();
-    let mut running: VecDeque<(Plan, Child)> = VecDeque::new();
-    let mut keep_going = true;
-    while keep_going {
-        while running.len() < options.jobs.max(1) {
-            let Some(plan) = plans.next() else { break };
-            let child = spawn_run(&plan, options, true)?;
-            running.push_back((plan, child));
+    let mut plans = plans.into_iter().enumerate();
+    let (sender, outputs) = mpsc::channel();
+    // A run that finishes before an earlier one waits in `finished`, so that no core is idle.
+    let (mut running, mut finished, mut next) = (BTreeMap::new(), BTreeMap::new(), 0);
+    while !options.stop.load(Ordering::Relaxed) {
+        if let Some((plan, outcome)) = finished.remove(&next) {
+            next += 1;
+            if !on_outcome(&plan, outcome) {
+                break;
+            }
+        } else if running.len() < options.jobs.max(1)
+            && let Some((number, plan)) = plans.next()
+        {
+            let mut child = spawn_run(&plan, options, true)?;
+            let (stdout, sender) = (child.stdout.take().expect("it is piped"), sender.clone());
+            std::thread::spawn(move || sender.send((number, io::read_to_string(stdout))));
+            running.insert(number, (plan, child));
+        } else if running.is_empty() {
+            break;
+        } else if let Ok((number, output)) = outputs.recv_timeout(STOP_POLL_INTERVAL) {
+            let (plan, mut child) = running.remove(&number).expect("each run has one output");
+            let outcome = parse_outcome(&plan, output?.as_bytes(), child.wait()?);
+            finished.insert(number, (plan, outcome));
         }
-        let Some((plan, child)) = running.pop_front() else { break };
-        keep_going = on_outcome(&plan, wait_for_outcome(&plan, child)?);
     }
-    for (_, mut child) in running {
+    for (_, mut child) in running.into_values() {
         child.kill()?;
         child.wait()?;
     }
@@ -63,8 +84,9 @@ fn run_all(
 /// # Errors
 /// See `sweep`.
 pub fn run_one(plan: &Plan, options: &RunOptions) -> Result<RunOutcome, ToolError> {
-    let run = || wait_for_outcome(plan, spawn_run(plan, options, true)?);
-    run().map_err(ToolError::Start)
+    let run = || spawn_run(plan, options, true)?.wait_with_output();
+    let output = run().map_err(ToolError::Start)?;
+    Ok(parse_outcome(plan, &output.stdout, output.status))
 }
 
 /// Runs one plan in a child process, and returns its printed events and summary.
@@ -91,14 +113,9 @@ fn spawn_run(plan: &Plan, options: &RunOptions, json: bool) -> io::Result<Child>
     Ok(child)
 }
 
-fn wait_for_outcome(plan: &Plan, mut child: Child) -> io::Result<RunOutcome> {
-    let mut text = String::new();
-    if let Some(stdout) = &mut child.stdout {
-        stdout.read_to_string(&mut text)?;
-    }
-    let status = child.wait()?;
-    Ok(serde_json::from_str(text.trim()).unwrap_or_else(|_| {
+fn parse_outcome(plan: &Plan, output: &[u8], status: ExitStatus) -> RunOutcome {
+    serde_json::from_slice(output).unwrap_or_else(|_| {
         let message = format!("the run exited without a result ({status})");
         RunOutcome::incomplete(&plan.header.scenario, plan.header.seed, CRASHED, message)
-    }))
+    })
 }

@@ -71,8 +71,7 @@ pub struct Report {
     pub simulated: Duration,
     /// Counters of the faults and their effects.
     pub fault_counters: FaultCounts,
-    /// The number of hits of each coverage mark that was reached, by name. Accurate only if nothing
-    /// else runs in the process.
+    /// The number of hits of each coverage mark that was reached, by name.
     pub marks: BTreeMap<String, u64>,
 }
 
@@ -148,7 +147,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let mut world = World::new(plan, &recorder, bug);
     let clients = world.add_clients(&shared);
     shared.borrow_mut().clients = clients;
-    let drive_violations = world.drive(&shared, clients);
+    let (drive_violations, marks) = coverage::count(|| world.drive(&shared, clients));
     check_world(&mut world, &shared.borrow());
     // List the violations closest to the root cause first.
     let mut violations = std::mem::take(&mut world.violations);
@@ -160,7 +159,6 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let leader_history =
         world.persistence.lock().expect("the mutex is not poisoned").leader_history();
     let all_healed = world.lost_nodes().is_empty();
-    let marks = reached_marks();
     // Dropping the world also drops its clients, which share the recorder.
     drop(world);
     let log = std::mem::take(&mut recorder.observations.borrow_mut().log);
@@ -208,7 +206,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
         steps: shared.steps.clone(),
         simulated,
         fault_counters,
-        marks,
+        marks: marks.iter().map(|&(mark, times)| (mark.name().to_owned(), times.into())).collect(),
     }
 }
 
@@ -218,7 +216,6 @@ fn begin_run(bug: Option<InjectedBug>) -> Recorder {
         injected_bug.activate();
     }
     panics::start_recording();
-    coverage::reset();
     heap::reset();
     let trace = SharedTrace::default();
     let observations = Rc::new(RefCell::new(Observations::default()));
@@ -257,12 +254,6 @@ fn check_history(
         violations.extend(fair_locks::check(operations, log));
     }
     violations
-}
-
-/// Returns the number of hits of each coverage mark that was reached, by name.
-fn reached_marks() -> BTreeMap<String, u64> {
-    let reached = coverage::counts().filter(|(_, times)| *times > 0);
-    reached.map(|(mark, times)| (mark.name().to_owned(), times.into())).collect()
 }
 
 /// Combines the results of all history checkers. An injected bug may disable the log checker.

@@ -34,7 +34,6 @@ fn every_mark_is_used() {
     }
 }
 
-/// Each run needs its own process, because concurrent tests would reset the counters.
 #[test]
 fn runs_report_their_marks() {
     let retries_a_read = |seed: u64| {

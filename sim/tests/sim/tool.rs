@@ -1,10 +1,11 @@
 //! Tests of the simulator's command line.
 
 use std::fs;
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use steadfast_sim::plan::{FaultClass, Plan};
 use steadfast_sim::scenario;
 
@@ -105,6 +106,21 @@ fn one_seed_prints_a_summary_and_prints_events_only_with_trace() {
     assert!(summary.ends_with("PASSED: no check was violated\n"), "{summary}");
     let trace = text(&tool(&[&run[..], &["--trace"]].concat()));
     assert!(trace.lines().count() > 1000 && trace.ends_with(&summary));
+}
+
+#[test]
+fn sweep_prints_progress_to_a_pipe_and_a_summary_when_terminated() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast-sim"));
+    command.args(["run", "--scenario", "single-node", "--seeds", "0..1000", "--jobs", "1"]);
+    let mut sweep = command.stdout(Stdio::piped()).spawn().expect("the simulator starts");
+    let mut output = BufReader::new(sweep.stdout.take().expect("the output is piped"));
+    let mut progress = String::new();
+    output.read_line(&mut progress).expect("the output is text");
+    kill_process(Pid::from_child(&sweep), Signal::TERM).expect("the process exists");
+    let summary = io::read_to_string(output).expect("the output is text");
+    assert_eq!(sweep.wait().expect("the process exits").code(), Some(5));
+    assert!(progress.contains(" 1/1000 seeds"), "{progress}");
+    assert!(summary.contains("interrupted") && summary.contains("run, 0 failed"), "{summary}");
 }
 
 #[test]
