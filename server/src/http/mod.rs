@@ -61,6 +61,12 @@ pub struct HttpRequests {
 }
 
 impl HttpRequests {
+    /// Creates the requests of a node that is monitored without an HTTP server, as in the simulator.
+    pub fn without_server() -> (Self, Monitoring) {
+        let (monitoring, reports) = Monitoring::new();
+        (Self { reports, connections: mpsc::channel(1).1 }, monitoring)
+    }
+
     /// Starts the tasks that serve the requests.
     pub(crate) fn spawn(self, tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop) {
         tasks.spawn_local(metrics::serve_reports(Rc::clone(event_loop), self.reports));
@@ -85,9 +91,9 @@ pub fn open(config: &Config, credentials: &Credentials) -> Result<Option<HttpReq
         async |host: &str| listen_tcp(host, port).await,
     );
     let listeners = runtime.block_on(listeners)?;
-    let (report_requests, reports) = mpsc::channel(CONNECTIONS_MAX);
+    let (monitoring, reports) = Monitoring::new();
     let (connection_requests, connections) = mpsc::channel(CONNECTIONS_MAX);
-    let monitoring = Arc::new(Monitoring { report_requests, node_status: OnceLock::new() });
+    let monitoring = Arc::new(monitoring);
     let router = Router::new()
         .route("/metrics", get(scrape))
         .route("/healthz", get(health))
@@ -112,16 +118,21 @@ pub fn open(config: &Config, credentials: &Credentials) -> Result<Option<HttpReq
 }
 
 /// The state behind `/metrics`, `/healthz` and `/readyz`.
-struct Monitoring {
+pub struct Monitoring {
     report_requests: mpsc::Sender<ReportRequest>,
     /// This node's id and replication status, available after the event loop's first report.
     node_status: OnceLock<(u64, Arc<Status>)>,
 }
 
 impl Monitoring {
+    fn new() -> (Self, mpsc::Receiver<ReportRequest>) {
+        let (report_requests, reports) = mpsc::channel(CONNECTIONS_MAX);
+        (Self { report_requests, node_status: OnceLock::new() }, reports)
+    }
+
     /// Waits for the first report. The event loop does not start until the data directory is open,
     /// so it is normal to get no reports at first.
-    async fn wait_for_event_loop(&self) {
+    pub async fn wait_for_event_loop(&self) {
         let (sender, receiver) = oneshot::channel();
         if self.report_requests.send(ReportRequest(sender)).await.is_ok()
             && let Ok(report) = receiver.await
@@ -135,6 +146,18 @@ impl Monitoring {
         let (sender, receiver) = oneshot::channel();
         self.report_requests.try_send(ReportRequest(sender)).ok()?;
         timeout(REPORT_TIMEOUT, receiver).await.ok()?.ok()
+    }
+
+    /// Returns whether `/readyz` would succeed.
+    pub async fn is_ready(&self) -> bool {
+        self.check_ready().await.is_ok()
+    }
+
+    async fn check_ready(&self) -> Result<(), NotReady> {
+        if !self.has_started() {
+            return Err(NotReady::Starting);
+        }
+        self.request_report().await.ok_or(NotReady::Busy)?.ready
     }
 
     fn has_started(&self) -> bool {
@@ -173,10 +196,7 @@ async fn health(State(node): State<Arc<Monitoring>>) -> Result<Response, NotRead
 }
 
 async fn readiness(State(node): State<Arc<Monitoring>>) -> Result<Response, NotReady> {
-    if !node.has_started() {
-        return Err(NotReady::Starting);
-    }
-    node.request_report().await.ok_or(NotReady::Busy)?.ready?;
+    node.check_ready().await?;
     Ok(text_response(StatusCode::OK, "ok"))
 }
 
