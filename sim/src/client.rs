@@ -30,9 +30,11 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(12);
 /// The error that stands in for an unparsable reply. No node ever sends this text.
 pub const MALFORMED: &str = "MALFORMED reply";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A timeout that is longer than any run.
+const NEVER: Duration = Duration::from_secs(3600);
 
 /// Shared handles through which clients record their activity.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Recorder {
     /// The history of client operations.
     pub history: SharedHistory,
@@ -71,6 +73,9 @@ pub struct Client {
     pub reads_slowly: bool,
     /// Whether the client keeps its connection after an `UNKNOWN` error, as most real clients do.
     pub stays_after_unknown: bool,
+    /// How long the client waits for replies that do not need the cluster.
+    handshake_timeout: Duration,
+    reply_timeout: Duration,
     recorder: Recorder,
 }
 
@@ -85,8 +90,17 @@ impl Client {
             resp3: false,
             reads_slowly: false,
             stays_after_unknown: false,
+            handshake_timeout: CONNECT_TIMEOUT,
+            reply_timeout: REPLY_TIMEOUT,
             recorder,
         }
+    }
+
+    /// Makes the client keep its connection until the node closes it, whatever the replies are and
+    /// however long they take.
+    #[must_use]
+    pub fn without_timeouts(self) -> Self {
+        Self { handshake_timeout: NEVER, reply_timeout: NEVER, stays_after_unknown: true, ..self }
     }
 
     /// Returns the id of the node that this client uses.
@@ -129,7 +143,7 @@ impl Client {
         let Some(mut connection) = connection else {
             return requests.iter().map(|_| Outcome::NotApplied("no connection".into())).collect();
         };
-        let until = Instant::now() + REPLY_TIMEOUT;
+        let until = Instant::now() + self.reply_timeout;
         connection.reads_slowly = self.reads_slowly;
         let mut bytes = Vec::new();
         requests.iter().for_each(|request| encode(&mut bytes, request));
@@ -156,7 +170,10 @@ impl Client {
         }
         self.trace_outcomes(&requests, &outcomes);
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
-        if is_connected && (is_known || self.stays_after_unknown && connection.is_open().await) {
+        if is_connected
+            && (is_known
+                || self.stays_after_unknown && connection.is_open(self.handshake_timeout).await)
+        {
             self.connection = Some(connection);
         }
         outcomes
@@ -307,7 +324,7 @@ impl Client {
         request: &Request,
         messages: &mut Vec<Value>,
     ) -> Outcome {
-        let until = Instant::now() + REPLY_TIMEOUT;
+        let until = Instant::now() + self.reply_timeout;
         let mut bytes = Vec::new();
         encode(&mut bytes, request);
         let op_index = self.invoke(connection.id, request);
@@ -390,7 +407,7 @@ impl Client {
             io::Result::Ok((id, connection.read_value().await?))
         };
         let (Value::Int(client), Value::Simple(_)) =
-            timeout(CONNECT_TIMEOUT, handshake).await.ok()?.ok()?
+            timeout(self.handshake_timeout, handshake).await.ok()?.ok()?
         else {
             return None;
         };
@@ -407,12 +424,12 @@ impl Connection {
     }
 
     /// Returns whether the node still answers on this connection.
-    async fn is_open(&mut self) -> bool {
+    async fn is_open(&mut self, limit: Duration) -> bool {
         let exchange = async {
             self.stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
             self.read_value().await
         };
-        matches!(timeout(CONNECT_TIMEOUT, exchange).await, Ok(Ok(Value::Simple(_))))
+        matches!(timeout(limit, exchange).await, Ok(Ok(Value::Simple(_))))
     }
 
     /// Enables `CLIENT TRACKING` with the given mode. Returns whether the node accepted it.

@@ -406,6 +406,10 @@ pub enum Canary {
     GrowthUncharged,
     /// Each replica uses its own memory limit to decide whether a request fits.
     ReplicaDependentBudget,
+    /// The keys of a backup are restored without their expiry times.
+    RestoreDropsExpiry,
+    /// Undoing a flush overwrites the keys that were written after the flush.
+    UndoOverwrites,
 }
 
 /// Whether this build supports injected bugs.

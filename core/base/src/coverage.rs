@@ -177,7 +177,7 @@ marks! {
     WallWithinBounds Common "wall-within-bounds" "A new leader used its wall clock, which was within the bounds of its time samples.";
 
     // Commands.
-    Evicted Designed "evicted" "Keys were evicted because memory was full.";
+    Evicted Common "evicted" "Keys were evicted because memory was full.";
     LockLikeEvicted Designed "lock-like-evicted" "Lock-like keys exceeded their share of memory, and one was evicted.";
     NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key could be evicted.";
     OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";

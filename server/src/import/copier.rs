@@ -4,6 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
@@ -393,6 +394,7 @@ impl Copier {
         if self.postpones_expiry() && postpone_in_payload(&mut payload) {
             self.expiry_mode = ExpiryMode::PostponedWithFields;
         }
+        let expires_at = expires_at.filter(|_| !is_injected(Canary::RestoreDropsExpiry));
         // RESTORE treats 0 as "no expiry", so an expiry time of 0 is sent as 1, which is also in
         // the past.
         let expiry = expires_at.map_or(0, |at| at.saturating_add(delay_ms).max(1)).to_string();

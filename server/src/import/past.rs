@@ -2,13 +2,12 @@
 //! RESTORE command. Without REPLACE, the node itself decides whether the key is missing, so a
 //! concurrent write is never overwritten.
 
-use std::time::{Duration, SystemTime};
-
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::{DumpedKey, DumpedPart};
-use steadfast_replication::ports::LocalBoxFuture;
+use steadfast_replication::ports::{Clock, LocalBoxFuture};
 
 use super::ImportError;
 use super::copier::{Copier, ExistingData, parse_scan_reply};
@@ -31,7 +30,7 @@ pub enum ExistingKeys {
 }
 
 /// Which keys to restore, and how.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct PastRestore<'a> {
     /// A glob pattern that selects keys.
     pub pattern: &'a [u8],
@@ -43,6 +42,8 @@ pub struct PastRestore<'a> {
     pub restores_locks: bool,
     /// Whether to count the keys without changing anything.
     pub is_dry_run: bool,
+    /// The clock that decides which keys have expired since.
+    pub clock: &'a dyn Clock,
 }
 
 /// The numbers of keys that a restore has handled, or would handle in a dry run.
@@ -90,7 +91,7 @@ impl PastRestore<'_> {
                 let mut keys =
                     dumped_keys(past, db).filter(|it| glob::matches(self.pattern, &it.key));
                 loop {
-                    let batch = next_batch(&mut keys, past, self.restores_locks, counts);
+                    let batch = next_batch(&mut keys, past, self, counts);
                     if batch.is_empty() {
                         break;
                     }
@@ -149,7 +150,9 @@ impl PastRestore<'_> {
             } else if self.is_dry_run {
                 commands.push(vec![b"EXISTS", key]);
             } else {
-                let replace = (self.existing != ExistingKeys::Keep).then_some(&b"REPLACE"[..]);
+                let replaces =
+                    self.existing != ExistingKeys::Keep || is_injected(Canary::UndoOverwrites);
+                let replace = replaces.then_some(&b"REPLACE"[..]);
                 let restore: [&[u8]; 5] =
                     [b"RESTORE", key, deadline.as_bytes(), payload, b"ABSTTL"];
                 commands.push(restore.into_iter().chain(replace).collect());
@@ -187,18 +190,18 @@ async fn select(copier: &mut Copier, db: usize) -> Result<(), ImportError> {
 fn next_batch(
     keys: &mut impl Iterator<Item = DumpedKey>,
     past: &StateMachine,
-    restores_locks: bool,
+    restore: &PastRestore<'_>,
     counts: &mut RestoreCounts,
 ) -> Vec<DumpedKey> {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now_ms = restore.clock.wall_ms();
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while batch.len() < BATCH_KEYS
         && bytes < BATCH_BYTES
         && let Some(key) = keys.next()
     {
-        if key.expires_at.is_some_and(|at| Duration::from_millis(at) <= now) {
+        if key.expires_at.is_some_and(|at| at <= now_ms) {
             counts.expired += 1;
-        } else if !restores_locks && past.is_lock_like(key.db, &key.key) {
+        } else if !restore.restores_locks && past.is_lock_like(key.db, &key.key) {
             counts.locks += 1;
         } else {
             bytes += key.key.len() + key.payload.len();

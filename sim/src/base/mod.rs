@@ -1,10 +1,13 @@
 //! Primitives that all other modules may use: seeded random numbers, heap accounting, the panic
-//! hook, fault counters and violations.
+//! hook, fault counters, violations and the list of known problems.
 
 pub mod fault_counts;
 pub mod heap;
+pub mod known_problems;
 pub mod panics;
 pub mod rng;
+
+use known_problems::{KnownProblem, Situation};
 
 /// A guarantee that was violated in a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,11 +16,25 @@ pub struct Violation {
     pub check: &'static str,
     /// A human-readable description.
     pub text: String,
+    /// The situation in which it occurred, if the checker can tell.
+    pub situation: Option<Situation>,
 }
 
 impl Violation {
     /// Creates a violation found by the checker named `check`.
     pub fn new(check: &'static str, text: impl Into<String>) -> Self {
-        Self { check, text: text.into() }
+        Self { check, text: text.into(), situation: None }
+    }
+
+    /// Sets the situation in which the violation occurred.
+    #[must_use]
+    pub fn during(self, situation: Option<Situation>) -> Self {
+        Self { situation, ..self }
+    }
+
+    /// Returns the known problem that this violation is an instance of.
+    pub fn known_problem(&self) -> Option<KnownProblem> {
+        let problem = KnownProblem { check: self.check, scenario: self.situation?.scenario() };
+        known_problems::all().find(|known| *known == problem)
     }
 }

@@ -1,7 +1,8 @@
 //! The list of all checkers.
 //!
-//! Each checker must be the sole detector of at least one injected bug, or its entry must explain
-//! why that is impossible. Otherwise the checker could stop working without anyone noticing.
+//! Each checker must be the sole detector of at least one injected bug or detect a known problem,
+//! or its entry must explain why that is impossible. Otherwise the checker could stop working
+//! without anyone noticing.
 
 use super::{COVERAGE, DETERMINISM};
 
@@ -76,6 +77,12 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("no-unexpected-exit"),
     checker("progress"),
     checker("availability"),
+    checker("client-progress"),
+    checker("readiness"),
+    checker("outage"),
+    checker("departures"),
+    checker("backup"),
+    checker("undo"),
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),

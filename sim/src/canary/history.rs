@@ -1,4 +1,4 @@
-//! Injected bugs in the retained history.
+//! Injected bugs in the retained history and in restores.
 
 use steadfast_core::base::canary::Canary;
 
@@ -38,3 +38,21 @@ pub(super) const KEEPS_DIVERGED: CanarySpec = CanarySpec::new(
     &["history"],
 )
 .found_in("divergence", 200);
+/// Restored cache entries never expire.
+pub(super) const RESTORE_DROPS_EXPIRY: CanarySpec = CanarySpec::new(
+    "restore-drops-expiry",
+    InjectedBug::Product(Canary::RestoreDropsExpiry),
+    "the keys of a backup are restored without their expiry times",
+    &["backup"],
+)
+.found_in("full-restore", 10)
+.alone();
+/// An undo loses acknowledged writes.
+pub(super) const UNDO_OVERWRITES: CanarySpec = CanarySpec::new(
+    "undo-overwrites",
+    InjectedBug::Product(Canary::UndoOverwrites),
+    "undoing a flush overwrites the keys that were written after the flush",
+    &["undo"],
+)
+.found_in("full-restore", 10)
+.alone();

@@ -1,7 +1,7 @@
 //! The list of injected bugs.
 //!
 //! Each entry has a description and lists the checkers that can detect the bug. An entry that names
-//! no scenario uses the swarm scenario.
+//! no scenario uses `basic`.
 
 use steadfast_core::base::canary::Canary;
 
@@ -153,7 +153,8 @@ pub const ALL: &[CanarySpec] = &[
         InjectedBug::IdleInjector,
         "faults are counted but have no effect",
         &[COVERAGE],
-    ),
+    )
+    .found_in("swarm", 200),
     // Elections and log replication.
     CanarySpec::new(
         "vote-before-fsync",
@@ -529,6 +530,8 @@ pub const ALL: &[CanarySpec] = &[
     history::LOSES_SEGMENTS,
     history::HAS_UNCOMMITTED,
     history::KEEPS_DIVERGED,
+    history::RESTORE_DROPS_EXPIRY,
+    history::UNDO_OVERWRITES,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,
     disk::INCARNATION_REUSED,

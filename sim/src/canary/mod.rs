@@ -6,6 +6,7 @@
 use steadfast_core::base::canary;
 
 use crate::plan::InjectedBug;
+use crate::scenario::BASIC;
 
 mod checkers;
 mod client_cache;
@@ -48,7 +49,7 @@ pub struct CanarySpec {
     /// If set, a detection counts only if no other checker reports a violation in the same run.
     /// This proves that the listed checker is not redundant.
     pub alone: bool,
-    /// The scenario to run: the swarm, or one designed for this bug.
+    /// The scenario to run: `basic`, or one designed for this bug.
     pub scenario: &'static str,
 }
 
@@ -58,8 +59,6 @@ const DEFAULT_BUDGET: u64 = 200;
 pub const DETERMINISM: &str = "determinism";
 /// The checker name that is reported when a sweep has insufficient coverage (`tool/run.rs`).
 pub const COVERAGE: &str = "coverage";
-/// The default scenario.
-pub const SWARM: &str = "swarm";
 
 impl CanarySpec {
     const fn new(
@@ -75,7 +74,7 @@ impl CanarySpec {
             found_by,
             budget: DEFAULT_BUDGET,
             alone: false,
-            scenario: SWARM,
+            scenario: BASIC,
         }
     }
 

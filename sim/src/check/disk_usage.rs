@@ -1,9 +1,9 @@
 //! Checks that a node's disk usage is bounded by the size of its state and its settings, not by its
 //! uptime.
 //!
-//! Obsolete log segments and snapshots must be removed, or fit in the limit of the history. Only
-//! runs without faults are checked, because disk failures and unreachable followers legitimately
-//! let the log grow.
+//! Obsolete log segments and snapshots must be removed, or fit in the limit of the history. Disk
+//! failures and unreachable followers let the log grow for a while, so `service.rs` applies these
+//! limits to the runs that have faults.
 
 use crate::base::Violation;
 use crate::plan::PlanHeader;

@@ -66,7 +66,9 @@ impl ClockModel {
     /// Returns the clock model of a plan.
     pub fn of(plan: &Plan) -> Self {
         if plan.header.class.has_bounded_clocks() {
-            return Self::Bounded { lag_ms: LAG_MS + unmeasured_delay_ms(plan) };
+            return Self::Bounded {
+                lag_ms: LAG_MS + unmeasured_delay_ms(plan) + throttled_ms(plan),
+            };
         }
         let is_suspend = |planned: &&PlannedFault| matches!(planned.fault, Fault::Suspend { .. });
         let suspended_ms: u64 =
@@ -97,6 +99,15 @@ impl ClockModel {
     pub const fn lag_ms(self) -> Option<u64> {
         if let Self::Bounded { lag_ms } = self { Some(lag_ms) } else { None }
     }
+}
+
+/// Returns how long CPU throttling can delay a time sample, at its sender and at its receiver.
+fn throttled_ms(plan: &Plan) -> u64 {
+    let pauses = plan.faults.iter().filter_map(|planned| match planned.fault {
+        Fault::Throttle { ms, .. } => Some(ms),
+        _ => None,
+    });
+    2 * pauses.max().unwrap_or(0)
 }
 
 /// Returns the additional lag that is possible if a majority restarts on a slow network.

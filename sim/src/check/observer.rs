@@ -40,6 +40,8 @@ pub struct Observations {
     pub applied: BTreeMap<u64, (u64, u128)>,
     /// The current incarnation of each node.
     pub incarnations: BTreeMap<u64, u64>,
+    /// When each (node, incarnation) was succeeded by the node's next incarnation.
+    pub succeeded_at: BTreeMap<(u64, u64), Duration>,
     /// The violations found during the run, oldest first.
     pub violations: Vec<Violation>,
     /// The number of snapshots that running nodes installed from a peer.
@@ -74,6 +76,8 @@ impl Observations {
     /// Records a node's new incarnation, which must exceed all its earlier ones.
     fn opened(&mut self, node: u64, incarnation: u64) {
         let before = self.incarnations.insert(node, incarnation);
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        self.succeeded_at.extend(before.map(|before| ((node, before), now)));
         if let Some(before) = before.filter(|before| *before >= incarnation) {
             let text = format!("n{node} started with incarnation {incarnation} after {before}");
             self.violations.push(Violation::new("incarnations", text));

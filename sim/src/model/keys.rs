@@ -29,6 +29,7 @@ impl Model {
                 Value::Simple(if exists { "string" } else { "none" }.to_owned())
             }
             (b"RENAME", [key, new]) => match self.items.get(*key).cloned() {
+                Some(_) if key == new => Value::ok(),
                 Some(item) => {
                     self.delete(key);
                     self.put(new, Some(item));

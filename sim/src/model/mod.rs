@@ -135,6 +135,8 @@ pub struct Model {
     history: BTreeMap<Vec<u8>, BTreeMap<u64, Option<Item>>>,
     /// Blocked requests, in arrival order.
     waiters: Vec<blocking::Waiter>,
+    /// The connections whose end the last entry recorded.
+    closed: Vec<ConnectionId>,
     /// The last request of each `ONCE` session.
     sessions: BTreeMap<Vec<u8>, once::LastRequest>,
     queues: reliable_queues::ReliableQueues,
@@ -176,6 +178,7 @@ impl Model {
     ) -> Result<Vec<ExecutedRequest>, entry::EntryError> {
         let mut executed = Vec::new();
         self.position.0 = index;
+        self.closed.clear();
         if let Some(reference) = &self.reference {
             self.digest = Some(reference.borrow_mut().apply(index, payload)?);
         }
@@ -258,6 +261,11 @@ impl Model {
             || self.queues.has_node(node)
     }
 
+    /// Returns whether the last entry recorded the end of this connection.
+    pub fn has_just_closed(&self, connection: ConnectionId) -> bool {
+        self.closed.contains(&connection)
+    }
+
     /// Returns the nodes that are marked as unreachable.
     pub fn unreachable_nodes(&self) -> impl Iterator<Item = u64> {
         self.gateways.iter().filter(|(_, gateway)| gateway.is_unreachable).map(|(node, _)| *node)
@@ -288,6 +296,7 @@ impl Model {
             self.position.1 += 1;
             if let RequestBody::Unblock { client, .. } = request.body {
                 let target = ConnectionId { client, ..connection_of(proposal, &request) };
+                self.closed.push(target);
                 self.remove_waiters(executed, |blocked| blocked.connection() == target);
                 self.return_jobs_of(|owner| owner == target);
                 self.serve(executed);
@@ -366,7 +375,11 @@ impl Model {
             let is_persistent = self.items.get(key).is_some_and(|item| item.deadline.is_none());
             let is_queue = key.starts_with(lists::PREFIX) && is_persistent;
             let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
-            if !is_protected && !self.has_changed_since(key, revision) {
+            let fields = fields::FIELDS.map(|field| fields::item_key(key, field));
+            // The expiry of a field changes its hash.
+            let has_changed = self.has_changed_since(key, revision)
+                || !self.changes(&fields, self.index_of(revision), u64::MAX).is_empty();
+            if !is_protected && !has_changed {
                 self.delete(key);
             }
         }
@@ -392,9 +405,12 @@ impl Model {
     /// Returns whether a key has changed since `revision`. Expiry does not count, because a key
     /// that had already expired when it was watched may be removed later.
     fn has_changed_since(&self, key: &[u8], revision: u64) -> bool {
-        let seen =
-            self.revision_indexes.range(revision..).next().map_or(u64::MAX, |(_, index)| *index);
-        self.changed.get(key).is_some_and(|(index, _)| *index > seen)
+        self.changed.get(key).is_some_and(|(index, _)| *index > self.index_of(revision))
+    }
+
+    /// Returns the first index at which the server had reached `revision`.
+    fn index_of(&self, revision: u64) -> u64 {
+        self.revision_indexes.range(revision..).next().map_or(u64::MAX, |(_, index)| *index)
     }
 
     /// Returns the Pub/Sub messages that a connection must have received.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Model;
 use super::command::{error, number};
+use super::{Item, Model};
 use crate::history::ConnectionId;
 use crate::history::value::Value;
 
@@ -107,6 +107,17 @@ impl Model {
         let (key, element, popped_at) = (key.to_vec(), element.to_vec(), self.stamp);
         let job = PendingJob { owner, key, element, is_from_left, popped_at, deliveries, rule };
         self.queues.pending.push(job);
+    }
+
+    /// Returns the queues that have pending jobs, as a backup has them: with these jobs put back,
+    /// however often they have been delivered.
+    pub fn into_queues_of_backup(mut self) -> BTreeMap<Vec<u8>, Item> {
+        let pending = std::mem::take(&mut self.queues.pending);
+        for job in pending.iter().rev() {
+            self.push_element(&job.key, &job.element, job.is_from_left);
+        }
+        self.items.retain(|key, _| pending.iter().any(|job| job.key == *key));
+        self.items
     }
 
     /// Returns the jobs of the connections that `is_gone` accepts.

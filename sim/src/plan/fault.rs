@@ -244,6 +244,37 @@ pub enum Fault {
         /// The additional time per sync in milliseconds.
         ms: u64,
     },
+    /// No sync completes until the fault ends.
+    HungDisk {
+        /// The affected node.
+        node: Target,
+    },
+    /// The node's name lookups take longer. Open connections are not affected.
+    SlowLookups {
+        /// The affected node.
+        node: Target,
+        /// The time per lookup in milliseconds.
+        ms: u64,
+    },
+    /// The node's name lookups fail. Open connections are not affected.
+    FailingLookups {
+        /// The affected node.
+        node: Target,
+    },
+    /// The process has used up its CPU quota, and is paused for a part of every 100 ms.
+    Throttle {
+        /// The affected node.
+        node: Target,
+        /// The length of each pause in milliseconds.
+        ms: u64,
+    },
+    /// The node has a different memory limit from its next restart on.
+    MemoryLimit {
+        /// The affected node.
+        node: Target,
+        /// The new limit.
+        bytes: u64,
+    },
     /// One disk operation fails.
     DiskError {
         /// The affected node.
@@ -358,6 +389,11 @@ impl Fault {
             | Self::SlowNetwork { node, .. }
             | Self::Pause { node }
             | Self::SlowDisk { node, .. }
+            | Self::HungDisk { node }
+            | Self::SlowLookups { node, .. }
+            | Self::FailingLookups { node }
+            | Self::Throttle { node, .. }
+            | Self::MemoryLimit { node, .. }
             | Self::DiskError { node, .. }
             | Self::DiskFull { node, .. }
             | Self::Corruption { node, .. }
@@ -390,6 +426,11 @@ impl Fault {
             Self::SlowNetwork { .. } => "slow-network",
             Self::Pause { .. } => "pause",
             Self::SlowDisk { .. } => "slow-disk",
+            Self::HungDisk { .. } => "hung-disk",
+            Self::SlowLookups { .. } => "slow-lookups",
+            Self::FailingLookups { .. } => "failing-lookups",
+            Self::Throttle { .. } => "throttle",
+            Self::MemoryLimit { .. } => "memory-limit",
             Self::DiskError { error, .. } => match error {
                 DiskError::Sync => "sync-error",
                 DiskError::Write(_) => "write-error",
@@ -431,6 +472,29 @@ impl fmt::Display for Target {
     }
 }
 
+impl fmt::Display for CutFrom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Peers => f.write_str("its peers"),
+            Self::Clients => f.write_str("the clients"),
+            Self::All => f.write_str("all hosts"),
+            Self::Node(id) => write!(f, "n{id}"),
+        }
+    }
+}
+
+impl fmt::Display for PlannedMemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Add(id) => write!(f, "an operator adds n{id}"),
+            Self::Remove(id) => write!(f, "an operator removes n{id}"),
+            Self::Replace { old, new } => {
+                write!(f, "an operator replaces n{old} with n{new}")
+            }
+        }
+    }
+}
+
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -458,16 +522,10 @@ impl fmt::Display for Fault {
             }
             Self::PowerCutAll => f.write_str("all machines lose power"),
             Self::Cut { node, direction, from, held } => {
-                let others = match from {
-                    CutFrom::Peers => "its peers".to_owned(),
-                    CutFrom::Clients => "the clients".to_owned(),
-                    CutFrom::All => "all hosts".to_owned(),
-                    CutFrom::Node(id) => format!("n{id}"),
-                };
                 let text = match direction {
-                    CutDirection::Both => format!("{node} is cut off from {others}"),
-                    CutDirection::Out => format!("{node} cannot send to {others}"),
-                    CutDirection::In => format!("{node} cannot receive from {others}"),
+                    CutDirection::Both => format!("{node} is cut off from {from}"),
+                    CutDirection::Out => format!("{node} cannot send to {from}"),
+                    CutDirection::In => format!("{node} cannot receive from {from}"),
                 };
                 f.write_str(&text)?;
                 if *held { f.write_str("; messages are held") } else { Ok(()) }
@@ -477,6 +535,13 @@ impl fmt::Display for Fault {
             }
             Self::Pause { node } => write!(f, "{node} is paused"),
             Self::SlowDisk { node, ms } => write!(f, "syncs on {node} take {ms} ms longer"),
+            Self::HungDisk { node } => write!(f, "the disk of {node} hangs"),
+            Self::SlowLookups { node, ms } => write!(f, "name lookups on {node} take {ms} ms"),
+            Self::FailingLookups { node } => write!(f, "name lookups on {node} fail"),
+            Self::Throttle { node, ms } => write!(f, "{node} is paused for {ms} of every 100 ms"),
+            Self::MemoryLimit { node, bytes } => {
+                write!(f, "{node} will restart with {bytes} bytes")
+            }
             Self::DiskError { node, error } => {
                 write!(f, "the disk of {node} fails once: {error:?}")
             }
@@ -506,13 +571,7 @@ impl fmt::Display for Fault {
                 let release = if *next { "next" } else { "current" };
                 write!(f, "{node} will run the {release} release after its next restart")
             }
-            Self::ChangeMembership { change } => match change {
-                PlannedMemberChange::Add(id) => write!(f, "an operator adds n{id}"),
-                PlannedMemberChange::Remove(id) => write!(f, "an operator removes n{id}"),
-                PlannedMemberChange::Replace { old, new } => {
-                    write!(f, "an operator replaces n{old} with n{new}")
-                }
-            },
+            Self::ChangeMembership { change } => change.fmt(f),
         }
     }
 }

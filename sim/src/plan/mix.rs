@@ -106,6 +106,8 @@ pub enum WorkloadKind {
     Oversized,
     /// A cache that is always full: `workload/cache.rs`.
     Cache,
+    /// Cache entries that fill the memory that the other workloads leave: `workload/cache.rs`.
+    LargeEntries,
     /// High-numbered databases, stream trimming and the settings that they depend on:
     /// `workload/settings.rs`.
     Settings,
@@ -138,8 +140,9 @@ impl WorkloadKind {
         Self::Queues,
     ];
 
-    /// The workloads that the `swarm` scenario adds to some of its higher seeds.
-    pub const EXTRA: &[Self] = &[Self::Once, Self::FairLocks, Self::ReliableQueues, Self::Feeds];
+    /// The workloads that the `swarm` scenario adds: all of them if the cache is full.
+    pub const EXTRA: &[Self] =
+        &[Self::Once, Self::FairLocks, Self::ReliableQueues, Self::Feeds, Self::Search];
 }
 
 /// The workloads of a run and their parameters.

@@ -84,6 +84,12 @@ pub struct PlanHeader {
     pub memory_limit: u64,
     /// The number of workload clients.
     pub clients: u64,
+    /// Whether clients without timeouts and readiness probes run too (`check/service.rs`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_service: bool,
+    /// The time of the state that is backed up and restored after the run (`world/restore.rs`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_ms: Option<u64>,
     /// The workloads that the clients run.
     pub mix: WorkloadMix,
     /// The maximum number of steps, for each client that has a limit.
@@ -223,6 +229,12 @@ impl Plan {
         Self::from_text(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
+    /// Adds a fault that starts at `at_ms`.
+    pub fn add_fault(&mut self, at_ms: u64, duration_ms: u64, fault: Fault) {
+        let number = self.faults.len() as u32 + 1;
+        self.faults.push(PlannedFault { number, when: Trigger::At(at_ms), duration_ms, fault });
+    }
+
     /// Returns the number of nodes.
     pub fn nodes(&self) -> u64 {
         self.header.clocks.len() as u64
@@ -276,6 +288,8 @@ mod tests {
             maxmemory: 0,
             memory_limit: 0,
             clients: 4,
+            checks_service: true,
+            backup_ms: Some(3000),
             mix: WorkloadMix::all_workloads(),
             steps: BTreeMap::new(),
             skipped: BTreeMap::from([("c1".to_owned(), vec![(3, 5)])]),

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::known_problems::Situation;
 use crate::base::rng::SimRng;
-use crate::plan::{ClockPlan, FaultClass, Plan, PlanHeader, SCRUB_PAUSE_MS, VERSION, WorkloadMix};
+use crate::plan::{
+    ClockPlan, Fault, FaultClass, Plan, PlanHeader, SCRUB_PAUSE_MS, Target, VERSION, WorkloadMix,
+};
 use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
 
 mod all_commands;
@@ -45,6 +48,7 @@ mod oversized;
 mod pause_after_restart;
 mod paused_leader_read;
 mod power_cut_all;
+mod production;
 mod pubsub;
 mod random_writes;
 mod reliable_queues;
@@ -65,9 +69,13 @@ mod torn_tail;
 mod watched_expiry;
 
 pub(crate) use builder::FORMED_MS;
+use production::Degradation;
 
 /// The name of the scenario that injects random faults at random times.
 pub const SWARM: &str = "swarm";
+/// The name of the scenario in which most injected bugs are searched for. Its plans must not change,
+/// because some bugs are exposed by only a few seeds.
+pub const BASIC: &str = "basic";
 
 /// A named generator of plans.
 #[derive(Debug, Clone, Copy)]
@@ -86,7 +94,47 @@ pub const ALL: &[Scenario] = &[
         name: SWARM,
         description: "random faults at random times; each seed enables a random subset of faults and \
              workloads",
-        plan: swarm::with_extra_workloads,
+        plan: production::swarm,
+    },
+    Scenario {
+        name: BASIC,
+        description: "swarm faults without degraded machines, and the basic workloads without a memory limit",
+        plan: swarm::plan,
+    },
+    Scenario {
+        name: Situation::HungDisk.scenario(),
+        description: "one node's disk completes no sync",
+        plan: |seed| Degradation::HungDisk.plan(seed),
+    },
+    Scenario {
+        name: Situation::CutOffNode.scenario(),
+        description: "one node is cut off from its peers, but not from its clients",
+        plan: |seed| Degradation::CutOffNode.plan(seed),
+    },
+    Scenario {
+        name: Situation::SlowLookups.scenario(),
+        description: "nodes restart while name lookups are slow",
+        plan: |seed| Degradation::SlowLookups.plan(seed),
+    },
+    Scenario {
+        name: Situation::SlowSyncs.scenario(),
+        description: "nodes restart while syncs take a second on all disks",
+        plan: |seed| Degradation::SlowSyncs.plan(seed),
+    },
+    Scenario {
+        name: Situation::ClosedConnections.scenario(),
+        description: "nodes shut down while clients wait for jobs and locks",
+        plan: |seed| production::departures(seed, &Fault::Shutdown { node: Target::Leader }),
+    },
+    Scenario {
+        name: Situation::StoppedNodes.scenario(),
+        description: "nodes lose power while clients wait for jobs and locks",
+        plan: |seed| production::departures(seed, &Fault::PowerCutAll),
+    },
+    Scenario {
+        name: Situation::FullRestore.scenario(),
+        description: "a full cache is backed up and restored, and a flush of it is undone",
+        plan: production::full_restore,
     },
     Scenario {
         name: "calm",
@@ -534,6 +582,8 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         request_timeout_ms: rng.pick(&[800, 1500, 5000]),
         scrub_pause_ms: SCRUB_PAUSE_MS,
         clients: rng.between(4, 6),
+        checks_service: false,
+        backup_ms: None,
         maxmemory: 0,
         memory_limit: 0,
         mix: WorkloadMix {

@@ -5,7 +5,7 @@
 use crate::base::rng::SimRng;
 use crate::plan::{
     ClockPlan, CutDirection, CutFrom, DiskError, Fault, FaultClass, FileClass, Impairment, Plan,
-    PlannedFault, Target, Trigger, WorkloadKind,
+    PlannedFault, Target, Trigger,
 };
 use crate::ports::disk::{DiskCorruption, IoKind, IoPhase, RestoreMode};
 use crate::ports::net::StreamScope;
@@ -18,7 +18,7 @@ const SLOW_DISK_MS_MAX: u64 = 300;
 const WILD_MS: u64 = 3_600_000;
 /// The number of fault families in reports (`Fault::family`).
 #[cfg(test)]
-pub(super) const FAMILIES: usize = 31;
+pub(super) const FAMILIES: usize = 36;
 
 /// A family of faults that a seed can enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,22 +79,6 @@ const FAMILY_WEIGHTS: [(FaultFamily, u64, bool); 21] = [
     (FaultFamily::ClockFrozen, 30, false),
     (FaultFamily::Suspend, 30, false),
 ];
-
-/// From this seed on, each of `WorkloadKind::EXTRA` joins one run in four. Lower seeds are used to
-/// search for injected bugs, so their plans must not change.
-const EXTRA_WORKLOADS_FIRST_SEED: u64 = 1000;
-
-/// Returns the plan of the `swarm` scenario.
-pub(super) fn with_extra_workloads(seed: u64) -> Plan {
-    let (mut plan, mut rng) = (plan(seed), SimRng::new(seed, "extra workloads"));
-    let mix = &mut plan.header.mix;
-    if seed >= EXTRA_WORKLOADS_FIRST_SEED {
-        mix.kinds.extend(WorkloadKind::EXTRA.iter().filter(|_| rng.chance(25)));
-    }
-    // the model supports only the RESP2 replies of stream reads
-    mix.resp3 &= !mix.kinds.contains(&WorkloadKind::Feeds);
-    plan
-}
 
 /// Returns a plan with random faults and ordinary workloads. Other scenarios start from it too.
 pub(super) fn plan(seed: u64) -> Plan {

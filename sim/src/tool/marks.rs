@@ -86,10 +86,14 @@ impl MarkCoverage {
             .collect()
     }
 
-    /// Returns a message for each missing mark.
+    /// Returns a message for each missing mark, and one if the cache was full too rarely.
     pub fn missing_messages(&self) -> Vec<String> {
         let text = |mark: Mark| format!("no seed reached {}: {}", mark.name(), mark.description());
-        self.missing().into_iter().map(text).collect()
+        let evicts_rarely =
+            self.is_expected(Rarity::Common) && self.counts_of(Mark::Evicted).0 * 2 < self.swarm;
+        let eviction =
+            evicts_rarely.then(|| "fewer than half of the seeds evicted keys".to_owned());
+        self.missing().into_iter().map(text).chain(eviction).collect()
     }
 
     /// Formats a table with one line per mark, rarest first.
@@ -210,6 +214,15 @@ mod tests {
         assert!(
             matches!(&texts[..], [only] if only.contains(marks_with(Rarity::Common)[0].name()))
         );
+    }
+
+    #[test]
+    fn half_of_the_seeds_must_evict() {
+        let mut counts = coverage(100, Mark::ALL);
+        counts.swarm = 200;
+        assert!(counts.missing_messages().is_empty());
+        counts.swarm = 201;
+        assert_eq!(counts.missing_messages(), ["fewer than half of the seeds evicted keys"]);
     }
 
     /// Runs that did not complete are not counted.

@@ -1,5 +1,6 @@
 //! Runs scenarios over many seeds.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -109,6 +110,8 @@ pub(super) struct SweepTotals {
     events: u64,
     fault_counts: FaultCounts,
     marks: MarkCoverage,
+    /// The number of runs in which each known problem occurred.
+    known_problems: BTreeMap<String, u64>,
     failed: Vec<(Plan, RunOutcome)>,
 }
 
@@ -122,6 +125,9 @@ impl SweepTotals {
         self.events += outcome.events;
         self.fault_counts.add(&outcome.fault_counts);
         self.marks.add(&outcome);
+        for name in &outcome.known_problems {
+            *self.known_problems.entry(name.clone()).or_default() += 1;
+        }
         if !outcome.passed() {
             self.failed.push((plan.clone(), outcome));
         }
@@ -146,6 +152,9 @@ impl SweepTotals {
             self.events
         );
         outputln!("{}", self.fault_counts.summary());
+        for (name, runs) in &self.known_problems {
+            outputln!("known problem {name}: {runs} of {} seeds", self.seeds);
+        }
         for (plan, outcome) in &self.failed {
             outputln!("{}: {}", outcome.failure_message(), replay_command(plan, bug));
         }

@@ -12,7 +12,49 @@ use crate::model::{PROTECTED_PREFIX, lists};
 /// entry that becomes protected after it was chosen for eviction.
 pub const MAXMEMORY: u64 = 2400;
 
+/// The `maxmemory` for large entries, in bytes. It leaves room for the keys of all other workloads
+/// that cannot be evicted.
+pub const LARGE_MAXMEMORY: u64 = 256 << 10;
+/// The average size of a large entry.
+const LARGE_ENTRY_BYTES: u64 = 8 << 10;
+/// The `evict-protect-keys` for large entries: the keys whose eviction a checker would report as a
+/// lost write. Locks, queues and feeds are not listed, because the server must recognize them.
+pub const COUNTED_KEYS: &str =
+    "account:* counter end event:* jobs-done limit:* list:* once:* own:* register:* tally";
+
 impl WorkloadClient {
+    /// Writes this client's share of a full cache.
+    pub(super) async fn fill_cache(&mut self) {
+        let clients = self.shared.borrow().clients as u64;
+        for _ in 0..=LARGE_MAXMEMORY / LARGE_ENTRY_BYTES / clients {
+            let request = self.large_entry_request();
+            self.call_until_applied(request).await;
+        }
+    }
+
+    pub(super) async fn use_large_entries(&mut self) {
+        let (key, mut value) = (self.large_entry_key(), self.unique_value());
+        value.resize(600, b'x'); // too large to be protected as a lock
+        let request = match self.rng.below(10) {
+            0..2 => Request::command([b"STRLEN", &key]),
+            2 => Request::command([b"SET", &key, &value, b"NX", b"PX", b"60000"]),
+            _ => self.large_entry_request(),
+        };
+        self.call(request).await;
+    }
+
+    fn large_entry_key(&mut self) -> Vec<u8> {
+        format!("page:{}", self.rng.below(4 * LARGE_MAXMEMORY / LARGE_ENTRY_BYTES)).into_bytes()
+    }
+
+    /// Uses SETRANGE, so that the log stays small.
+    fn large_entry_request(&mut self) -> Request {
+        let key = self.large_entry_key();
+        let offset = self.rng.between(LARGE_ENTRY_BYTES / 2, LARGE_ENTRY_BYTES * 3 / 2).to_string();
+        let write = argv([b"SETRANGE", &key, offset.as_bytes(), &self.unique_value()]);
+        Request::Transaction(vec![write, argv([b"PEXPIRE", &key, b"60000"])])
+    }
+
     pub(super) async fn use_cache(&mut self) {
         let entry = format!("cache:{}", self.rng.below(24)).into_bytes();
         let ttl = self.rng.pick(&[500, 5_000, 60_000]).to_string().into_bytes();

@@ -3,6 +3,7 @@
 //! no log, such as exact counter values and mutual exclusion of locks.
 
 mod appends;
+pub mod application;
 pub mod cache;
 mod client_cache;
 pub mod controller;
@@ -204,6 +205,9 @@ impl WorkloadClient {
             self.client.resp3 = self.mix.resp3 && self.rng.chance(50);
         }
         self.client.reads_slowly = self.rng.chance(2);
+        if self.at.0 == 1 && self.mix.kinds.contains(&WorkloadKind::LargeEntries) {
+            return self.fill_cache().await;
+        }
         match self.rng.pick(&self.mix.kinds) {
             WorkloadKind::Counters => self.use_counters(private_counter).await,
             WorkloadKind::Registers => self.use_registers().await,
@@ -221,6 +225,7 @@ impl WorkloadClient {
             WorkloadKind::Generated => self.use_all_commands().await,
             WorkloadKind::Oversized => self.send_oversized().await,
             WorkloadKind::Cache => self.use_cache().await,
+            WorkloadKind::LargeEntries => self.use_large_entries().await,
             WorkloadKind::Settings => self.use_settings().await,
             WorkloadKind::Discovery => self.discover_leader().await,
             WorkloadKind::Fences => self.use_fencing_tokens().await,

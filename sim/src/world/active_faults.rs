@@ -4,12 +4,16 @@
 use std::time::Duration;
 
 use super::World;
+use super::build::CLIENTS;
+use crate::base::rng::random_at;
 use crate::plan::Impairment;
 use crate::ports::net::{Delay, StreamFaults, StreamScope};
 use crate::trace::{Actor, EventKind};
 
 /// The end time of a fault that lasts until the end of the run.
 const FOREVER: Duration = Duration::MAX;
+/// The default period of a CPU quota on Linux.
+const THROTTLE_PERIOD_MS: u64 = 100;
 
 /// The effect of an active fault. Nodes are identified by index, and the ends of a link by host
 /// name.
@@ -27,6 +31,14 @@ pub(super) enum FaultEffect {
     Suspended(usize),
     /// A disk is slow.
     SlowDisk(usize),
+    /// A disk completes no sync.
+    HungDisk(usize),
+    /// The name lookups of a node are slow.
+    SlowLookups(usize),
+    /// The name lookups of a node fail.
+    FailingLookups(usize),
+    /// A process is paused for a part of each `THROTTLE_PERIOD_MS`.
+    Throttled(usize),
     /// A disk has only this many bytes free.
     DiskFull(usize, u64),
     /// The streams of a node are impaired.
@@ -37,6 +49,17 @@ pub(super) enum FaultEffect {
     ClockRate(usize, i64),
 }
 
+impl FaultEffect {
+    /// Returns whether the effect disturbs the traffic between a node and its clients.
+    pub(super) fn affects_clients(&self) -> bool {
+        match self {
+            Self::Partition(from, to) | Self::Held(from, to) => from == CLIENTS || to == CLIENTS,
+            Self::Streams(_, scope, _) => *scope != StreamScope::Peers,
+            _ => false,
+        }
+    }
+}
+
 /// One effect of a fault that is in progress.
 #[derive(Debug, Clone)]
 pub(super) struct ActiveFault {
@@ -45,7 +68,7 @@ pub(super) struct ActiveFault {
     pub(super) effect: FaultEffect,
     /// The index of the target node.
     pub(super) node: usize,
-    /// The delay of a slow disk or link, in milliseconds.
+    /// The delay of a slow disk, link or lookup, or the pause of a throttled process, in milliseconds.
     pub(super) ms: u64,
     pub(super) until: Duration,
 }
@@ -103,6 +126,9 @@ impl World<'_> {
         let mut last = None;
         for active in expired {
             self.apply_effect(&active.effect);
+            if active.effect.affects_clients() {
+                self.service.reset_connections_to(active.node as u64 + 1);
+            }
             let still_active = self.active_faults.iter().any(|other| other.number == active.number);
             if last != Some(active.number) && !still_active {
                 self.event(Actor::World, EventKind::Fault { number: active.number, begins: None });
@@ -123,7 +149,7 @@ impl World<'_> {
         let now = self.sim.elapsed();
         let same = self.active_faults.iter().filter(|active| active.effect == *effect);
         let worst = same.map(|active| active.ms).max();
-        let is_active = worst.is_some();
+        let (is_active, delay) = (worst.is_some(), Duration::from_millis(worst.unwrap_or(0)));
         let node = |index: &usize| self.nodes.get(*index);
         match effect {
             FaultEffect::Partition(from, to) | FaultEffect::Held(from, to) => {
@@ -134,9 +160,12 @@ impl World<'_> {
                 let latency = Duration::from_millis(ms);
                 self.sim.set_link_max_message_latency(one.as_str(), other.as_str(), latency);
             }
-            FaultEffect::Paused(index) => {
-                node(index).into_iter().for_each(|node| node.switch.set(is_active));
+            FaultEffect::Paused(index) | FaultEffect::Throttled(index) => self.update_pause(*index),
+            FaultEffect::HungDisk(index) => {
+                self.nodes[*index].image.lock().faults.hangs = is_active;
             }
+            FaultEffect::SlowLookups(index) => self.nodes[*index].conditions.delay_lookups(delay),
+            FaultEffect::FailingLookups(at) => self.nodes[*at].conditions.fail_lookups(is_active),
             FaultEffect::Suspended(at) => {
                 node(at).into_iter().for_each(|node| node.clock.suspend(is_active, now));
             }
@@ -155,7 +184,6 @@ impl World<'_> {
                 node(index).into_iter().for_each(|node| node.clock.set_drift(ppm, now));
             }
             FaultEffect::SlowDisk(index) => {
-                let delay = Duration::from_millis(worst.unwrap_or(0));
                 node(index)
                     .into_iter()
                     .for_each(|node| node.image.lock().faults.sync_delay = delay);
@@ -173,6 +201,33 @@ impl World<'_> {
                 node(index).into_iter().for_each(|node| node.conditions.set(stream_faults));
             }
         }
+    }
+
+    /// Pauses and resumes the throttled processes.
+    pub(super) fn throttle(&self) {
+        for active in &self.active_faults {
+            if let FaultEffect::Throttled(index) = active.effect {
+                self.update_pause(index);
+            }
+        }
+    }
+
+    fn update_pause(&self, index: usize) {
+        let is_paused = self.faults_of(index).any(|active| match active.effect {
+            FaultEffect::Throttled(_) => {
+                // The periods of different machines do not start together.
+                let offset = random_at(self.plan.header.seed, "throttle", index as u64);
+                offset.wrapping_add(self.sim.elapsed().as_millis() as u64) % THROTTLE_PERIOD_MS
+                    < active.ms
+            }
+            _ => active.effect == FaultEffect::Paused(index),
+        });
+        self.nodes[index].switch.set(is_paused);
+    }
+
+    /// Returns the active faults whose target is the node at `index`.
+    pub(super) fn faults_of(&self, index: usize) -> impl Iterator<Item = &ActiveFault> {
+        self.active_faults.iter().filter(move |active| active.node == index)
     }
 
     /// Combines all active stream impairments of a node.

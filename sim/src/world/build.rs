@@ -1,6 +1,6 @@
 //! Builds the world for a plan: the network, the nodes and the clients.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::rc::Rc;
@@ -21,6 +21,7 @@ use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
 use super::expected_exits::RecentDiskError;
+use super::service::{self, ServiceMonitor};
 use super::stops::CLEAN_EXIT;
 use super::{NodeHandle, World};
 use crate::base::fault_counts::FaultCounts;
@@ -40,6 +41,7 @@ use crate::ports::net::{
 use crate::ports::pause::Pausable;
 use crate::scenario::{NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
+use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
 use crate::workload::{ClientProgress, SharedClientState, WorkloadClient};
 
@@ -56,7 +58,13 @@ const CLOCK_AHEAD_MS: i64 = 1000;
 const CHANGING_SETTING: &str = "stream-node-max-entries";
 
 impl World<'_> {
-    pub(super) fn new(plan: &Plan, recorder: &Recorder, bug: Option<InjectedBug>) -> Self {
+    /// Creates the world. `configure` returns the configuration of the node with a given id.
+    pub(super) fn new(
+        plan: &Plan,
+        recorder: &Recorder,
+        bug: Option<InjectedBug>,
+        configure: fn(u64, &Plan) -> Config,
+    ) -> Self {
         let header = &plan.header;
         let mut sim = network(header);
         let count = plan.nodes();
@@ -65,11 +73,11 @@ impl World<'_> {
         let nodes = (1..)
             .zip(&header.clocks)
             .map(|(id, clock)| {
-                let config = node_config(id, plan);
+                let config = configure(id, plan);
                 let handle = NodeHandle {
                     id,
                     name: format!("n{id}"),
-                    image: SharedDiskImage::default(),
+                    image: node_disk(id, header.seed, bug),
                     clock: node_clock(id, *clock, bug),
                     switch: Rc::default(),
                     mounted: Rc::default(),
@@ -82,15 +90,17 @@ impl World<'_> {
                     disk_error: RecentDiskError::default(),
                     armed: None,
                     next_release: Rc::default(),
+                    memory_limit: Rc::new(config.memory_limit.into()),
+                    is_ready: Rc::default(),
                 };
-                let mut image = handle.image.lock();
-                image.record_events(true);
-                image.faults.sync_lies = bug == Some(InjectedBug::SyncLies);
-                image.delays = Some(SimRng::new(header.seed, format!("syncs of n{id}")));
-                drop(image);
                 let panics = bug == Some(InjectedBug::TaskPanics);
                 let reads_until_panic = panics.then_some(READS_UNTIL_PANIC);
-                let host = HostConfig { seed: header.seed, reads_until_panic, config };
+                let host = HostConfig {
+                    seed: header.seed,
+                    reads_until_panic,
+                    is_probed: header.checks_service,
+                    config,
+                };
                 add_node(&mut sim, &handle, host, recorder, &persistence);
                 handle
             })
@@ -118,6 +128,7 @@ impl World<'_> {
             backups: Vec::new(),
             fault_counters: FaultCounts::default(),
             clock_history: ClockHistory::default(),
+            service: ServiceMonitor::new(plan),
         };
         world.note(plan.to_string());
         world
@@ -157,7 +168,9 @@ impl World<'_> {
             self.recorder.clone(),
         );
         let call_receiver = self.call_receiver.take();
+        let applications = self.service.tasks(clients + 2, &self.recorder, shared);
         self.sim.client(CLIENTS, async move {
+            applications.into_iter().for_each(|task| drop(spawn_local(task)));
             let controller_task =
                 call_receiver.map(|call_receiver| spawn_local(controller.run(call_receiver)));
             let tasks: Vec<_> =
@@ -175,7 +188,7 @@ impl World<'_> {
 }
 
 /// Returns the configuration of node `id`.
-fn node_config(id: u64, plan: &Plan) -> Config {
+pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
     let (header, count) = (&plan.header, plan.nodes());
     let initial_members = count - header.spares;
     let member = |id| Member { id, host: format!("n{id}"), port: PEER_PORT };
@@ -239,9 +252,13 @@ pub(super) fn configured_secret(header: &PlanHeader) -> ClusterSecret {
 fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     let mut policies = vec!["allkeys-lru", "allkeys-lfu", "allkeys-random"];
     let mut protected = "lock".to_owned();
+    let volatile = ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
     if header.mix.kinds.contains(&WorkloadKind::Cache) {
-        policies.extend(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]);
+        policies.extend(volatile);
         protected = format!("{}*", String::from_utf8_lossy(PROTECTED_PREFIX));
+    } else if header.mix.kinds.contains(&WorkloadKind::LargeEntries) {
+        policies.extend(volatile);
+        COUNTED_KEYS.clone_into(&mut protected);
     }
     let policy = policies.get(header.seed as usize % policies.len()).copied().unwrap_or_default();
     let settings = [
@@ -261,13 +278,29 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
 }
 
 /// Returns the configuration that a node uses when it starts for the `start`-th time.
-fn config_at_start(config: &Config, start: u64, is_next_release: bool) -> Config {
+fn config_at_start(
+    config: &Config,
+    start: u64,
+    is_next_release: bool,
+    memory_limit: u64,
+) -> Config {
     let semantics_level = SEMANTICS_LEVEL + u32::from(is_next_release);
-    let mut config = Config { semantics_level, ..config.clone() };
+    let mut config = Config { semantics_level, memory_limit, ..config.clone() };
     if let Some(value) = config.replicated.get_mut(CHANGING_SETTING) {
         *value = (1 + start % 4).to_string();
     }
     config
+}
+
+/// Creates the empty disk of a node, including any injected disk bug.
+fn node_disk(id: u64, seed: u64, bug: Option<InjectedBug>) -> SharedDiskImage {
+    let disk = SharedDiskImage::default();
+    let mut image = disk.lock();
+    image.record_events(true);
+    image.faults.sync_lies = bug == Some(InjectedBug::SyncLies);
+    image.delays = Some(SimRng::new(seed, format!("syncs of n{id}")));
+    drop(image);
+    disk
 }
 
 /// Creates the clock of a node, including any injected clock bug.
@@ -295,6 +328,8 @@ fn network<'a>(header: &PlanHeader) -> Sim<'a> {
 struct HostConfig {
     seed: u64,
     reads_until_panic: Option<u32>,
+    /// Whether a readiness probe runs.
+    is_probed: bool,
     config: Config,
 }
 
@@ -313,10 +348,13 @@ fn add_node(
     let (shutdown_signal, next_release) =
         (Rc::clone(&handle.shutdown_signal), Rc::clone(&handle.next_release));
     let (shared_recorder, host_persistence) = (recorder.clone(), Arc::clone(persistence));
-    let starts = RefCell::new(0);
+    let (memory_limit, is_ready) = (Rc::clone(&handle.memory_limit), Rc::clone(&handle.is_ready));
+    let starts = Cell::new(0);
     sim.host(handle.name.as_str(), move || {
-        *starts.borrow_mut() += 1;
-        let start: u64 = *starts.borrow();
+        let start: u64 = starts.get() + 1;
+        starts.set(start);
+        let (http_requests, probe) =
+            host.is_probed.then(|| service::readiness_probe(&is_ready)).unzip();
         let disk = image.mount();
         *mounted.borrow_mut() = Some(disk.clone());
         shared_recorder.observations.borrow_mut().applied.remove(&id);
@@ -350,9 +388,9 @@ fn add_node(
             placement: Placement::Tasks,
             initial_import: None,
             rdb_directory: None,
-            http_requests: None,
+            http_requests,
         };
-        let config = config_at_start(&host.config, start, next_release.get());
+        let config = config_at_start(&host.config, start, next_release.get(), memory_limit.get());
         let (switch, ended) = (Rc::clone(&switch), Rc::clone(&exit_slot));
         let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&shared_recorder.trace));
         let (shutdown_sender, shutdown_receiver) = oneshot::channel();
@@ -360,11 +398,8 @@ fn add_node(
         async move {
             record_event(&trace, Actor::Node(id), EventKind::Started);
             let local = LocalSet::new();
-            let shutdown = async {
-                if shutdown_receiver.await.is_err() {
-                    pending::<()>().await;
-                }
-            };
+            drop(probe.map(|probe| local.spawn_local(probe)));
+            let shutdown = wait_for_signal(shutdown_receiver);
             let node = heap::TrackedFuture::new(id, local.run_until(run(config, parts, shutdown)));
             let end = Pausable::new(node, switch).with_gate(gate).await;
             if let Some(disk) = mounted.borrow_mut().take() {
@@ -376,6 +411,12 @@ fn add_node(
             pending().await
         }
     });
+}
+
+async fn wait_for_signal(signal: oneshot::Receiver<()>) {
+    if signal.await.is_err() {
+        pending::<()>().await;
+    }
 }
 
 /// Records Raft messages in the trace.
@@ -404,7 +445,8 @@ impl Tap for RaftTracer {
 /// interleaved with commands.
 fn snapshot_step_bytes(header: &PlanHeader) -> usize {
     let big = header.mix.large_values || header.mix.big_percent > 0;
-    if big { 32 << 10 } else { 256 << (header.seed % 5) }
+    let smallest = if header.mix.kinds.contains(&WorkloadKind::LargeEntries) { 4096 } else { 256 };
+    if big { 32 << 10 } else { smallest << (header.seed % 5) }
 }
 
 /// From this seed on, every second swarm seed runs with little memory, and no-op writes bypass the

@@ -35,6 +35,7 @@ impl World<'_> {
             if now < heal_at {
                 self.end_expired_faults(now);
                 self.start_due_faults(now);
+                self.sample_service(now);
             } else {
                 if !healed {
                     healed = true;
@@ -46,6 +47,7 @@ impl World<'_> {
                 shared.healed = true;
                 shared.abandoned = self.lost_nodes();
             }
+            self.throttle();
             self.supervise(now);
             self.sample_clocks(now);
             let panicked = panics::take_recorded().into_iter();

@@ -167,6 +167,11 @@ impl World<'_> {
                 effect.into_iter().filter(|_| is_up).map(|effect| new_effect(effect, 0)).collect()
             }
             Fault::SlowDisk { ms, .. } => vec![new_effect(FaultEffect::SlowDisk(index), *ms)],
+            Fault::HungDisk { .. } => vec![new_effect(FaultEffect::HungDisk(index), 0)],
+            Fault::SlowLookups { ms, .. } => vec![new_effect(FaultEffect::SlowLookups(index), *ms)],
+            Fault::FailingLookups { .. } => vec![new_effect(FaultEffect::FailingLookups(index), 0)],
+            Fault::Throttle { ms, .. } => vec![new_effect(FaultEffect::Throttled(index), *ms)],
+            Fault::MemoryLimit { bytes, .. } => return self.nodes[index].memory_limit.set(*bytes),
             Fault::DiskFull { free_bytes, .. } => {
                 vec![new_effect(FaultEffect::DiskFull(index, *free_bytes), 0)]
             }
@@ -181,16 +186,10 @@ impl World<'_> {
             Fault::ClockRate { ppm, .. } => {
                 vec![new_effect(FaultEffect::ClockRate(index, *ppm), 0)]
             }
-            Fault::ClockJump { ms, .. } => {
-                self.nodes.get(index).into_iter().for_each(|node| node.clock.jump(*ms));
-                Vec::new()
-            }
+            Fault::ClockJump { ms, .. } => return self.nodes[index].clock.jump(*ms),
             Fault::DiskError { error, .. } => return self.fail_once(index, *error),
             Fault::Diverge { .. } => return self.corrupt_next_entry(index as u64 + 1),
-            Fault::Release { next, .. } => {
-                self.nodes.get(index).into_iter().for_each(|node| node.next_release.set(*next));
-                Vec::new()
-            }
+            Fault::Release { next, .. } => return self.nodes[index].next_release.set(*next),
             Fault::EmptyMajority { .. } => return self.detach_other_disks(index, until),
             Fault::Corruption { .. } | Fault::Wipe { .. } | Fault::RestoreBackup { .. } => {
                 return self.damage_disk(index, planned, until);

@@ -18,7 +18,7 @@ use crate::base::heap;
 use crate::base::panics;
 use crate::base::rng::SimRng;
 use crate::check::log_time::ClockModel;
-use crate::check::observer::{LogRecord, Observations};
+use crate::check::observer::LogRecord;
 use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
@@ -27,7 +27,7 @@ use crate::check::{
     sessions, stability,
 };
 use crate::client::Recorder;
-use crate::history::{Operation, SharedHistory};
+use crate::history::Operation;
 use crate::model::Model;
 use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY, WorkloadKind};
 use crate::ports::clock::SimClock;
@@ -35,7 +35,7 @@ use crate::ports::disk::{SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
 use crate::ports::pause::PauseSwitch;
 use crate::scenario;
-use crate::trace::{Actor, Event, EventKind, SharedTrace, record_event_at};
+use crate::trace::{Actor, Event, EventKind, record_event_at};
 use crate::workload::SharedClientState;
 use crate::workload::controller::ControllerRequest;
 
@@ -44,7 +44,12 @@ mod build;
 mod drive;
 mod expected_exits;
 mod faults;
+mod restore;
+mod service;
 mod stops;
+
+/// With syncs of at least this length, a few of them exceed the usual time limits of a node.
+const VERY_SLOW_SYNC: Duration = Duration::from_millis(500);
 
 /// The full result of a run.
 #[derive(Debug)]
@@ -53,6 +58,8 @@ pub struct Report {
     pub plan: Plan,
     /// The violations, with those closest to the root cause first.
     pub violations: Vec<Violation>,
+    /// The first violation of each known problem, by its name. These are not in `violations`.
+    pub known_problems: BTreeMap<String, String>,
     /// The events of the trace.
     pub events: Vec<Event>,
     /// The hash of all events.
@@ -101,6 +108,10 @@ struct NodeHandle {
     /// Set if the node runs the next release after a restart. That release supports one more
     /// semantics level.
     next_release: Rc<Cell<bool>>,
+    /// The memory limit in bytes after a restart, or 0 for no limit.
+    memory_limit: Rc<Cell<u64>>,
+    /// The last result of the readiness probe, or `None` while the node reads its data directory.
+    is_ready: Rc<Cell<Option<bool>>>,
 }
 
 struct World<'a> {
@@ -138,13 +149,14 @@ struct World<'a> {
     backups: Vec<faults::Backup>,
     fault_counters: FaultCounts,
     clock_history: ClockHistory,
+    service: service::ServiceMonitor,
 }
 
 /// Runs `plan`, optionally with an injected bug, and checks the result.
 pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let recorder = begin_run(bug);
     let shared = Rc::new(RefCell::new(SharedClientState::default()));
-    let mut world = World::new(plan, &recorder, bug);
+    let mut world = World::new(plan, &recorder, bug, build::node_config);
     let clients = world.add_clients(&shared);
     shared.borrow_mut().clients = clients;
     let (drive_violations, marks) = coverage::count(|| world.drive(&shared, clients));
@@ -159,6 +171,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let leader_history =
         world.persistence.lock().expect("the mutex is not poisoned").leader_history();
     let all_healed = world.lost_nodes().is_empty();
+    let service_violations = world.check_service(&leader_history);
     // Dropping the world also drops its clients, which share the recorder.
     drop(world);
     let log = std::mem::take(&mut recorder.observations.borrow_mut().log);
@@ -194,8 +207,13 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let mut trace = recorder.trace.lock().expect("the trace mutex is not poisoned");
     violations.extend(sessions::check(plan, trace.events(), &log));
     violations.extend(discovery::check(&shared.discovery_replies, trace.events()));
+    if violations.is_empty() {
+        violations = restore::check(plan, &log);
+    }
+    violations.extend(service_violations);
     Report {
         plan: plan.clone(),
+        known_problems: take_known_problems(&mut violations),
         violations,
         hash: trace.hash(),
         hash_checkpoints: trace.hash_checkpoints().to_vec(),
@@ -210,6 +228,17 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     }
 }
 
+/// Removes the violations that are known problems, and returns the first text for each problem.
+fn take_known_problems(violations: &mut Vec<Violation>) -> BTreeMap<String, String> {
+    let mut known = BTreeMap::new();
+    violations.retain(|violation| {
+        let Some(problem) = violation.known_problem() else { return true };
+        known.entry(problem.to_string()).or_insert_with(|| violation.text.clone());
+        false
+    });
+    known
+}
+
 /// Activates the injected bug, resets what earlier runs have recorded, and returns a new recorder.
 fn begin_run(bug: Option<InjectedBug>) -> Recorder {
     if let Some(injected_bug) = bug {
@@ -217,10 +246,7 @@ fn begin_run(bug: Option<InjectedBug>) -> Recorder {
     }
     panics::start_recording();
     heap::reset();
-    let trace = SharedTrace::default();
-    let observations = Rc::new(RefCell::new(Observations::default()));
-    let history = SharedHistory::default();
-    Recorder { history, observations, trace }
+    Recorder::default()
 }
 
 /// Runs the checks that inspect the nodes and their disks at the end of a run.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::World;
 use super::expected_exits::{self, RecentDiskError};
+use super::{NodeHandle, VERY_SLOW_SYNC, World};
 use crate::base::Violation;
 use crate::base::fault_counts;
 use crate::ports::disk::IoEvent;
@@ -52,6 +52,14 @@ pub(super) enum StopKind {
         /// Whether the connections vanish without the other side being notified.
         silent: bool,
     },
+}
+
+impl NodeHandle {
+    /// Returns whether the process cannot exit in time, because it is paused or waits for its disk.
+    fn is_delayed(&self) -> bool {
+        let disk = self.image.lock().faults;
+        self.switch.is_paused() || disk.hangs || disk.sync_delay >= VERY_SLOW_SYNC
+    }
 }
 
 impl World<'_> {
@@ -116,7 +124,7 @@ impl World<'_> {
     /// Reports a violation if a requested shutdown takes too long.
     fn check_shutdown_timeout(&mut self, index: usize, now: Duration) {
         let Some(node) = self.nodes.get_mut(index) else { return };
-        let (id, is_paused) = (node.id, node.switch.is_paused());
+        let (id, is_paused) = (node.id, node.is_delayed());
         let Some(shutdown) = &mut node.shutdown else { return };
         if is_paused {
             shutdown.since = now;
@@ -180,6 +188,7 @@ impl World<'_> {
                 // An operation that never completed may have consumed the trigger.
                 node.armed = node.armed.filter(|_| node.image.lock().is_armed());
                 self.sim.bounce(node.name.as_str());
+                self.service.reset_connections_to(node.id);
             }
         }
     }
@@ -212,7 +221,7 @@ impl World<'_> {
                     EventKind::Disk { kind: kind.name(), file, bytes },
                 );
             }
-            node.disk_error.update(now, !errors.is_empty(), node.switch.is_paused());
+            node.disk_error.update(now, !errors.is_empty(), node.is_delayed());
             let disk_error = node.disk_error;
             let ended = node.exit_message.borrow_mut().take();
             for text in errors {

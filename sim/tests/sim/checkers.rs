@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
-use steadfast_core::entry::{self, BatchPart};
+use steadfast_core::entry::{self, BatchPart, UnblockMode};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
+use steadfast_sim::base::known_problems::Situation;
 use steadfast_sim::base::rng::SimRng;
 use steadfast_sim::check::log_time::ClockModel;
 use steadfast_sim::check::observer::LogRecord;
-use steadfast_sim::check::{CheckerResults, final_state, log};
+use steadfast_sim::check::{CheckerResults, departures, final_state, log};
 use steadfast_sim::history::value::{Value, argv, code};
 use steadfast_sim::history::{ConnectionId, Operation, Outcome, Request};
 use steadfast_sim::model::{Item, Model, scripts};
@@ -663,4 +664,38 @@ fn checker_disagreement_is_detected() {
     let found = CheckerResults::of(&operations, log_violations(), true).into_violations();
     let checks: Vec<&str> = found.iter().map(|violation| violation.check).collect();
     assert_eq!(checks, ["linearizable", "checker-disagreement"]);
+}
+
+#[test]
+fn job_for_a_closed_connection_is_detected() {
+    let (mut push, mut close, latest) = (Vec::new(), Vec::new(), UnixMillis(u64::MAX));
+    entry::push_command(&mut push, 2, latest, 0, &[b"RPUSH", b"queue:a", b"job"]);
+    entry::push_unblock(&mut close, 1, latest, 1, UnblockMode::Disconnected);
+    let found = |batches: &[&[u8]]| {
+        let mut log = TestLog::new();
+        log.send(1, &[Request::command([b"BLPOP", b"queue:a", b"0"])]);
+        for (sequence, batch) in (2..).zip(batches) {
+            log.append(&entry::encode_proposal(1, 1, sequence, BatchPart::Whole, batch));
+        }
+        departures::check(&log.records, &[], &BTreeMap::new()).pop().map(|it| it.situation)
+    };
+    assert_eq!(found(&[&[&push[..], &close].concat()]), Some(Some(Situation::ClosedConnections)));
+    assert_eq!(found(&[&[&close[..], &push].concat()]), None);
+    assert_eq!(found(&[&push, &close]), None, "the end was not known yet");
+}
+
+#[test]
+fn lock_for_a_client_of_an_earlier_process_is_detected() {
+    let found = |term: u64| {
+        let mut log = TestLog::new();
+        log.send(1, &[Request::command([b"BSETNX", b"lock", b"holder", b"10", b"0"])]);
+        log.send(2, &[Request::command([b"BSETNX", b"lock", b"waiter", b"10", b"0"])]);
+        log.stamp += 10;
+        log.append(&entry::encode_register(2, 1, ""));
+        log.records.last_entry().expect("the log has entries").get_mut().term = term;
+        let restarts = BTreeMap::from([((1, 1), Duration::ZERO)]);
+        departures::check(&log.records, &[], &restarts).pop().map(|it| it.situation)
+    };
+    assert_eq!(found(1), None, "the entry is from before the restart");
+    assert_eq!(found(2), Some(Some(Situation::StoppedNodes)));
 }

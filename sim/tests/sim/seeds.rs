@@ -1,11 +1,15 @@
 //! Runs a few seeds under `cargo test`. Use `steadfast-sim run --seeds` to run more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use steadfast_core::machine::StateMachine;
+use steadfast_server::history::NoClients;
+use steadfast_server::replica::sandbox::LuaSandbox;
+use steadfast_sim::base::known_problems;
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
-use steadfast_sim::trace::EventKind;
+use steadfast_sim::trace::{Actor, EventKind};
 use steadfast_sim::world::{Report, simulate};
 
 use crate::tool::tool;
@@ -32,6 +36,52 @@ fn run_clean(seed: u64) -> u128 {
 #[test]
 fn a_few_seeds_pass() {
     (1000..1004).for_each(|seed| assert_ne!(run_clean(seed), 0));
+}
+
+/// The list of known problems can only shrink.
+#[test]
+fn known_problems_still_occur() {
+    let mut found = BTreeMap::new();
+    for problem in known_problems::all() {
+        let mut seeds = 0..20;
+        while !found.contains_key(&problem.to_string()) {
+            let Some(seed) = seeds.next() else {
+                panic!("{problem} no longer occurs. Remove it from docs/known-problems.md");
+            };
+            let report = run_scenario(problem.scenario, seed, None);
+            assert_eq!(report.violations, [], "{} {seed}", problem.scenario);
+            found.extend(report.known_problems);
+        }
+    }
+}
+
+/// No checker fails on these faults, so nothing else would notice if they had no effect.
+#[test]
+fn failing_lookups_throttling_and_less_memory_take_effect() {
+    let mut plan = scenario::find("hung-disk").expect("the scenario exists").plan(0);
+    (plan.faults, plan.header.heal_ms) = (Vec::new(), 6000);
+    (1..=3)
+        .for_each(|id| plan.add_fault(0, 2000, Fault::FailingLookups { node: Target::Node(id) }));
+    plan.add_fault(0, 6000, Fault::Throttle { node: Target::Node(1), ms: 75 });
+    let (node, bytes) = (Target::Node(2), 3 * plan.header.maxmemory);
+    plan.add_fault(5000, 0, Fault::MemoryLimit { node, bytes });
+    plan.add_fault(5000, 100, Fault::Kill { node });
+    let report = simulate(&plan, None);
+    assert_eq!(report.violations, []);
+
+    assert!(report.log.values().all(|record| record.applied_at.as_millis() > 2000));
+    let sent = report
+        .events
+        .iter()
+        .filter(|event| event.actor == Actor::Node(1) && matches!(event.kind, EventKind::Sent(_)));
+    let times_ms = sent.map(|event| event.at.as_millis()).take_while(|ms| *ms < 6000);
+    let phases: BTreeSet<u128> = times_ms.map(|ms| ms % 100).collect();
+    assert!((1..=26).contains(&phases.len()), "{phases:?}");
+    let (mut machine, mut sandbox) = (StateMachine::new(), LuaSandbox::new());
+    for (index, record) in &report.log {
+        machine.apply(*index, &record.payload, &mut sandbox, &mut NoClients).expect("it is valid");
+    }
+    assert!(machine.used_bytes() < plan.header.maxmemory * 4 / 5, "{}", machine.used_bytes());
 }
 
 /// A process must report a disk failure as the cause of its exit, even if a request arrives at that

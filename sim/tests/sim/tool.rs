@@ -28,8 +28,8 @@ fn text(output: &Output) -> String {
 
 /// Returns a plan that must fail: it declares bounded clocks, but all of them are one second ahead.
 fn failing_plan() -> Plan {
-    let swarm = scenario::find("swarm").expect("the scenario exists");
-    let mut plans = (0..).map(|seed| swarm.plan(seed));
+    let basic = scenario::find(scenario::BASIC).expect("the scenario exists");
+    let mut plans = (0..).map(|seed| basic.plan(seed));
     let usable = |plan: &Plan| {
         plan.header.class == FaultClass::BoundedClocks && plan.nodes() == 3 && plan.faults.len() > 5
     };

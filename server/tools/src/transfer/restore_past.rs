@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use steadfast_server::history::{NoClients, PastState, Point};
 use steadfast_server::import::past::{ExistingKeys, PastRestore, RestoreCounts};
+use steadfast_server::os::SystemClock;
 
 use super::args::RestoreArgs;
 use super::connect;
@@ -22,6 +23,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         },
         restores_locks: args.with_locks,
         is_dry_run: args.dry_run,
+        clock: &SystemClock,
     };
     // Report a wrong address or password before the replay. Connect again afterwards, because the
     // node may close an idle connection.

@@ -62,6 +62,8 @@ pub enum Misdirection {
 pub struct DiskFaults {
     /// The additional time that each sync takes.
     pub sync_delay: Duration,
+    /// No sync completes while this is set.
+    pub hangs: bool,
     /// The next sync fails. The file's pages are marked clean without being durable, so a second
     /// sync reports success.
     pub sync_fails_once: bool,

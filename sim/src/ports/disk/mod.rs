@@ -123,9 +123,9 @@ impl DiskImage {
 
     /// Cancels the one-shot faults that have not fired yet.
     pub fn clear_one_shot_faults(&mut self) {
-        let DiskFaults { sync_delay, full, free_bytes, sync_lies, .. } = self.faults;
+        let DiskFaults { sync_delay, hangs, full, free_bytes, sync_lies, .. } = self.faults;
         self.faults =
-            DiskFaults { sync_delay, full, free_bytes, sync_lies, ..DiskFaults::default() };
+            DiskFaults { sync_delay, hangs, full, free_bytes, sync_lies, ..DiskFaults::default() };
     }
 
     /// Sets the trigger that kills the process at a matching operation. `None` disarms it.
@@ -442,6 +442,9 @@ impl SimDisk {
         };
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
+        }
+        while self.lock_if_alive()?.faults.hangs {
+            tokio::time::sleep(Duration::from_millis(SYNC_MS_MAX)).await;
         }
         self.kill_if_reached(&mut *self.lock_if_alive()?, kill_at, IoPhase::During)
     }

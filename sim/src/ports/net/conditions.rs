@@ -1,6 +1,7 @@
 //! The network conditions of one node. The world changes them during a run, and each stream checks
 //! them on every read and write.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
@@ -87,6 +88,8 @@ pub struct StreamFaults {
 #[derive(Default)]
 struct ConditionsState {
     faults: StreamFaults,
+    lookup_delay: Duration,
+    lookups_fail: bool,
     /// Incremented on every change.
     version: u64,
     reset_next: Option<u64>,
@@ -119,6 +122,28 @@ impl NetworkConditions {
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         waiting.into_iter().for_each(Waker::wake);
+    }
+
+    /// Sets the time that each name lookup takes.
+    pub fn delay_lookups(&self, delay: Duration) {
+        self.state().lookup_delay = delay;
+    }
+
+    /// Sets whether name lookups fail.
+    pub fn fail_lookups(&self, lookups_fail: bool) {
+        self.state().lookups_fail = lookups_fail;
+    }
+
+    /// Takes as long as a name lookup, and fails if the lookup would.
+    pub(super) async fn look_up_name(&self) -> io::Result<()> {
+        let delay = self.state().lookup_delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        if self.state().lookups_fail {
+            return Err(io::Error::other("failed to lookup address information"));
+        }
+        Ok(())
     }
 
     /// Returns the active faults.

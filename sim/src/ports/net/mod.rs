@@ -141,6 +141,7 @@ impl Net for TurmoilNet {
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            self.environment.conditions.look_up_name().await?;
             let stream = self.while_alive(TcpStream::connect((host, port))).await?;
             let is_peer = port == PEER_PORT;
             let NodeEnvironment { node, tap, .. } = &self.environment;

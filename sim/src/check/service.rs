@@ -1,0 +1,218 @@
+//! Checks what applications and operators see while faults are active.
+//!
+//! * `client-progress`: a client without timeouts completes writes while a majority serves.
+//! * `readiness`: a node that completes no write stops reporting that it is ready.
+//! * `outage`: the cluster completes writes while a majority of its nodes is at most slow.
+//! * `disk-usage`: a node with a working disk does not stay above the limits of `disk_usage.rs`.
+//!
+//! Whether a node serves is observed and not derived from the faults: each node has a client that
+//! keeps writing to it (`workload/application.rs`).
+
+use std::time::Duration;
+
+use crate::base::Violation;
+use crate::base::known_problems::Situation;
+
+/// The time between two samples.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// A node counts as serving for this long after it has completed a write.
+const SERVING_FOR: Duration = Duration::from_millis(1500);
+/// How long a node may take to react to its own condition.
+const REACTION_TIME: Duration = Duration::from_secs(5);
+/// How long a slow cluster may take to elect a leader and complete a write.
+pub const OUTAGE_MAX: Duration = Duration::from_secs(20);
+
+/// The cluster and its clients at one point in time.
+#[derive(Debug, Clone, Default)]
+pub struct Sample {
+    /// The simulated time.
+    pub at: Duration,
+    /// The nodes, in the order of their ids.
+    pub nodes: Vec<NodeSample>,
+    /// The clients that may use any node.
+    pub clients: Vec<ClientSample>,
+}
+
+/// One node at one point in time.
+#[derive(Debug, Clone, Default)]
+pub struct NodeSample {
+    /// Whether `/readyz` succeeds.
+    pub is_ready: bool,
+    /// Whether the node can do nothing for its clients, because it is not running, they cannot
+    /// reach it, or a disk is full.
+    pub is_excused: bool,
+    /// Whether the node is running, and its faults only slow it down.
+    pub is_at_most_slow: bool,
+    /// When the node last completed a write.
+    pub last_write: Duration,
+    /// The violation of the limits on disk usage, if the node is able to remove files.
+    pub excess_files: Option<Violation>,
+    /// The fault that is most likely to keep the node from serving.
+    pub situation: Option<Situation>,
+}
+
+/// One client at one point in time.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ClientSample {
+    /// The id of the node that the client uses.
+    pub node: u64,
+    /// When the client last completed a write.
+    pub last_write: Duration,
+}
+
+impl Sample {
+    fn has_majority(&self, counts: impl Fn(&NodeSample) -> bool) -> bool {
+        self.nodes.iter().filter(|node| counts(node)).count() * 2 > self.nodes.len()
+    }
+
+    fn node_of(&self, client: usize) -> &NodeSample {
+        &self.nodes[self.clients[client].node as usize - 1]
+    }
+}
+
+/// Checks the samples of a run, which are in chronological order.
+pub fn check(samples: &[Sample], request_timeout: Duration) -> Vec<Violation> {
+    let Some(first) = samples.first() else { return Vec::new() };
+    let mut violations: Vec<Violation> = check_outages(samples).collect();
+    for index in 0..first.nodes.len() {
+        violations.extend(check_readiness(samples, index));
+        let excess = |sample: &Sample| sample.nodes[index].excess_files.clone();
+        let mut long = periods(samples, REACTION_TIME, |sample| excess(sample).map(drop));
+        violations.extend(long.find_map(|period| excess(period.last()?)));
+    }
+    // A node must not close a connection while its write can still be logged.
+    let limit = REACTION_TIME.max(request_timeout + SERVING_FOR);
+    violations.extend((0..first.clients.len()).flat_map(|at| check_client(samples, at, limit)));
+    violations
+}
+
+fn check_readiness(samples: &[Sample], index: usize) -> impl Iterator<Item = Violation> {
+    let last_write = move |sample: &Sample| {
+        let node = &sample.nodes[index];
+        (node.is_ready && !node.is_excused).then_some(node.last_write)
+    };
+    periods(samples, REACTION_TIME, last_write).map(move |period| {
+        let text = format!("n{} was ready, but completed no write {}", index + 1, span(period));
+        Violation::new("readiness", text).during(middle(period).nodes[index].situation)
+    })
+}
+
+fn check_client(
+    samples: &[Sample],
+    client: usize,
+    limit: Duration,
+) -> impl Iterator<Item = Violation> {
+    let last_write = move |sample: &Sample| {
+        let majority_serves = sample.has_majority(|node| sample.at < node.last_write + SERVING_FOR);
+        (majority_serves && !sample.node_of(client).is_excused)
+            .then_some(sample.clients[client].last_write)
+    };
+    periods(samples, limit, last_write).map(move |period| {
+        let (node, span) = (middle(period).clients[client].node, span(period));
+        let text = format!("a majority served, but a client of n{node} completed no write {span}");
+        Violation::new("client-progress", text).during(middle(period).node_of(client).situation)
+    })
+}
+
+fn check_outages(samples: &[Sample]) -> impl Iterator<Item = Violation> {
+    let last_write = |sample: &Sample| {
+        let last = sample.nodes.iter().map(|node| node.last_write).max();
+        last.filter(|_| sample.has_majority(|node| node.is_at_most_slow))
+    };
+    periods(samples, OUTAGE_MAX, last_write).map(|period| {
+        let text = format!("a majority was at most slow, but completed no write {}", span(period));
+        let majority = middle(period).nodes.iter().filter(|node| node.is_at_most_slow);
+        Violation::new("outage", text).during(majority.filter_map(|node| node.situation).min())
+    })
+}
+
+/// Returns the periods of more than `limit` in which `value` is present and does not change.
+fn periods<T: PartialEq>(
+    samples: &[Sample],
+    limit: Duration,
+    value: impl Fn(&Sample) -> Option<T>,
+) -> impl Iterator<Item = &[Sample]> {
+    samples
+        .chunk_by(move |one, next| value(one).is_some() && value(one) == value(next))
+        .filter(move |period| matches!(period, [first, .., last] if last.at > first.at + limit))
+}
+
+fn middle(period: &[Sample]) -> &Sample {
+    &period[period.len() / 2]
+}
+
+fn span(period: &[Sample]) -> String {
+    format!("from {:?} to {:?}", period[0].at, period[period.len() - 1].at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the checkers that reject a healthy cluster which is changed for `seconds`.
+    fn found(seconds: u64, change: impl Fn(&mut Sample)) -> Vec<&'static str> {
+        let sample = |second| {
+            let at = Duration::from_secs(second);
+            let node = NodeSample {
+                is_ready: true,
+                is_at_most_slow: true,
+                last_write: at,
+                ..NodeSample::default()
+            };
+            let clients = vec![ClientSample { node: 1, last_write: at }];
+            Sample { at, nodes: vec![node; 3], clients }
+        };
+        let mut samples: Vec<Sample> = (10..60).map(sample).collect();
+        samples.iter_mut().take(seconds as usize + 1).for_each(change);
+        check(&samples, Duration::ZERO).iter().map(|violation| violation.check).collect()
+    }
+
+    fn stop_serving(nodes: &mut [NodeSample]) {
+        nodes
+            .iter_mut()
+            .for_each(|node| (node.last_write, node.is_ready) = (Duration::ZERO, false));
+    }
+
+    #[test]
+    fn node_that_does_not_serve_must_become_unready() {
+        let stays_ready = |sample: &mut Sample| sample.nodes[1].last_write = Duration::ZERO;
+        assert!(found(5, stays_ready).is_empty());
+        assert_eq!(found(6, stays_ready), ["readiness"]);
+        assert!(found(30, |sample| stop_serving(&mut sample.nodes[1..2])).is_empty());
+    }
+
+    #[test]
+    fn client_must_progress_if_a_majority_serves_and_its_node_can_close_the_connection() {
+        let stalled = |seconds, stopped: usize, is_excused| {
+            found(seconds, |sample| {
+                sample.clients[0].last_write = Duration::ZERO;
+                sample.nodes[0].is_excused = is_excused;
+                stop_serving(&mut sample.nodes[..stopped]);
+            })
+        };
+        assert_eq!(stalled(6, 1, false), ["client-progress"]);
+        assert!(stalled(5, 1, false).is_empty());
+        assert!(stalled(6, 2, false).is_empty() && stalled(6, 1, true).is_empty());
+    }
+
+    #[test]
+    fn slow_majority_must_serve() {
+        let outage = |seconds, broken: usize| {
+            found(seconds, |sample| {
+                stop_serving(&mut sample.nodes);
+                sample.nodes[..broken].iter_mut().for_each(|node| node.is_at_most_slow = false);
+            })
+        };
+        assert_eq!(outage(21, 1), ["outage"]);
+        assert!(outage(20, 1).is_empty() && outage(21, 2).is_empty());
+    }
+
+    #[test]
+    fn excess_files_must_be_removed() {
+        let keeps_files = |sample: &mut Sample| {
+            sample.nodes[2].excess_files = Some(Violation::new("disk-usage", ""));
+        };
+        assert!(found(5, keeps_files).is_empty());
+        assert_eq!(found(6, keeps_files), ["disk-usage"]);
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs applications and readiness probes, and takes the samples for `check/service.rs`.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_server::http::HttpRequests;
+use tokio::time::sleep;
+
+use super::active_faults::FaultEffect;
+use super::{VERY_SLOW_SYNC, World};
+use crate::base::Violation;
+use crate::base::known_problems::Situation;
+use crate::check::service::{self, NodeSample, SAMPLE_INTERVAL, Sample};
+use crate::check::stability::Leadership;
+use crate::check::{departures, disk_usage};
+use crate::client::{Client, Recorder};
+use crate::plan::Plan;
+use crate::workload::SharedClientState;
+use crate::workload::application::Application;
+
+/// The applications of a run and the samples so far. It is empty unless the plan asks for them.
+pub(super) struct ServiceMonitor {
+    /// For each node, an application that uses only that node.
+    on_one_node: Vec<Rc<Application>>,
+    /// For each node, an application that starts there and may use all nodes.
+    on_any_node: Vec<Rc<Application>>,
+    samples: Vec<Sample>,
+}
+
+impl ServiceMonitor {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let nodes = if plan.header.checks_service { plan.nodes() } else { 0 };
+        let applications = |count: u64| {
+            let ids = |first: u64| (first..first + count).map(|at| at % nodes + 1).collect();
+            (0..nodes).map(|first| Rc::new(Application::new(ids(first)))).collect()
+        };
+        Self { on_one_node: applications(1), on_any_node: applications(nodes), samples: Vec::new() }
+    }
+
+    fn applications(&self) -> impl Iterator<Item = &Rc<Application>> {
+        self.on_one_node.iter().chain(&self.on_any_node)
+    }
+
+    /// Returns the tasks for the client host. Their clients are numbered from `first_client`.
+    pub(super) fn tasks(
+        &self,
+        first_client: usize,
+        recorder: &Recorder,
+        shared: &Rc<RefCell<SharedClientState>>,
+    ) -> Vec<impl Future<Output = ()> + use<>> {
+        let task = |(number, application): (usize, &Rc<Application>)| {
+            let client = Client::new(format!("c{number}"), 1, recorder.clone());
+            Rc::clone(application).run(client, Rc::clone(shared))
+        };
+        (first_client..).zip(self.applications()).map(task).collect()
+    }
+
+    pub(super) fn reset_connections_to(&self, node: u64) {
+        self.applications().for_each(|application| application.reset_connection_to(node));
+    }
+}
+
+/// Returns the requests for a starting node, and a task that keeps `is_ready` up to date.
+pub(super) fn readiness_probe(
+    is_ready: &Rc<Cell<Option<bool>>>,
+) -> (HttpRequests, impl Future<Output = ()> + use<>) {
+    let ((requests, monitoring), is_ready) = (HttpRequests::without_server(), Rc::clone(is_ready));
+    is_ready.set(None);
+    let probe = async move {
+        monitoring.wait_for_event_loop().await;
+        loop {
+            is_ready.set(Some(monitoring.is_ready().await));
+            sleep(SAMPLE_INTERVAL).await;
+        }
+    };
+    (requests, probe)
+}
+
+impl World<'_> {
+    /// Takes a sample if one is due.
+    pub(super) fn sample_service(&mut self, now: Duration) {
+        let is_due = self.service.samples.last().is_none_or(|it| now >= it.at + SAMPLE_INTERVAL);
+        if self.plan.header.checks_service && is_due {
+            let nodes = (0..self.nodes.len()).map(|index| self.sample_node(index)).collect();
+            let clients = self.service.on_any_node.iter().map(|it| it.sample()).collect();
+            self.service.samples.push(Sample { at: now, nodes, clients });
+        }
+    }
+
+    /// Runs the checkers of what applications see, if the plan asks for them.
+    pub(super) fn check_service(&self, leaders: &[Leadership]) -> Vec<Violation> {
+        if !self.plan.header.checks_service {
+            return Vec::new();
+        }
+        let observations = self.recorder.observations.borrow();
+        let request_timeout = Duration::from_millis(self.plan.header.request_timeout_ms);
+        let mut violations = service::check(&self.service.samples, request_timeout);
+        violations.extend(departures::check(
+            &observations.log,
+            leaders,
+            &observations.succeeded_at,
+        ));
+        violations
+    }
+
+    fn sample_node(&self, index: usize) -> NodeSample {
+        use FaultEffect::{Delay, DiskFull, HungDisk, Paused, SlowDisk, SlowLookups, Throttled};
+        let node = &self.nodes[index];
+        let effects = || self.faults_of(index).map(|active| &active.effect);
+        let is_running = node.down_until.is_none()
+            && node.is_ready.get().is_some()
+            && !effects().any(|it| matches!(it, Paused(_)));
+        let can_remove_files = is_running
+            && !effects().any(|it| matches!(it, HungDisk(_) | SlowDisk(_) | DiskFull(..)));
+        let files = can_remove_files.then(|| node.image.lock().files());
+        NodeSample {
+            is_ready: node.is_ready.get() == Some(true),
+            is_excused: !is_running
+                || effects().any(FaultEffect::affects_clients)
+                || self.active_faults.iter().any(|active| matches!(active.effect, DiskFull(..))),
+            is_at_most_slow: is_running
+                && !self.damaged.contains_key(&node.id)
+                && effects().all(|it| {
+                    matches!(it, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
+                }),
+            last_write: self.service.on_one_node[index].sample().last_write,
+            excess_files: files.and_then(|it| disk_usage::check(&self.plan.header, node.id, &it)),
+            situation: self.situation_of(index),
+        }
+    }
+
+    fn situation_of(&self, index: usize) -> Option<Situation> {
+        let name = &self.nodes[index].name;
+        let situations = self.active_faults.iter().filter_map(|active| match &active.effect {
+            FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
+            FaultEffect::SlowLookups(_) | FaultEffect::FailingLookups(_) => {
+                Some(Situation::SlowLookups)
+            }
+            FaultEffect::SlowDisk(_) if Duration::from_millis(active.ms) >= VERY_SLOW_SYNC => {
+                Some(Situation::SlowSyncs)
+            }
+            FaultEffect::Partition(from, to) | FaultEffect::Held(from, to)
+                if from == name || to == name =>
+            {
+                Some(Situation::CutOffNode)
+            }
+            FaultEffect::Streams(at, ..) if *at == index => Some(Situation::CutOffNode),
+            _ => None,
+        });
+        situations.min()
+    }
+}
