@@ -61,6 +61,7 @@ struct Connection {
 }
 
 /// A simulated client with at most one connection to a node.
+#[allow(clippy::struct_excessive_bools)] // the flags are chosen independently
 pub struct Client {
     name: String,
     node: u64,
@@ -73,9 +74,8 @@ pub struct Client {
     pub reads_slowly: bool,
     /// Whether the client keeps its connection after an `UNKNOWN` error, as most real clients do.
     pub stays_after_unknown: bool,
-    /// How long the client waits for replies that do not need the cluster.
-    handshake_timeout: Duration,
-    reply_timeout: Duration,
+    /// Whether the client gives up on a node that is slow to reply, or that rejects `PING`.
+    has_timeouts: bool,
     recorder: Recorder,
 }
 
@@ -90,17 +90,19 @@ impl Client {
             resp3: false,
             reads_slowly: false,
             stays_after_unknown: false,
-            handshake_timeout: CONNECT_TIMEOUT,
-            reply_timeout: REPLY_TIMEOUT,
+            has_timeouts: true,
             recorder,
         }
     }
 
-    /// Makes the client keep its connection until the node closes it, whatever the replies are and
-    /// however long they take.
+    /// Makes the client keep its connection after errors, and however long the replies take.
     #[must_use]
     pub fn without_timeouts(self) -> Self {
-        Self { handshake_timeout: NEVER, reply_timeout: NEVER, stays_after_unknown: true, ..self }
+        Self { has_timeouts: false, ..self }
+    }
+
+    fn limit(&self, usual: Duration) -> Duration {
+        if self.has_timeouts { usual } else { NEVER }
     }
 
     /// Returns the id of the node that this client uses.
@@ -143,7 +145,7 @@ impl Client {
         let Some(mut connection) = connection else {
             return requests.iter().map(|_| Outcome::NotApplied("no connection".into())).collect();
         };
-        let until = Instant::now() + self.reply_timeout;
+        let until = Instant::now() + self.limit(REPLY_TIMEOUT);
         connection.reads_slowly = self.reads_slowly;
         let mut bytes = Vec::new();
         requests.iter().for_each(|request| encode(&mut bytes, request));
@@ -172,7 +174,8 @@ impl Client {
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
         if is_connected
             && (is_known
-                || self.stays_after_unknown && connection.is_open(self.handshake_timeout).await)
+                || !self.has_timeouts
+                || self.stays_after_unknown && connection.is_open().await)
         {
             self.connection = Some(connection);
         }
@@ -324,7 +327,7 @@ impl Client {
         request: &Request,
         messages: &mut Vec<Value>,
     ) -> Outcome {
-        let until = Instant::now() + self.reply_timeout;
+        let until = Instant::now() + self.limit(REPLY_TIMEOUT);
         let mut bytes = Vec::new();
         encode(&mut bytes, request);
         let op_index = self.invoke(connection.id, request);
@@ -406,11 +409,15 @@ impl Client {
             let id = connection.read_value().await?;
             io::Result::Ok((id, connection.read_value().await?))
         };
-        let (Value::Int(client), Value::Simple(_)) =
-            timeout(self.handshake_timeout, handshake).await.ok()?.ok()?
+        let (Value::Int(client), pong) =
+            timeout(self.limit(CONNECT_TIMEOUT), handshake).await.ok()?.ok()?
         else {
             return None;
         };
+        let may_stay = !self.has_timeouts && !pong.is_error("LOADING");
+        if !matches!(pong, Value::Simple(_)) && !may_stay {
+            return None;
+        }
         let incarnation = self.recorder.observations.borrow().incarnation_of(self.node);
         connection.id = ConnectionId { node: self.node, incarnation, client: client as u64 };
         Some(connection)
@@ -424,12 +431,12 @@ impl Connection {
     }
 
     /// Returns whether the node still answers on this connection.
-    async fn is_open(&mut self, limit: Duration) -> bool {
+    async fn is_open(&mut self) -> bool {
         let exchange = async {
             self.stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
             self.read_value().await
         };
-        matches!(timeout(limit, exchange).await, Ok(Ok(Value::Simple(_))))
+        matches!(timeout(CONNECT_TIMEOUT, exchange).await, Ok(Ok(Value::Simple(_))))
     }
 
     /// Enables `CLIENT TRACKING` with the given mode. Returns whether the node accepted it.

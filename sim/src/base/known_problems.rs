@@ -1,4 +1,4 @@
-//! The simulator's rows in `docs/known-problems.md`. A row `simulator/CHECKER/SCENARIO` excuses the
+//! The simulator's rows in `docs/known-problems.md`. A row `simulator/CHECKER/SCENARIO` covers the
 //! violations that one checker finds in one situation. `sim/tests/sim/seeds.rs` fails if that
 //! scenario no longer shows the problem.
 
@@ -6,15 +6,14 @@ use std::fmt;
 
 const PAGE: &str = include_str!("../../../docs/known-problems.md");
 
-/// The circumstances of a violation, which tell a known problem from a new one. If several apply,
-/// the first one counts.
+/// The circumstances of a violation, which tell a known problem from a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Situation {
     /// A disk completes no sync.
     HungDisk,
     /// Name lookups are slow or fail.
     SlowLookups,
-    /// Syncs are slow on all nodes.
+    /// Syncs take about a second.
     SlowSyncs,
     /// The links between the node and its peers are cut or impaired.
     CutOffNode,

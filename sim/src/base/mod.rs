@@ -16,25 +16,27 @@ pub struct Violation {
     pub check: &'static str,
     /// A human-readable description.
     pub text: String,
-    /// The situation in which it occurred, if the checker can tell.
-    pub situation: Option<Situation>,
+    /// The situations in which it occurred, if the checker can tell.
+    pub situations: Vec<Situation>,
 }
 
 impl Violation {
     /// Creates a violation found by the checker named `check`.
     pub fn new(check: &'static str, text: impl Into<String>) -> Self {
-        Self { check, text: text.into(), situation: None }
+        Self { check, text: text.into(), situations: Vec::new() }
     }
 
-    /// Sets the situation in which the violation occurred.
+    /// Sets the situations in which the violation occurred.
     #[must_use]
-    pub fn during(self, situation: Option<Situation>) -> Self {
-        Self { situation, ..self }
+    pub fn during(self, situations: impl IntoIterator<Item = Situation>) -> Self {
+        Self { situations: situations.into_iter().collect(), ..self }
     }
 
     /// Returns the known problem that this violation is an instance of.
     pub fn known_problem(&self) -> Option<KnownProblem> {
-        let problem = KnownProblem { check: self.check, scenario: self.situation?.scenario() };
-        known_problems::all().find(|known| *known == problem)
+        known_problems::all().find(|known| {
+            known.check == self.check
+                && self.situations.iter().any(|it| it.scenario() == known.scenario)
+        })
     }
 }

@@ -48,7 +48,7 @@ pub fn check(
                 continue;
             };
             let text = format!("{} was served at entry {index}, but {reason}", waiter.readable());
-            violations.push(Violation::new("departures", text).during(Some(situation)));
+            violations.push(Violation::new("departures", text).during([situation]));
         }
     }
     violations

@@ -39,25 +39,27 @@ pub fn check_undo(
     let now_ms = after_undo.last_stamp().wall_ms();
     let has_evicted = after_undo.statistics().evicted_keys > before_undo.statistics().evicted_keys;
     let (mut expected, actual) = (contents(before_flush, now_ms), contents(after_undo, now_ms));
-    let is_memory_short = after_undo
-        .memory_limit()
-        .is_some_and(|limit| before_flush.used_bytes() + before_undo.used_bytes() > limit);
-    if is_memory_short {
+    // The undo may have left room that is too small for the next key.
+    let is_full = after_undo.memory_limit().is_some_and(|it| after_undo.used_bytes() > it / 4 * 3);
+    if is_full {
         expected.retain(|key, _| actual.contains_key(key));
     }
     expected.extend(contents(before_undo, now_ms));
     compare("undo", &expected, &actual, has_evicted)
 }
 
-/// Reports a wrong key before a missing one, because eviction explains only the latter.
+/// Reports one difference, preferably one that the eviction of cache entries does not explain.
 fn compare(
     check: &'static str,
     expected: &Items,
     actual: &Items,
     has_evicted: bool,
 ) -> Option<Violation> {
-    let mut keys = actual.keys().chain(expected.keys());
-    let key = keys.find(|key| expected.get(*key) != actual.get(*key))?;
+    let is_evicted = |key: &&Vec<u8>| {
+        has_evicted && !actual.contains_key(*key) && expected[*key].deadline.is_some()
+    };
+    let keys = actual.keys().chain(expected.keys());
+    let key = keys.filter(|key| expected.get(*key) != actual.get(*key)).min_by_key(is_evicted)?;
     let [expected_item, actual_item] = [expected, actual].map(|items| match items.get(key) {
         Some(Item { value, deadline: Some(ms) }) => format!("{} until {ms}", readable(value)),
         Some(Item { value, deadline: None }) => readable(value),
@@ -65,8 +67,7 @@ fn compare(
     });
     let text =
         format!("after the restore, {} is {actual_item} and not {expected_item}", readable(key));
-    let is_evicted = has_evicted && !actual.contains_key(key);
-    Some(Violation::new(check, text).during(is_evicted.then_some(Situation::FullRestore)))
+    Some(Violation::new(check, text).during(is_evicted(&key).then_some(Situation::FullRestore)))
 }
 
 /// Returns the keys that are still alive at the Unix time `now_ms`. Their deadlines are in Unix time
@@ -104,12 +105,13 @@ mod tests {
     #[test]
     fn eviction_explains_only_missing_keys() {
         let items = |pairs: &[(&str, &str)]| -> Items {
-            let item = |value: &str| Item { value: value.into(), deadline: None };
+            let item = |value: &str| Item { value: value.into(), deadline: Some(1) };
             pairs.iter().map(|&(key, value)| (key.into(), item(value))).collect()
         };
         let expected = [("a", "1"), ("b", "2")];
         let situation = |actual: &[(&str, &str)], has_evicted| {
-            compare("undo", &items(&expected), &items(actual), has_evicted).map(|it| it.situation)
+            compare("undo", &items(&expected), &items(actual), has_evicted)
+                .map(|mut it| it.situations.pop())
         };
         assert_eq!(situation(&expected, true), None);
         assert_eq!(situation(&[("b", "2")], true), Some(Some(Situation::FullRestore)));

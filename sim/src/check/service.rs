@@ -8,6 +8,7 @@
 //! Whether a node serves is observed and not derived from the faults: each node has a client that
 //! keeps writing to it (`workload/application.rs`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::Violation;
@@ -39,16 +40,16 @@ pub struct NodeSample {
     /// Whether `/readyz` succeeds.
     pub is_ready: bool,
     /// Whether the node can do nothing for its clients, because it is not running, they cannot
-    /// reach it, or a disk is full.
-    pub is_excused: bool,
+    /// reach it, a disk is full, or most disks are very slow.
+    pub is_exempt: bool,
     /// Whether the node is running, and its faults only slow it down.
     pub is_at_most_slow: bool,
     /// When the node last completed a write.
     pub last_write: Duration,
     /// The violation of the limits on disk usage, if the node is able to remove files.
     pub excess_files: Option<Violation>,
-    /// The fault that is most likely to keep the node from serving.
-    pub situation: Option<Situation>,
+    /// The faults that may keep the node from serving.
+    pub situations: BTreeSet<Situation>,
 }
 
 /// One client at one point in time.
@@ -89,11 +90,11 @@ pub fn check(samples: &[Sample], request_timeout: Duration) -> Vec<Violation> {
 fn check_readiness(samples: &[Sample], index: usize) -> impl Iterator<Item = Violation> {
     let last_write = move |sample: &Sample| {
         let node = &sample.nodes[index];
-        (node.is_ready && !node.is_excused).then_some(node.last_write)
+        (node.is_ready && !node.is_exempt).then_some(node.last_write)
     };
     periods(samples, REACTION_TIME, last_write).map(move |period| {
         let text = format!("n{} was ready, but completed no write {}", index + 1, span(period));
-        Violation::new("readiness", text).during(middle(period).nodes[index].situation)
+        Violation::new("readiness", text).during(situations(period, |it| &it.nodes[index]))
     })
 }
 
@@ -104,13 +105,13 @@ fn check_client(
 ) -> impl Iterator<Item = Violation> {
     let last_write = move |sample: &Sample| {
         let majority_serves = sample.has_majority(|node| sample.at < node.last_write + SERVING_FOR);
-        (majority_serves && !sample.node_of(client).is_excused)
+        (majority_serves && !sample.node_of(client).is_exempt)
             .then_some(sample.clients[client].last_write)
     };
     periods(samples, limit, last_write).map(move |period| {
-        let (node, span) = (middle(period).clients[client].node, span(period));
+        let (node, span) = (period[period.len() / 2].clients[client].node, span(period));
         let text = format!("a majority served, but a client of n{node} completed no write {span}");
-        Violation::new("client-progress", text).during(middle(period).node_of(client).situation)
+        Violation::new("client-progress", text).during(situations(period, |it| it.node_of(client)))
     })
 }
 
@@ -121,8 +122,8 @@ fn check_outages(samples: &[Sample]) -> impl Iterator<Item = Violation> {
     };
     periods(samples, OUTAGE_MAX, last_write).map(|period| {
         let text = format!("a majority was at most slow, but completed no write {}", span(period));
-        let majority = middle(period).nodes.iter().filter(|node| node.is_at_most_slow);
-        Violation::new("outage", text).during(majority.filter_map(|node| node.situation).min())
+        let of_node = |index: usize| situations(period, move |it| &it.nodes[index]);
+        Violation::new("outage", text).during((0..period[0].nodes.len()).flat_map(of_node))
     })
 }
 
@@ -137,8 +138,10 @@ fn periods<T: PartialEq>(
         .filter(move |period| matches!(period, [first, .., last] if last.at > first.at + limit))
 }
 
-fn middle(period: &[Sample]) -> &Sample {
-    &period[period.len() / 2]
+/// Returns the situations that a node was in for most of the period.
+fn situations(period: &[Sample], node: impl Fn(&Sample) -> &NodeSample) -> BTreeSet<Situation> {
+    let all = || period.iter().flat_map(|sample| node(sample).situations.iter().copied());
+    all().filter(|one| all().filter(|other| other == one).count() * 2 > period.len()).collect()
 }
 
 fn span(period: &[Sample]) -> String {
@@ -183,10 +186,10 @@ mod tests {
 
     #[test]
     fn client_must_progress_if_a_majority_serves_and_its_node_can_close_the_connection() {
-        let stalled = |seconds, stopped: usize, is_excused| {
+        let stalled = |seconds, stopped: usize, is_exempt| {
             found(seconds, |sample| {
                 sample.clients[0].last_write = Duration::ZERO;
-                sample.nodes[0].is_excused = is_excused;
+                sample.nodes[0].is_exempt = is_exempt;
                 stop_serving(&mut sample.nodes[..stopped]);
             })
         };
@@ -205,6 +208,15 @@ mod tests {
         };
         assert_eq!(outage(21, 1), ["outage"]);
         assert!(outage(20, 1).is_empty() && outage(21, 2).is_empty());
+    }
+
+    #[test]
+    fn short_fault_does_not_explain_a_long_failure() {
+        let mut period =
+            vec![Sample { nodes: vec![NodeSample::default()], ..Sample::default() }; 3];
+        period[0].nodes[0].situations = [Situation::CutOffNode].into();
+        period[1].nodes[0].situations = [Situation::CutOffNode, Situation::HungDisk].into();
+        assert_eq!(situations(&period, |it| &it.nodes[0]), [Situation::CutOffNode].into());
     }
 
     #[test]

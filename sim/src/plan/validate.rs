@@ -38,6 +38,11 @@ pub enum PlanError {
     /// All nodes are spares.
     #[error("`spares` leaves no node to form the cluster")]
     OnlySpares,
+    /// The checkers of what applications see do not support the plan.
+    #[error(
+        "`checks_service` and `backup_ms` need a fixed membership, and workloads that the model supports"
+    )]
+    UncheckableService,
     /// Two faults have the same number.
     #[error(
         "two faults have the same number; numbers must be unique because they select each fault's \
@@ -65,6 +70,14 @@ pub(super) fn check(plan: &Plan) -> Result<(), PlanError> {
     }
     if plan.header.spares >= nodes {
         return Err(PlanError::OnlySpares);
+    }
+    let header = &plan.header;
+    let changes_members = header.spares > 0
+        || plan.faults.iter().any(|it| matches!(it.fault, Fault::ChangeMembership { .. }));
+    if (header.checks_service || header.backup_ms.is_some())
+        && (changes_members || !header.mix.is_modeled())
+    {
+        return Err(PlanError::UncheckableService);
     }
     let numbers: BTreeSet<u32> = plan.faults.iter().map(|planned| planned.number).collect();
     if numbers.len() < plan.faults.len() {
@@ -94,6 +107,9 @@ fn invalid_reason(planned: &PlannedFault, plan: &Plan) -> Option<String> {
     }
     if let Some(unknown_id) = referenced_nodes(planned).find(|id| !is_node(*id, nodes)) {
         return Some(format!("node {unknown_id} does not exist; the plan has {nodes} nodes"));
+    }
+    if matches!(planned.fault, Fault::Throttle { ms: 100.., .. }) {
+        return Some("the node would never run; use `pause` instead".to_owned());
     }
     let has_cause = matches!(
         planned.when,

@@ -113,8 +113,8 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: Situation::SlowLookups.scenario(),
-        description: "nodes restart while name lookups are slow",
-        plan: |seed| Degradation::SlowLookups.plan(seed),
+        description: "nodes reconnect while name lookups are slow or fail",
+        plan: production::lookups,
     },
     Scenario {
         name: Situation::SlowSyncs.scenario(),

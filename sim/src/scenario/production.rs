@@ -6,7 +6,8 @@ use super::builder::{FORMED_MS, PlanBuilder, cut};
 use super::swarm;
 use crate::base::rng::SimRng;
 use crate::check::service::OUTAGE_MAX;
-use crate::plan::{CutDirection, Fault, Plan, PlanHeader, Target, WorkloadKind};
+use crate::plan::{CutDirection, Fault, Impairment, Plan, PlanHeader, Target, WorkloadKind};
+use crate::ports::net::StreamScope;
 use crate::workload::cache::LARGE_MAXMEMORY;
 
 /// A memory limit that leaves three quarters of `LARGE_MAXMEMORY` for data.
@@ -41,7 +42,7 @@ impl Degradation {
         plan
     }
 
-    /// Adds the faults, and postpones healing until `check/service.rs` can judge their effects.
+    /// Adds the faults, and postpones healing until `check/service.rs` can detect their effects.
     fn add_to(self, plan: &mut Plan, rng: &mut SimRng) {
         // A late start leaves some time in which no other fault interferes.
         let at = rng.between(FORMED_MS, plan.header.heal_ms);
@@ -67,14 +68,16 @@ impl Degradation {
             _ => 10_000,
         };
         faults.into_iter().for_each(|fault| plan.add_fault(at, duration_ms, fault));
-        // The other degradations matter most when nodes connect and elect a leader.
-        if !matches!(self, Self::HungDisk | Self::CutOffNode) {
-            let restart = if rng.chance(50) {
-                Fault::Kill { node: Target::Leader }
-            } else {
-                Fault::PowerCutAll
-            };
-            plan.add_fault(at + rng.between(500, 3000), rng.between(100, 3000), restart);
+        // Most degradations matter only when nodes connect or elect a leader.
+        let (later, downtime_ms) = (at + rng.between(500, 3000), rng.between(100, 3000));
+        match self {
+            Self::HungDisk | Self::CutOffNode => {}
+            Self::FailingLookups => {
+                let (scope, impairment) = (StreamScope::Peers, Impairment::Reset(100));
+                plan.add_fault(at, 300, Fault::Streams { node, scope, impairment });
+            }
+            _ if rng.chance(50) => plan.add_fault(later, downtime_ms, Fault::PowerCutAll),
+            _ => plan.add_fault(later, downtime_ms, Fault::Kill { node: Target::Leader }),
         }
         plan.header.heal_ms = plan.header.heal_ms.max(at + duration_ms + 1);
         plan.header.request_timeout_ms = 5000; // longer than a write takes on slow disks
@@ -101,9 +104,17 @@ pub(super) fn swarm(seed: u64) -> Plan {
     }
     // The faults of abandoned nodes would be over before a postponed healing.
     if has_faults && plan.header.abandoned.is_empty() && rng.chance(45) {
+        if rng.chance(50) {
+            plan.faults.truncate(3); // a restart ends most effects of a degradation
+        }
         rng.pick(&Degradation::ALL).add_to(&mut plan, &mut rng);
     }
     plan
+}
+
+/// Returns a plan in which name lookups fail on one node, or are slow on all.
+pub(super) fn lookups(seed: u64) -> Plan {
+    [Degradation::FailingLookups, Degradation::SlowLookups][seed as usize % 2].plan(seed)
 }
 
 /// Returns a plan without faults in which a full cache is backed up.

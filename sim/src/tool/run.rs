@@ -110,8 +110,8 @@ pub(super) struct SweepTotals {
     events: u64,
     fault_counts: FaultCounts,
     marks: MarkCoverage,
-    /// The number of runs in which each known problem occurred.
-    known_problems: BTreeMap<String, u64>,
+    /// For each known problem, the number of runs that had it and the options for the first one.
+    known_problems: BTreeMap<String, (u64, String)>,
     failed: Vec<(Plan, RunOutcome)>,
 }
 
@@ -126,7 +126,8 @@ impl SweepTotals {
         self.fault_counts.add(&outcome.fault_counts);
         self.marks.add(&outcome);
         for name in &outcome.known_problems {
-            *self.known_problems.entry(name.clone()).or_default() += 1;
+            let options = format!("--scenario {} --seed {}", outcome.scenario, outcome.seed);
+            self.known_problems.entry(name.clone()).or_insert((0, options)).0 += 1;
         }
         if !outcome.passed() {
             self.failed.push((plan.clone(), outcome));
@@ -152,8 +153,8 @@ impl SweepTotals {
             self.events
         );
         outputln!("{}", self.fault_counts.summary());
-        for (name, runs) in &self.known_problems {
-            outputln!("known problem {name}: {runs} of {} seeds", self.seeds);
+        for (name, (runs, options)) in &self.known_problems {
+            outputln!("known problem {name}: {runs} of {} seeds, such as {options}", self.seeds);
         }
         for (plan, outcome) in &self.failed {
             outputln!("{}: {}", outcome.failure_message(), replay_command(plan, bug));

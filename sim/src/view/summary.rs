@@ -54,6 +54,12 @@ const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("rejections", "a node rejected a request that it should have served"),
     ("sessions", "the sessions of an unreachable node did not expire in time"),
     ("discovery", "a client was sent to the wrong node"),
+    ("client-progress", "a client completed no write while a majority served"),
+    ("readiness", "a node that completed no write reported that it was ready"),
+    ("outage", "a cluster that was only slow completed no write"),
+    ("departures", "a job or a lock went to a client that was gone"),
+    ("backup", "a restored node differs from its backup"),
+    ("undo", "undoing a flush lost a later write, or left out a key"),
     ("disk-usage", "a node used more disk space than allowed"),
     ("memory", "a node used more memory than allowed"),
 ];
@@ -82,7 +88,8 @@ pub(super) fn header(scene: &Scene<'_>, command: &str) -> String {
         seconds(report.simulated)
     );
     match report.violations.split_first() {
-        None => html += "<h1>All checks passed.</h1>\n",
+        None if report.known_problems.is_empty() => html += "<h1>All checks passed.</h1>\n",
+        None => html += "<h1>Only known problems occurred.</h1>\n",
         Some((first, rest)) => {
             let (check, description) = (escape(first.check), escape(describe_check(first.check)));
             html.extend(["<h1><b>", &check, "</b>: ", &description, ".</h1>\n"]);

@@ -48,8 +48,8 @@ mod restore;
 mod service;
 mod stops;
 
-/// With syncs of at least this length, a few of them exceed the usual time limits of a node.
-const VERY_SLOW_SYNC: Duration = Duration::from_millis(500);
+/// A few syncs or name lookups of this length exceed the usual time limits of a node.
+const LONG_DELAY: Duration = Duration::from_millis(500);
 
 /// The full result of a run.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Restores a backup of a finished run on a new node with the same settings. That node is then
 //! flushed and gets new writes, and the flush is undone. The steps use the code of `steadfast
-//! backup` and `steadfast restore`, and `check/restore.rs` judges the results.
+//! backup` and `steadfast restore`, and `check/restore.rs` verifies the results.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
     let mut target = Plan { header: plan.header.clone(), faults: Vec::new() };
     let skew_ms = source.last_stamp().wall_ms() as i64 - EPOCH_MS as i64;
     target.header.clocks = vec![ClockPlan { skew_ms, drift_ppm: 0 }];
-    (target.header.spares, target.header.latency_ms) = (0, 1);
+    target.header.latency_ms = 1;
     let recorder = Recorder::default();
     let mut world = World::new(&target, &recorder, None, |id, plan| Config {
         persistence: Persistence::default().with_history(UNLIMITED_HISTORY),

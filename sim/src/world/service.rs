@@ -1,6 +1,7 @@
 //! Runs applications and readiness probes, and takes the samples for `check/service.rs`.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use steadfast_server::http::HttpRequests;
 use tokio::time::sleep;
 
 use super::active_faults::FaultEffect;
-use super::{VERY_SLOW_SYNC, World};
+use super::{LONG_DELAY, World};
 use crate::base::Violation;
 use crate::base::known_problems::Situation;
 use crate::check::service::{self, NodeSample, SAMPLE_INTERVAL, Sample};
@@ -114,9 +115,12 @@ impl World<'_> {
         let can_remove_files = is_running
             && !effects().any(|it| matches!(it, HungDisk(_) | SlowDisk(_) | DiskFull(..)));
         let files = can_remove_files.then(|| node.image.lock().files());
+        let slow_disks =
+            self.nodes.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
         NodeSample {
             is_ready: node.is_ready.get() == Some(true),
-            is_excused: !is_running
+            is_exempt: !is_running
+                || slow_disks.count() * 2 > self.nodes.len()
                 || effects().any(FaultEffect::affects_clients)
                 || self.active_faults.iter().any(|active| matches!(active.effect, DiskFull(..))),
             is_at_most_slow: is_running
@@ -126,18 +130,20 @@ impl World<'_> {
                 }),
             last_write: self.service.on_one_node[index].sample().last_write,
             excess_files: files.and_then(|it| disk_usage::check(&self.plan.header, node.id, &it)),
-            situation: self.situation_of(index),
+            situations: self.situations_of(index),
         }
     }
 
-    fn situation_of(&self, index: usize) -> Option<Situation> {
+    /// The disks and lookups of other nodes count too, because this node may depend on them.
+    fn situations_of(&self, index: usize) -> BTreeSet<Situation> {
         let name = &self.nodes[index].name;
         let situations = self.active_faults.iter().filter_map(|active| match &active.effect {
             FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
-            FaultEffect::SlowLookups(_) | FaultEffect::FailingLookups(_) => {
+            FaultEffect::FailingLookups(_) => Some(Situation::SlowLookups),
+            FaultEffect::SlowLookups(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {
                 Some(Situation::SlowLookups)
             }
-            FaultEffect::SlowDisk(_) if Duration::from_millis(active.ms) >= VERY_SLOW_SYNC => {
+            FaultEffect::SlowDisk(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {
                 Some(Situation::SlowSyncs)
             }
             FaultEffect::Partition(from, to) | FaultEffect::Held(from, to)
@@ -148,6 +154,6 @@ impl World<'_> {
             FaultEffect::Streams(at, ..) if *at == index => Some(Situation::CutOffNode),
             _ => None,
         });
-        situations.min()
+        situations.collect()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::expected_exits::{self, RecentDiskError};
-use super::{NodeHandle, VERY_SLOW_SYNC, World};
+use super::{LONG_DELAY, NodeHandle, World};
 use crate::base::Violation;
 use crate::base::fault_counts;
 use crate::ports::disk::IoEvent;
@@ -58,7 +58,7 @@ impl NodeHandle {
     /// Returns whether the process cannot exit in time, because it is paused or waits for its disk.
     fn is_delayed(&self) -> bool {
         let disk = self.image.lock().faults;
-        self.switch.is_paused() || disk.hangs || disk.sync_delay >= VERY_SLOW_SYNC
+        self.switch.is_paused() || disk.hangs || disk.sync_delay >= LONG_DELAY
     }
 }
 

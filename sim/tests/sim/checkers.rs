@@ -677,9 +677,9 @@ fn job_for_a_closed_connection_is_detected() {
         for (sequence, batch) in (2..).zip(batches) {
             log.append(&entry::encode_proposal(1, 1, sequence, BatchPart::Whole, batch));
         }
-        departures::check(&log.records, &[], &BTreeMap::new()).pop().map(|it| it.situation)
+        departures::check(&log.records, &[], &BTreeMap::new()).pop().map(|it| it.situations)
     };
-    assert_eq!(found(&[&[&push[..], &close].concat()]), Some(Some(Situation::ClosedConnections)));
+    assert_eq!(found(&[&[&push[..], &close].concat()]), Some(vec![Situation::ClosedConnections]));
     assert_eq!(found(&[&[&close[..], &push].concat()]), None);
     assert_eq!(found(&[&push, &close]), None, "the end was not known yet");
 }
@@ -694,8 +694,8 @@ fn lock_for_a_client_of_an_earlier_process_is_detected() {
         log.append(&entry::encode_register(2, 1, ""));
         log.records.last_entry().expect("the log has entries").get_mut().term = term;
         let restarts = BTreeMap::from([((1, 1), Duration::ZERO)]);
-        departures::check(&log.records, &[], &restarts).pop().map(|it| it.situation)
+        departures::check(&log.records, &[], &restarts).pop().map(|it| it.situations)
     };
     assert_eq!(found(1), None, "the entry is from before the restart");
-    assert_eq!(found(2), Some(Some(Situation::StoppedNodes)));
+    assert_eq!(found(2), Some(vec![Situation::StoppedNodes]));
 }
