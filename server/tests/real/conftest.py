@@ -11,8 +11,10 @@ pytest.register_assert_rewrite("harness")  # only affects modules that are impor
 
 from harness import isolation
 from harness.clients import Clients
+from harness.docker import build_image, docker_engine
 from harness.namespaces import Network
 from harness.nodes import Cluster, Node, RedisServer
+from harness.pages import ROOT
 from harness.processes import Processes
 from harness.proxy import Proxy
 
@@ -203,3 +205,31 @@ def no_system_certificates():
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("SSL_CERT_FILE", os.devnull)
         yield
+
+
+@pytest.fixture(scope="module")
+def tools():
+    """The directory into which .ci/install puts programs."""
+    directory = Path(os.environ.get("STEADFAST_TOOLS", ROOT / "target/tools")).resolve()
+    if not (directory / "docker").is_dir() or not (directory / "docker-compose").is_dir():
+        pytest.fail("this test needs Docker: run `.ci/install containers`")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def engine(require, tools):
+    """Runs a Docker Engine with the Compose plugin. Returns its `Processes`, so that failure reports include the daemon's log."""
+    require("ip", "redis-cli", root=True)
+    # pytest's temporary directories are too deep for the engine's Unix sockets.
+    with Processes() as started, docker_engine(started, tools / "docker"), pytest.MonkeyPatch.context() as environment:
+        plugins = started.directory / "client/cli-plugins"
+        plugins.mkdir(parents=True)
+        shutil.copy(tools / "docker-compose/bin/docker-compose", plugins)
+        environment.setenv("DOCKER_CONFIG", str(plugins.parent))
+        yield started
+
+
+@pytest.fixture(scope="module")
+def image(engine, binary):
+    """Builds the image `steadfast` with the executable under test."""
+    build_image(binary, engine.directory)

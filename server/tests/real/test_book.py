@@ -12,17 +12,15 @@ import re
 import shlex
 import subprocess
 import sys
-import textwrap
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[3]
+from harness.pages import ROOT, code_blocks
+
 TUTORIAL = "docs/getting-started.md"
 GUIDES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/guides/*.md"))
 # These guides need other libraries, so test_ai_guides.py runs them.
 AI_GUIDES = ["docs/guides/agent-checkpoints.md", "docs/guides/semantic-cache.md"]
-FENCED_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 
 # An `sh` block that begins with one of these programs needs a toolchain or a network, and is not run.
 EXCLUDED_PROGRAMS = ("cargo", "docker", "git", "pip")
@@ -32,9 +30,7 @@ EXCLUDED_BLOCKS = {"README.md": 2, TUTORIAL: 1}
 
 def extract_steps(page):
     """Returns the shell code and the expected output of each runnable block. The output is None if it is not compared."""
-    text = (ROOT / page).read_text()
-    blocks = [(language, textwrap.dedent(code)) for _, language, code in FENCED_BLOCK.findall(text)]
-    assert text.count("```") == 2 * len(blocks), "a code fence was not recognized"
+    blocks = code_blocks((ROOT / page).read_text())
     steps, excluded = [], 0
     for (language, code), (next_language, next_code) in zip(blocks, [*blocks[1:], (None, None)]):
         if language == "sh" and code.split()[0] in EXCLUDED_PROGRAMS:

@@ -8,7 +8,6 @@ import json
 import os
 import pty
 import re
-import shutil
 import subprocess
 import textwrap
 import threading
@@ -20,26 +19,15 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness.docker import create_image, docker_engine, remove_all_but_images, shell
+from harness.docker import copy_workspace, remove_all_but_images, shell
 from harness.isolation import CLIENT_PORT
 from harness.plain_client import connect
-from harness.processes import Processes, wait_until
+from harness.processes import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.containers, pytest.mark.timeout(600)]
 
-WORKSPACE = Path(__file__).resolve().parents[3]
 IMAGE_BYTES_MAX = 30_000_000
 CONTAINER, VOLUME = "ai-launchpad_redis_1", "ai-launchpad_redis_data"
-
-# Like cargo, the stub fails if the manifest of a workspace member is missing. It then copies the executable under test.
-CARGO_STUB = """\
-#!/bin/sh
-set -ex
-[ "$*" = "static -p steadfast" ]
-for member in {members}; do [ -f $member/Cargo.toml ]; done
-mkdir -p $CARGO_TARGET_DIR/host/dist
-cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
-"""
 
 # The commands and YAML fragments of the users' document, and the upgrade procedure of docs/upgrades.md.
 PING = "redis-cli -h localhost -p 6379 ping"
@@ -74,50 +62,6 @@ UPGRADE = """\
 export COMPOSE_PROJECT_NAME=ai-launchpad COMPOSE_FILE=docker-compose.cluster.yml
 for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node; done
 """
-
-
-@pytest.fixture(scope="module")
-def tools():
-    """The directory into which .ci/install puts programs."""
-    directory = Path(os.environ.get("STEADFAST_TOOLS", WORKSPACE / "target/tools")).resolve()
-    if not (directory / "docker").is_dir() or not (directory / "docker-compose").is_dir():
-        pytest.fail("this test needs Docker: run `.ci/install containers`")
-    return directory
-
-
-@pytest.fixture(scope="module")
-def engine(require, tools):
-    """Runs a Docker Engine with the Compose plugin. Returns its `Processes`, so that failure reports include the daemon's log."""
-    require("ip", "redis-cli", root=True)
-    # pytest's temporary directories are too deep for the engine's Unix sockets.
-    with Processes() as started, docker_engine(started, tools / "docker"), pytest.MonkeyPatch.context() as environment:
-        plugins = started.directory / "client/cli-plugins"
-        plugins.mkdir(parents=True)
-        shutil.copy(tools / "docker-compose/bin/docker-compose", plugins)
-        environment.setenv("DOCKER_CONFIG", str(plugins.parent))
-        yield started
-
-
-def copy_workspace(parent):
-    ignored = shutil.ignore_patterns("target", ".git", "artifacts", "corpus", "__pycache__")
-    return shutil.copytree(WORKSPACE, parent / "ai-launchpad", ignore=ignored)
-
-
-@pytest.fixture(scope="module")
-def image(engine, binary):
-    """Builds the image `steadfast` from the Dockerfile. The base image of its build stage has stubs for cargo and apt-get."""
-    base_image = re.search(r"^FROM (\S+) AS build$", (WORKSPACE / "Dockerfile").read_text(), re.MULTILINE)[1]
-    members = tomllib.loads((WORKSPACE / "Cargo.toml").read_text())["workspace"]["members"]
-    files = {
-        "bin/cargo": CARGO_STUB.format(members=" ".join(members)).encode(),
-        "bin/apt-get": b"#!/bin/sh\n",
-        "prebuilt": Path(binary).read_bytes(),
-        "etc/ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_bytes(),
-    }
-    create_image(base_image, files)
-    create_image("alpine")
-    with contextlib.chdir(copy_workspace(engine.directory)):
-        shell("./launchpad.sh build-local")
 
 
 @pytest.fixture(autouse=True)

@@ -5,15 +5,30 @@ Needs Linux, root and `.ci/install containers`."""
 import contextlib
 import io
 import os
+import re
+import shutil
 import subprocess
 import tarfile
+import tomllib
+from pathlib import Path
 
 import pytest
 
 from .isolation import private_host
+from .pages import ROOT
 from .processes import wait_until
 
 BUSYBOX = "/bin/busybox"
+
+# Like cargo, the stub fails if the manifest of a workspace member is missing. It then copies the executable under test.
+CARGO_STUB = """\
+#!/bin/sh
+set -ex
+[ "$*" = "static -p steadfast" ]
+for member in {members}; do [ -f $member/Cargo.toml ]; done
+mkdir -p $CARGO_TARGET_DIR/host/dist
+cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
+"""
 
 
 def shell(command, timeout=300):
@@ -37,6 +52,27 @@ def create_image(name, files=None):
             entry.mode, entry.size = 0o755, len(content)
             tar.addfile(entry, io.BytesIO(content))
     subprocess.run(["docker", "import", "-", name], input=archive.getvalue(), check=True, stdout=subprocess.DEVNULL)
+
+
+def copy_workspace(parent):
+    ignored = shutil.ignore_patterns("target", ".git", "artifacts", "corpus", "__pycache__")
+    return shutil.copytree(ROOT, parent / "ai-launchpad", ignore=ignored)
+
+
+def build_image(binary, directory):
+    """Builds the image `steadfast` from the Dockerfile. The base image of its build stage has stubs for cargo and apt-get."""
+    base_image = re.search(r"^FROM (\S+) AS build$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[1]
+    members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+    files = {
+        "bin/cargo": CARGO_STUB.format(members=" ".join(members)).encode(),
+        "bin/apt-get": b"#!/bin/sh\n",
+        "prebuilt": Path(binary).read_bytes(),
+        "etc/ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_bytes(),
+    }
+    create_image(base_image, files)
+    create_image("alpine")
+    with contextlib.chdir(copy_workspace(directory)):
+        shell("./launchpad.sh build-local")
 
 
 def remove_all_but_images():
