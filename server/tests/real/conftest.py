@@ -17,6 +17,7 @@ from harness.nodes import Cluster, Node, RedisServer
 from harness.pages import ROOT
 from harness.processes import Processes
 from harness.proxy import Proxy
+from production.report import summary
 
 # The client libraries need conflicting versions of redis-py, so there is one virtual environment per file in requirements/.
 # Modules that are not listed here run in "base" only.
@@ -33,6 +34,7 @@ ENVIRONMENTS = {
     "test_kubernetes.py": ["kubernetes"],
     "test_langgraph_failover.py": ["latest"],
     "test_other_libraries.py": ["latest"],
+    "test_production.py": ["latest"],
     "test_python_client.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
     "test_python_package.py": ["latest"],
@@ -48,6 +50,7 @@ def pytest_addoption(parser):
     parser.addoption("--busy-keys", type=int, default=200_000, help="how many keys the test with a slow KEYS command creates")
     parser.addoption("--chaos-minutes", type=float, default=2, help="how long the chaos test injects faults")
     parser.addoption("--chaos-seed", type=int, default=1, help="the seed for the faults, clients and packet loss of the chaos test")
+    parser.addoption("--procedures", default="", help="the production procedures to run, separated by spaces (default: all)")
 
 
 def pytest_configure(config):
@@ -91,6 +94,14 @@ def pytest_runtest_makereport(item):
             if isinstance(fixture, Processes):
                 report.sections.append(("process logs", fixture.log_tails()))
     return report
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Prints the table of the production procedures that have run."""
+    reports = sorted(terminalreporter.getreports("passed") + terminalreporter.getreports("failed"), key=lambda report: report.start)
+    if rows := [row for report in reports for name, row in report.user_properties if name == "production"]:
+        terminalreporter.section("production")
+        terminalreporter.line(summary(rows))
 
 
 @pytest.fixture(scope="session")

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness.docker import copy_workspace, remove_all_but_images, shell
+from harness.docker import copy_workspace, removing_containers, shell
 from harness.isolation import CLIENT_PORT
 from harness.plain_client import connect
 from harness.processes import wait_until
@@ -66,14 +66,10 @@ for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --w
 
 @pytest.fixture(autouse=True)
 def project(image, tmp_path, monkeypatch):
-    """Runs each test in a fresh copy of the workspace. Afterwards, prints the logs of the test's containers and removes them."""
+    """Runs each test in a fresh copy of the workspace."""
     monkeypatch.chdir(copy_workspace(tmp_path))
-    yield
-    try:
-        for container in shell("docker ps --all --quiet").split():
-            print(shell(f"docker logs --tail 30 {container}"))
-    finally:
-        remove_all_but_images()
+    with removing_containers():
+        yield
 
 
 def shell_with_terminal(command):

@@ -48,6 +48,12 @@ class MemoryCgroup:
         return int(dict(line.split() for line in events.splitlines())["oom_kill"])
 
 
+def anonymous_bytes(group):
+    """Returns the memory of a control group without its file cache. `group` is relative to the root of the hierarchy."""
+    root, field = (_V1_ROOT, "rss") if _V1_ROOT.is_dir() else (_V2_ROOT, "anon")
+    return int(dict(line.split() for line in (root / group / "memory.stat").read_text().splitlines())[field])
+
+
 def peak_resident_bytes(pid):
     """Returns the peak resident set size of a running process."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()

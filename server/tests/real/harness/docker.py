@@ -34,7 +34,8 @@ cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
 def shell(command, timeout=300):
     """Runs a shell command, which must succeed, and returns its standard output and standard error."""
     result = subprocess.run(command, shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=timeout, check=False)
-    assert result.returncode == 0, f"`{command}` exited with status {result.returncode}: {result.stdout}"
+    if result.returncode != 0:
+        raise AssertionError(f"`{command}` exited with status {result.returncode}: {result.stdout}")
     return result.stdout.strip()
 
 
@@ -75,11 +76,17 @@ def build_image(binary, directory):
         shell("./launchpad.sh build-local")
 
 
-def remove_all_but_images():
-    """Removes all containers, volumes and user-defined networks."""
-    shell("docker ps --all --quiet | xargs --no-run-if-empty docker rm --force")
-    shell("docker volume ls --quiet | xargs --no-run-if-empty docker volume rm")
-    shell("docker network prune --force")
+@contextlib.contextmanager
+def removing_containers():
+    """On exit, prints the logs of all containers, and removes all containers, volumes and user-defined networks."""
+    try:
+        yield
+        for container in shell("docker ps --all --quiet").split():
+            print(shell(f"docker logs --tail 30 {container}"))
+    finally:
+        shell("docker ps --all --quiet | xargs --no-run-if-empty docker rm --force")
+        shell("docker volume ls --quiet | xargs --no-run-if-empty docker volume rm")
+        shell("docker network prune --force")
 
 
 @contextlib.contextmanager
@@ -92,7 +99,9 @@ def docker_engine(processes, installation):
         environment.setenv("PATH", f"{installation}/usr/bin:{installation}/usr/sbin", prepend=os.pathsep)
         environment.setenv("DOCKER_HOST", f"unix://{directory}/docker.sock")
         paths = ["--data-root", directory / "data", "--exec-root", directory / "run", "--pidfile", directory / "pid"]
-        daemon = processes.start(["dockerd", *paths, "--host", os.environ["DOCKER_HOST"]])
+        # With ndots, the engine itself answers that a stopped container has no address. The private host has no name server to ask.
+        options = ["--dns-opt", "ndots:1", "--exec-opt", "native.cgroupdriver=cgroupfs"]
+        daemon = processes.start(["dockerd", *paths, *options, "--host", os.environ["DOCKER_HOST"]])
 
         def is_ready():
             assert daemon.poll() is None, f"dockerd exited with status {daemon.returncode}:\n{daemon.log.read_text()}"

@@ -13,3 +13,11 @@ def code_blocks(text):
     blocks = [(language, textwrap.dedent(code)) for _, language, code in FENCED_BLOCK.findall(text)]
     assert text.count("```") == 2 * len(blocks), "a code fence was not recognized"
     return blocks
+
+
+def commands(page, heading):
+    """Returns the code blocks between a heading of a page in `docs` and the next heading."""
+    section = re.search(rf"(?ms)^##+ {re.escape(heading)}\n(.*?)(?=^##|\Z)", (ROOT / "docs" / page).read_text())
+    if not section:
+        raise LookupError(f"{page} has no heading {heading!r}")
+    return [code for _, code in code_blocks(section[1])]

@@ -32,20 +32,20 @@ def free_port():
     raise OSError("no port is free between 10000 and 30000")
 
 
-def wait_until(description, condition, timeout=60):
+def wait_until(description, condition, timeout=60, interval=0.02):
     """Polls `condition` and returns its first true result. Raises TimeoutError after `timeout` seconds."""
     deadline = time.monotonic() + timeout
     while not (result := condition()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out after {timeout} s waiting until {description}")
-        time.sleep(0.02)
+        time.sleep(interval)
     return result
 
 
-def answers(port):
-    """Returns whether a server on this loopback port replies to PING with PONG."""
+def answers(port, host="127.0.0.1"):
+    """Returns whether a server on this port replies to PING with PONG."""
     try:
-        with socket.create_connection(("127.0.0.1", port), timeout=2) as connection:
+        with socket.create_connection((host, port), timeout=2) as connection:
             connection.sendall(b"PING\r\n")
             return connection.recv(64).startswith(b"+PONG")
     except OSError:

@@ -1,0 +1,119 @@
+"""The application: the processes of apps/production.py and apps/production.js, on the Compose network and with Docker's name server."""
+
+import itertools
+import json
+import os
+import re
+import time
+
+from harness.docker import shell
+from harness.job_workers import SUITE
+from harness.processes import wait_until
+
+from .deployment import NETWORK, inspect
+
+WEB_CLIENTS = ("redis-py-5", "redis-py-8", "ioredis")
+LOGGED_ERROR_REPLY = re.compile(r"^redis\.exceptions\.(?!Connection|BusyLoading|Timeout).*", re.MULTILINE)
+
+
+def _command_lines(tools):
+    def python(environment, role):
+        return [tools / f"python-{environment}/bin/python", "-m", "apps.production", role]
+
+    return {
+        "redis-py-5": python("base", "web"),
+        "redis-py-8": python("latest", "web"),
+        "ioredis": [tools / "node/bin/node", SUITE / "apps/production.js"],
+        "celery-producer": python("latest", "celery_producer"),
+        "celery": python("latest", "celery_worker"),
+        "rq-producer": python("latest", "rq_producer"),
+        "rq": python("latest", "rq_worker"),
+    }
+
+
+def _join_network(hosts):
+    """Starts an idle container. Returns the start of a command line that runs a program of this machine in that container's network."""
+    container = inspect(shell(f"docker run --detach --network {NETWORK} alpine busybox sleep 1d"))
+    # The PID namespace ends with `unshare`, which also kills the children of a worker.
+    namespaces = ["nsenter", "--net", "--target", container["State"]["Pid"], "unshare", "--mount-proc", "--pid", "--kill-child"]
+    script = 'mount --bind "$0" /etc/resolv.conf && mount --bind "$1" /etc/hosts && shift && "$@"'
+    return [*namespaces, "sh", "-c", script, container["ResolvConfPath"], hosts]
+
+
+class Application:
+    """Runs the processes, and reads what they have recorded."""
+
+    def __init__(self, processes, tools):
+        self._hosts = processes.directory / "hosts"
+        self._processes, self._command_lines, self._prefix = processes, _command_lines(tools), _join_network(self._hosts)
+        self._variables = os.environ | {"PYTHONPATH": str(SUITE), "NODE_PATH": str(tools / "node-packages/node_modules")}
+        self._running, self._exits, self._ids = {}, [], itertools.count()
+
+    def _journal(self, name):
+        return self._processes.directory / f"{name}.journal"
+
+    def _events(self, *names):
+        return [json.loads(line) for name in names for line in self._journal(name).read_text().split("\n")[:-1]]
+
+    def _successes(self, *names):
+        return [event for event in self._events(*names) if "error" not in event]
+
+    def _record_exits(self):
+        for name, process in list(self._running.items()):
+            has_exited, log = process.poll() is not None, process.log.read_text()
+            if has_exited or "Unrecoverable error" in log:  # Celery logs this when it begins to exit, and sometimes hangs afterwards
+                process.kill()
+                replies = LOGGED_ERROR_REPLY.findall(log)
+                self._exits.append({"name": name, "error": replies[-1] if replies else log[-1000:], "is_reply": bool(replies)})
+                del self._running[name]
+
+    def _start_missing(self):
+        self._record_exits()
+        for name in self._command_lines.keys() - self._running.keys():
+            self._journal(name).touch()
+            variables = self._variables | {"JOURNAL": str(self._journal(name)), "CLIENT_ID": f"{name}:{next(self._ids)}"}
+            self._running[name] = self._processes.start([*self._prefix, *self._command_lines[name]], env=variables)
+
+    def start(self, address):
+        """Starts the processes. Their first connections go to the node at `address`, so that a result does not depend on that choice."""
+        self._hosts.write_text(f"{address} redis\n")
+        self.work()
+        self._hosts.write_text("")
+
+    def work(self):
+        """Waits until every process has completed new requests or jobs. Like a supervisor, starts the processes that are not running."""
+        since = time.time()
+
+        def has_worked(name):
+            self._start_missing()
+            # Celery fetches eight jobs ahead, which it can run without a server.
+            return sum(event["start"] > since for event in self._successes(name)) >= 10
+
+        for name in self._command_lines:
+            wait_until(f"{name} works", lambda: has_worked(name), timeout=120, interval=0.5)
+
+    def stop(self):
+        self._record_exits()
+        while self._running:
+            _, process = self._running.popitem()
+            process.kill()
+            process.wait()
+
+    def errors(self):
+        """Returns the exceptions that have reached the application's code.
+
+        Each has the `name` of the process, the `error`, and `is_reply`, which is true for an error reply other than LOADING."""
+        return [event | {"name": name} for name in self._command_lines for event in self._events(name) if "error" in event]
+
+    def exits(self):
+        """Returns the processes that have exited by themselves, with the fields of `errors`."""
+        return list(self._exits)
+
+    def acknowledged(self):
+        """Returns the `id`, `start` and `end` of each successful request of the web clients."""
+        return self._successes(*WEB_CLIENTS)
+
+    def longest_pause(self, until):
+        """Returns the most seconds for which a web client had no successful request."""
+        times = ([*(event["end"] for event in self._successes(name)), until] for name in WEB_CLIENTS)
+        return max(later - earlier for ends in times for earlier, later in itertools.pairwise(ends))

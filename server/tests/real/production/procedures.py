@@ -1,0 +1,197 @@
+"""The documented procedures. Their commands come from the pages; only the names of files, containers and images are replaced.
+
+To add a procedure, write a function that takes a `Run`, and add it to PROCEDURES. Every procedure gets the checks of run.py."""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from harness.docker import shell
+from harness.pages import commands
+
+from .data import check_entries, check_orders, write_batch
+from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, connect, on_host, wait_until_serving
+
+
+@dataclass(frozen=True)
+class Procedure:
+    name: str
+    steps: Callable
+    file: str = ONE_NODE
+    redis_flags: str | None = None
+    """If set, the deployment starts as Redis, with these flags after those of the Compose file."""
+    clients_on: str | None = None
+    """The service to which the application connects at first. The default is the first service."""
+
+
+def _prepare_release(deployment):
+    """Changes every service, so that Compose replaces its container as it does for a new image."""
+    for service in deployment.services():
+        deployment.change(service, labels={"release": "next"})
+
+
+def restart(run):
+    _prepare_release(run.deployment)
+    with run.deployment.expecting_new_containers():
+        on_host(*commands("upgrades.md", "Upgrade a single node"))
+
+
+def rolling_restart(run):
+    _check_health(run.deployment)
+    _prepare_release(run.deployment)
+    with run.deployment.expecting_new_containers():
+        on_host(*commands("upgrades.md", "Upgrade a cluster"))
+
+
+def _check_health(deployment):
+    deployment.in_node(commands("membership.md", "Check cluster health")[0])
+
+
+def _take_backup(deployment):
+    deployment.in_node(commands("backup.md", "Back up over the network")[0])
+
+
+def backup(run):
+    acknowledged = [request["id"] for request in run.application.acknowledged()]
+    _take_backup(run.deployment)
+
+    def check_file():
+        """Loads the file into a node without limits, so that the result does not depend on the procedure `restore`."""
+        container = shell(f"docker run --detach --network {NETWORK} --volume $(pwd):/backup steadfast")
+        wait_until_serving(container)
+        shell(f"docker exec {container} steadfast restore /backup/redis.rdb")
+        client = connect(container)
+        check_orders(client, acknowledged)
+        for check in run.data.checks().values():
+            check(client)
+
+    run.check_afterwards("file", check_file)
+
+
+def restore(run):
+    with run.losing_writes():
+        _take_backup(run.deployment)
+        run.application.stop()  # the page requires this
+        run.deployment.erase()
+    run.deployment.up()
+    (command,) = commands("backup.md", "Restore an RDB file")
+    run.deployment.in_node(command.replace("monday.rdb", "redis.rdb"))
+
+
+def _undo(run, command):
+    client = run.client()
+    client.flushall()
+    run.data.expect_no_locks()
+    later = [key for batch in range(10) for key in write_batch(client, f"later-{batch}")]
+    run.data.expect_eviction(0.7)  # the later writes take the place of older entries
+    run.check_afterwards("later-writes", lambda: check_entries(client, later, share=0.9))
+    on_host(re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast"))
+
+
+def undo(run):
+    _undo(run, commands("guides/undo.md", "Undo a flush")[0])
+
+
+def undo_in_own_container(run):
+    """The page offers this command to give the tool more memory, so only its CPU is limited."""
+    (command,) = commands("guides/undo.md", "If the tool needs too much memory")
+    _undo(run, command.replace("docker run", f"docker run --cpus {CPUS}"))
+
+
+def _start_member(deployment, documented_flags):
+    """Starts a node with the flags of a documented `steadfast server` command and the other flags of the first service."""
+    node_id = re.search(r"--node-id (\d+)", documented_flags)[1]
+    host, definition = f"redis-{node_id}", deployment.definition()
+    definition["command"] = re.sub(r"--(node-id|cluster|dir) \S+", "", definition["command"]).strip() + documented_flags
+    definition |= {"networks": {"backend": {"aliases": ["redis", host]}}}
+    if "--join" in documented_flags:
+        deployment.define(host, definition | {"container_name": host, "ports": [], "volumes": [f"data{node_id}:/data", ".:/backup"]})
+        deployment.compose(f"up --detach {host}")
+    else:
+        deployment.define(deployment.services()[0], definition)
+        deployment.up()
+
+
+def _change_membership(run, heading, voters):
+    """Runs the commands of a section. Its last step, a new `--cluster` list, has no effect before the next restart."""
+    for line in "".join(commands("membership.md", heading)).splitlines():
+        line = re.sub(r"\bdata\d\b", "/data", line).replace("secret.txt", "/backup/secret.txt")
+        if line.startswith("steadfast server"):
+            _start_member(run.deployment, line.removeprefix("steadfast server"))
+        else:
+            run.deployment.in_node(line)
+
+    def check_voters():
+        members = {name: member["votes"] for name, member in run.client().info("raft").items() if name.startswith("raft_member_")}
+        assert members == {f"raft_member_{node_id}": "yes" for node_id in voters}, f"the members are {members}"
+        _check_health(run.deployment)
+
+    run.check_afterwards("voters", check_voters)
+
+
+def grow(run):
+    run.data.expect_eviction(0.6)  # a cluster has a lower data limit
+    _change_membership(run, "Grow from one node to three", voters=(1, 2, 3))
+    run.deployment.wait()
+
+
+def replace_node(run):
+    # The page says that the clients of a removed node see errors.
+    run.accept_errors(lambda event: re.search("UNKNOWN|this node had to stop", event["error"]))
+    _change_membership(run, "Replace a node", voters=(1, 2, 4))
+    run.deployment.remove("redis-3")
+    run.deployment.wait()
+
+
+def _stop_for_migration(run):
+    # A migration has downtime, and RQ exits when redis-py has used up its retries.
+    run.accept_errors(lambda event: not event["is_reply"])
+    run.deployment.compose("stop")
+
+
+def from_redis(run):
+    """Follows "Replace the image" in migrating-from-redis.md, which has no commands."""
+    _stop_for_migration(run)
+    run.deployment.use_steadfast()
+    run.deployment.up()
+
+
+def from_full_redis(run):
+    run.data.expect_eviction(0.5)  # the data limit is lower than Redis's maxmemory
+    from_redis(run)
+
+
+def back_to_redis(run):
+    (export,) = commands("migrating-from-redis.md", "Go back to Redis")
+    _stop_for_migration(run)
+    run.deployment.on_volume(export)
+    run.deployment.on_volume("cp /backup/dump.rdb /data; rm -rf /data/appendonlydir")
+    run.deployment.use_redis("--appendonly no")
+    run.deployment.up()
+    run.client().config_set("appendonly", "yes")
+    run.data.expect_plain_redis()
+
+
+def from_redis_and_back(run):
+    from_redis(run)
+    run.application.work()
+    back_to_redis(run)
+
+
+PROCEDURES = [
+    Procedure("restart", restart),
+    Procedure("rolling-restart", rolling_restart, THREE_NODES),
+    Procedure("backup", backup),
+    Procedure("cluster-backup", backup, THREE_NODES),
+    Procedure("restore", restore),
+    Procedure("cluster-restore", restore, THREE_NODES),
+    Procedure("undo", undo),
+    Procedure("cluster-undo", undo, THREE_NODES),
+    Procedure("undo-in-own-container", undo_in_own_container),
+    Procedure("grow", grow),
+    Procedure("replace-node", replace_node, THREE_NODES, clients_on="redis-3"),
+    Procedure("from-redis", from_full_redis, redis_flags=""),
+    Procedure("back-to-redis", back_to_redis),
+    # With a small cache and no JSON, so that both directions are checked while the two procedures above fail.
+    Procedure("from-redis-and-back", from_redis_and_back, redis_flags="--maxmemory 64mb"),
+]
