@@ -63,6 +63,8 @@ pub(crate) fn check_excess(times: usize, work: usize, cause: &str) -> Result<()>
 pub(crate) struct Work {
     /// Grows by the same amount on every replica that runs a command.
     total: Cell<u64>,
+    /// The instructions of `total` that were counted during rollbacks.
+    rollback_instructions: Cell<u64>,
 }
 
 impl Work {
@@ -134,6 +136,16 @@ impl Work {
     /// The work since `mark`, in instructions.
     pub(crate) fn instructions_since(&self, mark: u64) -> u64 {
         self.total.get().wrapping_sub(mark) / BYTES_PER_INSTRUCTION
+    }
+
+    /// Records that the work since `mark` belongs to a rollback.
+    pub(crate) fn note_rollback(&self, mark: u64) {
+        self.rollback_instructions.update(|sum| sum.wrapping_add(self.instructions_since(mark)));
+    }
+
+    /// The work of all rollbacks on this replica, in instructions.
+    pub(crate) const fn rollback_instructions(&self) -> u64 {
+        self.rollback_instructions.get()
     }
 
     /// All work of this replica, in instructions.

@@ -123,6 +123,17 @@ impl StateMachine {
         self.state.budget().peak().saturating_sub(self.charged_from.get())
     }
 
+    /// Like [`Self::last_charge`], but returns the highest charge among a request, its retries and
+    /// the waiters that it served. Call this after each request.
+    pub fn take_peak_charge(&mut self) -> u64 {
+        core::mem::take(&mut self.earlier_charge).max(self.last_charge())
+    }
+
+    /// Keeps the current charge for [`Self::take_peak_charge`] before the budget starts again.
+    pub(super) fn save_charge(&mut self) {
+        self.earlier_charge = self.take_peak_charge();
+    }
+
     /// Runs `request` and either commits or rolls back all of its changes. `request` may be called
     /// several times. Keys named in `body` are never evicted to make room. If `body` is `None`,
     /// nothing is evicted.
@@ -224,6 +235,7 @@ impl StateMachine {
         let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
         let is_out_of_time = self.state.budget().is_out_of_time();
+        self.save_charge();
         self.state.rewind(attempt.start);
         self.state.commit();
         self.state.local.script_report.clear();

@@ -199,6 +199,7 @@ impl StateMachine {
         };
         let (needs_acl_check, revision) =
             (self.state.needs_acl_check(principal), self.state.revision);
+        self.save_charge();
         let outcome = match self.state.authorize(caller, spec, &argv) {
             // the user may have lost the permission while blocked
             Err(error) if needs_acl_check => Err(error),

@@ -218,6 +218,12 @@ impl StateMachine {
         self.state.work().total_instructions()
     }
 
+    /// The part of [`Self::work_instructions`] that rollbacks have done. A budget cannot stop a
+    /// rollback, so this work is not part of a request's charge.
+    pub fn rollback_instructions(&self) -> u64 {
+        self.state.work().rollback_instructions()
+    }
+
     /// Returns the counts and sizes of keys, scripts, libraries and waiters.
     pub fn memory_stats(&self) -> MemoryStats {
         let keys = self.state.keyspace.key_count();

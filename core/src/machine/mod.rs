@@ -286,6 +286,8 @@ pub struct StateMachine {
     read_bytes_max: Cell<u64>,
     /// The budget's total at the start of the last request or read.
     charged_from: Cell<u64>,
+    /// The highest charge that a retry or a served waiter has replaced in the budget.
+    earlier_charge: u64,
     /// Set if an entry failed after it was partly applied.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
@@ -310,6 +312,7 @@ impl From<State> for StateMachine {
             local_limits: LocalLimits::default(),
             read_bytes_max: Cell::new(u64::MAX),
             charged_from: Cell::new(0),
+            earlier_charge: 0,
             failed: None,
             snapshot_encoder: None,
             scrub: Scrub::default(),

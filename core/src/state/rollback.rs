@@ -86,6 +86,7 @@ impl State {
 
     /// Reverts all changes made since `mark`.
     pub(crate) fn roll_back(&mut self, mark: usize) {
+        let work = self.work().mark();
         self.mutate(|state| {
             while state.mark() > mark {
                 let undo = state.pending.undo.pop();
@@ -97,6 +98,7 @@ impl State {
         }
         self.update_indexes_without_limit();
         self.local.tracking.roll_back(mark);
+        self.work().note_rollback(work);
     }
 
     fn undo(&mut self, undo: Undo) {
