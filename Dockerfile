@@ -23,7 +23,8 @@ COPY server/console/Cargo.toml server/console/
 COPY server/tools/Cargo.toml server/tools/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
-RUN for package in core core/* replication server server/* sim fuzz; do \
+COPY fuzz/cost/Cargo.toml fuzz/cost/
+RUN for package in core core/* replication server server/* sim fuzz fuzz/*; do \
       if [ -d $package ]; then mkdir $package/src && touch $package/src/lib.rs; fi; done \
  && echo 'fn main() {}' | tee server/cli/src/main.rs > sim/src/main.rs \
  && cargo static -p steadfast \

@@ -47,7 +47,7 @@ fn rust_files() -> Vec<(PathBuf, String)> {
 /// all of them, and nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 11] = [
+    let allowed: [(&str, &[&str]); 12] = [
         ("core/base", &[]),
         ("core", &["base"]),
         ("core/generate", &["core"]),
@@ -59,6 +59,7 @@ fn dependencies_point_one_way() {
         ("server/cli", &["base", "server", "tools"]),
         ("sim", &["core", "generate", "lua", "replication", "server"]),
         ("fuzz", &["core", "lua", "replication", "server"]),
+        ("fuzz/cost", &["core", "generate", "lua"]),
     ];
     for (directory, allowed_crates) in allowed {
         let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml"))
