@@ -24,6 +24,9 @@ pub(crate) fn load() -> Vec<KnownProblem> {
         // Git does not keep an empty directory.
         for file in fs::read_dir(package.join("known").join(directory)).into_iter().flatten() {
             let file = file.expect("the directory is readable");
+            if file.file_name() == ".DS_Store" {
+                continue; // the Finder on macOS creates it
+            }
             let name = format!("{directory}/{}", file.file_name().display());
             let text = fs::read_to_string(file.path()).expect("an input is text");
             let paths = text.lines().filter_map(|it| it.strip_prefix("// in: ")).map(Into::into);

@@ -11,7 +11,7 @@ from harness.pages import ROOT
 from harness.processes import Processes
 from production.deployment import create_redis_image
 from production.procedures import PROCEDURES
-from production.report import known_problems, surprises
+from production.report import known_problems, unexpected_results
 from production.run import Run
 
 pytestmark = [pytest.mark.full, pytest.mark.production, pytest.mark.timeout(900)]
@@ -57,7 +57,7 @@ def test_procedure(procedure, execute, record_property):
         measurements, repeated = execute(procedure)
         results = {name: results.get(name, set()) | repeated.get(name, set()) for name in results | repeated}
     print(*(f"production/{name}: {failure}" for name, failures in results.items() for failure in failures), sep="\n")
-    reasons = surprises(results, known)
+    reasons = unexpected_results(results, known)
     result = "FAILED" if reasons else "known" if any(results.values()) else "passed"
     record_property("production", ({"procedure": procedure.name, "result": result} | measurements, results))
     if reasons:
@@ -80,4 +80,4 @@ def test_known_problems_name_existing_procedures():
 )
 def test_only_listed_failures_are_accepted(results, reason):
     known = known_problems('| `production/undo` | It prints "no memory". |\n| `cost/sort` | It is slow. |\n')
-    assert [reason in found for found in surprises(results, known)] == ([True] if reason else [])
+    assert [reason in found for found in unexpected_results(results, known)] == ([True] if reason else [])

@@ -17,12 +17,12 @@ use crate::history::ConnectionId;
 use crate::history::value::Value;
 use crate::model::{ExecutedRequest, Model};
 
-/// Returns a violation for each such waiter. `leaders` is empty for a single node. `succeeded_at`
-/// has the time at which each (node, incarnation) was succeeded by the node's next incarnation.
+/// Returns a violation for each such waiter. `leaders` is empty for a single node. `restarted_at`
+/// has the time at which each (node, incarnation) was replaced by the node's next incarnation.
 pub fn check(
     log: &BTreeMap<u64, LogRecord>,
     leaders: &[Leadership],
-    succeeded_at: &BTreeMap<(u64, u64), Duration>,
+    restarted_at: &BTreeMap<(u64, u64), Duration>,
 ) -> Vec<Violation> {
     let (mut model, mut violations) = (Model::default(), Vec::new());
     for (index, record) in log {
@@ -30,7 +30,7 @@ pub fn check(
             break; // the log checker reports this
         };
         let is_from_successor = |waiter: &ExecutedRequest| {
-            let Some(at) = succeeded_at.get(&(waiter.node, waiter.incarnation)) else {
+            let Some(at) = restarted_at.get(&(waiter.node, waiter.incarnation)) else {
                 return false;
             };
             match leaders.iter().find(|leader| leader.term == record.term) {

@@ -40,8 +40,8 @@ pub struct Observations {
     pub applied: BTreeMap<u64, (u64, u128)>,
     /// The current incarnation of each node.
     pub incarnations: BTreeMap<u64, u64>,
-    /// When each (node, incarnation) was succeeded by the node's next incarnation.
-    pub succeeded_at: BTreeMap<(u64, u64), Duration>,
+    /// When each (node, incarnation) was replaced by the node's next incarnation.
+    pub restarted_at: BTreeMap<(u64, u64), Duration>,
     /// The violations found during the run, oldest first.
     pub violations: Vec<Violation>,
     /// The number of snapshots that running nodes installed from a peer.
@@ -77,7 +77,7 @@ impl Observations {
     fn opened(&mut self, node: u64, incarnation: u64) {
         let before = self.incarnations.insert(node, incarnation);
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        self.succeeded_at.extend(before.map(|before| ((node, before), now)));
+        self.restarted_at.extend(before.map(|before| ((node, before), now)));
         if let Some(before) = before.filter(|before| *before >= incarnation) {
             let text = format!("n{node} started with incarnation {incarnation} after {before}");
             self.violations.push(Violation::new("incarnations", text));

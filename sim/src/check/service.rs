@@ -2,7 +2,7 @@
 //!
 //! * `client-progress`: a client without timeouts completes writes while a majority serves.
 //! * `readiness`: a node that completes no write stops reporting that it is ready.
-//! * `outage`: the cluster completes writes while a majority of its nodes is at most slow.
+//! * `outage`: the cluster completes writes while a majority is running and connected.
 //! * `disk-usage`: a node with a working disk does not stay above the limits of `disk_usage.rs`.
 //!
 //! Whether a node serves is observed and not derived from the faults: each node has a client that
@@ -43,7 +43,7 @@ pub struct NodeSample {
     /// reach it, a disk is full, or most disks are very slow.
     pub is_exempt: bool,
     /// Whether the node is running, and its faults only slow it down.
-    pub is_at_most_slow: bool,
+    pub should_serve: bool,
     /// When the node last completed a write.
     pub last_write: Duration,
     /// The violation of the limits on disk usage, if the node is able to remove files.
@@ -118,10 +118,10 @@ fn check_client(
 fn check_outages(samples: &[Sample]) -> impl Iterator<Item = Violation> {
     let last_write = |sample: &Sample| {
         let last = sample.nodes.iter().map(|node| node.last_write).max();
-        last.filter(|_| sample.has_majority(|node| node.is_at_most_slow))
+        last.filter(|_| sample.has_majority(|node| node.should_serve))
     };
     periods(samples, OUTAGE_MAX, last_write).map(|period| {
-        let text = format!("a majority was at most slow, but completed no write {}", span(period));
+        let text = format!("a majority was running, but completed no write {}", span(period));
         let of_node = |index: usize| situations(period, move |it| &it.nodes[index]);
         Violation::new("outage", text).during((0..period[0].nodes.len()).flat_map(of_node))
     })
@@ -158,7 +158,7 @@ mod tests {
             let at = Duration::from_secs(second);
             let node = NodeSample {
                 is_ready: true,
-                is_at_most_slow: true,
+                should_serve: true,
                 last_write: at,
                 ..NodeSample::default()
             };
@@ -203,7 +203,7 @@ mod tests {
         let outage = |seconds, broken: usize| {
             found(seconds, |sample| {
                 stop_serving(&mut sample.nodes);
-                sample.nodes[..broken].iter_mut().for_each(|node| node.is_at_most_slow = false);
+                sample.nodes[..broken].iter_mut().for_each(|node| node.should_serve = false);
             })
         };
         assert_eq!(outage(21, 1), ["outage"]);

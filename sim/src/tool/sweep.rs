@@ -76,6 +76,12 @@ fn run_all(
         child.kill()?;
         child.wait()?;
     }
+    if options.stop.load(Ordering::Relaxed) {
+        // A run without a result may have received the same signal.
+        for (plan, outcome) in finished.into_values().filter(|(_, it)| it.is_complete()) {
+            on_outcome(&plan, outcome);
+        }
+    }
     Ok(())
 }
 

@@ -450,7 +450,7 @@ fn snapshot_step_bytes(header: &PlanHeader) -> usize {
 }
 
 /// From this seed on, every second swarm seed runs with little memory, and no-op writes bypass the
-/// log. Lower seeds are used to search for injected bugs.
+/// log. Lower seeds of the other scenarios are used to search for injected bugs.
 const LOW_MEMORY_FIRST_SEED: u64 = 1000;
 
 /// The fixed snapshot threshold is divided by this value to get the minimum adaptive threshold,

@@ -100,7 +100,7 @@ impl World<'_> {
         violations.extend(departures::check(
             &observations.log,
             leaders,
-            &observations.succeeded_at,
+            &observations.restarted_at,
         ));
         violations
     }
@@ -123,7 +123,7 @@ impl World<'_> {
                 || slow_disks.count() * 2 > self.nodes.len()
                 || effects().any(FaultEffect::affects_clients)
                 || self.active_faults.iter().any(|active| matches!(active.effect, DiskFull(..))),
-            is_at_most_slow: is_running
+            should_serve: is_running
                 && !self.damaged.contains_key(&node.id)
                 && effects().all(|it| {
                     matches!(it, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
@@ -134,10 +134,21 @@ impl World<'_> {
         }
     }
 
-    /// The disks and lookups of other nodes count too, because this node may depend on them.
+    /// Returns whether a fault of the node at `index` can keep other nodes from serving.
+    fn is_needed(&self, index: usize) -> bool {
+        let healthy = self.nodes.iter().enumerate().filter(|(at, node)| {
+            node.down_until.is_none()
+                && !self.damaged.contains_key(&node.id)
+                && self.faults_of(*at).next().is_none()
+        });
+        self.leader() == Some(index) || healthy.count() * 2 <= self.nodes.len()
+    }
+
     fn situations_of(&self, index: usize) -> BTreeSet<Situation> {
         let name = &self.nodes[index].name;
-        let situations = self.active_faults.iter().filter_map(|active| match &active.effect {
+        let relevant =
+            self.active_faults.iter().filter(|it| it.node == index || self.is_needed(it.node));
+        let situations = relevant.filter_map(|active| match &active.effect {
             FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
             FaultEffect::FailingLookups(_) => Some(Situation::SlowLookups),
             FaultEffect::SlowLookups(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {

@@ -82,10 +82,12 @@ class Application:
 
     def work(self):
         """Waits until every process has completed new requests or jobs. Like a supervisor, starts the processes that are not running."""
-        since = time.time()
+        since, earlier_exits = time.time(), len(self._exits)
 
         def has_worked(name):
             self._start_missing()
+            exits = [event["error"] for event in self._exits[earlier_exits:] if event["name"] == name]
+            assert len(exits) <= 1, f"{name} has exited again after its restart: {exits[-1]}"
             # Celery fetches eight jobs ahead, which it can run without a server.
             return sum(event["start"] > since for event in self._successes(name)) >= 10
 

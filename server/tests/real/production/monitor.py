@@ -4,6 +4,7 @@ import contextlib
 import json
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness.cgroups import anonymous_bytes
@@ -16,8 +17,9 @@ def _disk_bytes(directory):
     blocks = {}  # by inode, so that hard links count once
     with contextlib.suppress(FileNotFoundError):
         for path in directory.rglob("*"):
-            status = path.stat()
-            blocks[status.st_ino] = status.st_blocks
+            with contextlib.suppress(FileNotFoundError):
+                status = path.stat()
+                blocks[status.st_ino] = status.st_blocks
     return 512 * sum(blocks.values())
 
 
@@ -30,16 +32,16 @@ class Monitor:
         self._initial = shell("docker ps --quiet --no-trunc --filter ancestor=steadfast").split()
         self._volumes = Path(shell("docker info --format '{{.DockerRootDir}}' 2>/dev/null"), "volumes")
         self._memory_bytes = self._disk_bytes = 0
-        self._stop, self._thread = threading.Event(), threading.Thread(target=self._sample)
+        self._stop, self._sampling = threading.Event(), None
 
     def __enter__(self):
-        self._thread.start()
+        self._sampling = ThreadPoolExecutor().submit(self._sample)
         return self
 
     def __exit__(self, *_):
         self._stop.set()
-        self._thread.join()
         self._stream.terminate()
+        self._sampling.result()  # after an error, the peaks would be too low
 
     def _events(self):
         return [json.loads(line) for line in self._stream.log.read_text().split("\n")[:-1]]

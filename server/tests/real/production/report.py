@@ -7,10 +7,10 @@ import textwrap
 def known_problems(page):
     """Returns the listed checks. Each maps to the quoted texts in its row, one of which each of its failures must contain."""
     rows = re.findall(r"(?m)^\| `production/(.*?)`(.*)$", page)
-    return {name: re.findall(r'"(.+?)"', problem) or [""] for name, problem in rows}
+    return {name: re.findall(r'"(.+?)"', problem) for name, problem in rows}
 
 
-def surprises(results, known):
+def unexpected_results(results, known):
     """Returns the reasons to fail the run. `results` maps each check that has run to its failures."""
     reasons = [f"production/{name} is listed, but no such check has run" for name in known if name not in results]
     for name, failures in results.items():

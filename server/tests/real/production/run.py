@@ -72,7 +72,7 @@ class Run:
                 self._check("progress", self.application.work)
             self.application.stop()
             measurements = {"seconds": round(seconds)} | self._measurements(monitor)
-        self._check("nodes", monitor.check, self.deployment.services() if is_complete else [])
+        self._check("nodes", monitor.check, self.deployment.services())
         self._check_application()
         if is_complete:
             self._check_data()
