@@ -79,6 +79,12 @@ impl Checker {
         let measurements = execution.measurements();
         if self.is_tracing {
             measurements.iter().for_each(|it| eprintln!("{}\n    {}", steps[it.step], it.cost));
+            for at in (0..steps.len()).filter(|at| measurements.iter().all(|it| it.step != *at)) {
+                eprintln!(
+                    "{}\n    skipped: it is invalid or too large, or nothing was due",
+                    steps[at]
+                );
+            }
         }
         if let Some(finding) = self.find(&steps, &execution, None, 100) {
             panic!("{}", self.report(steps, &finding));

@@ -101,7 +101,8 @@ def docker_engine(processes, installation):
         paths = ["--data-root", directory / "data", "--exec-root", directory / "run", "--pidfile", directory / "pid"]
         # With ndots, the engine itself answers that a stopped container has no address. The private host has no name server to ask.
         options = ["--dns-opt", "ndots:1", "--exec-opt", "native.cgroupdriver=cgroupfs"]
-        daemon = processes.start(["dockerd", *paths, *options, "--host", os.environ["DOCKER_HOST"]])
+        # Ctrl-C must not reach the engine, which is still needed to remove the containers.
+        daemon = processes.start(["dockerd", *paths, *options, "--host", os.environ["DOCKER_HOST"]], start_new_session=True)
 
         def is_ready():
             assert daemon.poll() is None, f"dockerd exited with status {daemon.returncode}:\n{daemon.log.read_text()}"

@@ -72,7 +72,8 @@ class Run:
                 self._check("progress", self.application.work)
             self.application.stop()
             measurements = {"seconds": round(seconds)} | self._measurements(monitor)
-        self._check("nodes", monitor.check, self.deployment.services())
+        # An exit may be why the steps have failed, so one row of the known problems must cover both.
+        self._check("nodes" if is_complete else "", monitor.check, self.deployment.services())
         self._check_application()
         if is_complete:
             self._check_data()
