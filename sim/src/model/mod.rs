@@ -306,7 +306,9 @@ impl Model {
             if let Some([name, pairs @ ..]) = calls.first().map(Vec::as_slice)
                 && name == b"EVICT"
             {
-                self.evict(pairs);
+                if self.stamp <= request.latest.0 {
+                    self.evict(pairs);
+                }
                 self.serve(executed);
                 continue;
             }

@@ -699,3 +699,20 @@ fn lock_for_a_client_of_an_earlier_process_is_detected() {
     assert_eq!(found(1), None, "the entry is from before the restart");
     assert_eq!(found(2), Some(vec![Situation::StoppedNodes]));
 }
+
+/// Regression test for swarm seed 5149, in which an eviction reached the log after its deadline.
+#[test]
+fn model_ignores_a_late_eviction() {
+    let keys_after_eviction = |latest: u64| {
+        let (mut log, mut batch, mut model) = (TestLog::new(), Vec::new(), Model::default());
+        log.request(1, &Request::command([b"SET", b"a", b"1"]));
+        let evict: [&[u8]; 3] = [b"EVICT", b"a", &log.machine.revision().to_le_bytes()];
+        entry::push_command(&mut batch, entry::INTERNAL_CLIENT, UnixMillis(latest), 0, &evict);
+        log.append(&entry::encode_proposal(1, 1, 2, BatchPart::Whole, &batch));
+        for (index, record) in &log.records {
+            model.apply(*index, &record.payload, record.revision).expect("the entry is valid");
+        }
+        model.items_at(u64::MAX).len()
+    };
+    assert_eq!([1000, 999].map(keys_after_eviction), [0, 1]);
+}
