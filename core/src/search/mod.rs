@@ -19,6 +19,7 @@ pub(crate) mod index;
 pub(crate) mod indexes;
 pub(crate) mod limits;
 mod parser;
+mod precedence;
 pub(crate) mod query;
 pub(crate) mod scalar;
 pub(crate) mod schema;

@@ -2,14 +2,15 @@
 //! (<https://redis.io/docs/latest/develop/ai/search-and-query/advanced-concepts/query_syntax/>).
 //!
 //! ```text
-//! query        = union ["=>" "[KNN" k @field $vector [AS name] "]" [attributes]]
-//! union        = intersection ("|" intersection)*
-//! intersection = clause+
-//! clause       = ("-" | "~") clause | atom [attributes]
-//! atom         = "(" union ")" | "*" | word | "phrase" | ismissing(@field)
-//!              | @field ":" ("{" tags "}" | "[" range "]" | clause) | @field comparison number
-//! attributes   = "=>" "{" ($name ":" value [";"])* "}"
+//! query      = operand ["=>" "[KNN" k @field $vector [AS name] "]" [attributes]]
+//! operand    = clause (["|"] operand)*
+//! clause     = ("-" | "~") operand | atom [attributes]
+//! atom       = "(" operand ")" | "*" | word+ | "phrase" | ismissing(@field)
+//!            | @field ":" ("{" tags "}" | "[" range "]" | operand) | @field comparison number
+//! attributes = "=>" "{" ($name ":" value [";"])* "}"
 //! ```
+//!
+//! `precedence.rs` decides where an operand ends.
 //!
 //! A part of a query that has only stop words is left out, which `None` stands for. A field that the
 //! schema lacks, or that has another type, matches nothing.
@@ -23,6 +24,7 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 
 use super::document::sortable_bits;
+use super::precedence::{Operator, Token};
 use super::query::{Filter, Proximity, Query, QueryOptions, QueryVector, Term};
 use super::schema::{FieldKind, Schema, parse_weight};
 use super::text::{FUZZY_BYTES_MAX, Pattern, is_in_word, lower_case, stem};
@@ -51,12 +53,20 @@ impl<'s> Query<'s> {
         meter: &Meter<'_>,
     ) -> Result<Self> {
         let cursor = Cursor::new(text, "query", QUERY_BYTES_MAX)?;
-        let mut parser = Parser { cursor, schema, options, meter, clauses: 0, vectors: Vec::new() };
+        let mut parser = Parser {
+            cursor,
+            schema,
+            options,
+            meter,
+            clauses: 0,
+            peeked: None,
+            vectors: Vec::new(),
+        };
         let is_searched =
             |alias: &[u8]| options.text_fields.is_none_or(|names| names.contains(&alias));
         meter.spend(16 * schema.fields.len() * options.text_fields.map_or(1, <[_]>::len))?;
         let fields = parser.text_fields(is_searched);
-        let mut filter = parser.union(&fields)?.unwrap_or(Filter::NOTHING);
+        let mut filter = parser.operand(Operator::Group, &fields)?.unwrap_or(Filter::NOTHING);
         if options.proximity != Proximity::default() {
             filter.require_proximity(options.proximity)?;
         }
@@ -72,17 +82,33 @@ struct Parser<'s, 'p> {
     options: &'p QueryOptions<'p>,
     meter: &'p Meter<'p>,
     clauses: usize,
+    /// The last result of [`Self::peek`], and the length of the text that was left at that point.
+    peeked: Option<(Token, usize)>,
     vectors: Vec<QueryVector<'s>>,
 }
 
-/// Returns the only filter, or `combine` of all filters.
-fn combined(mut filters: Vec<Filter>, combine: fn(Vec<Filter>) -> Filter) -> Option<Filter> {
-    if filters.len() > 1 { Some(combine(filters)) } else { filters.pop() }
+fn union(left: Option<Filter>, right: Option<Filter>) -> Option<Filter> {
+    match (left, right) {
+        (Some(Filter::Or(mut filters)), Some(right)) => {
+            filters.push(right);
+            Some(Filter::Or(filters))
+        }
+        (Some(left), Some(right)) => Some(Filter::Or(vec![left, right])),
+        (left, right) => left.or(right),
+    }
 }
 
-/// Returns whether a word, a fuzzy word or a phrase follows the spaces at the start of `text`.
-fn starts_with_word(text: &[u8]) -> bool {
-    text.trim_ascii_start().first().is_some_and(|byte| is_in_word(*byte) || b"\"%\\".contains(byte))
+/// Merges nested intersections, because parentheses must not separate the words to which SLOP applies.
+fn intersection(left: Option<Filter>, right: Option<Filter>) -> Option<Filter> {
+    let parts = |filter| if let Filter::And(filters) = filter { filters } else { vec![filter] };
+    match (left, right) {
+        (Some(left), Some(right)) => {
+            let mut filters = parts(left);
+            filters.extend(parts(right));
+            Some(Filter::And(filters))
+        }
+        (left, right) => left.or(right),
+    }
 }
 
 impl<'p> Parser<'_, 'p> {
@@ -103,28 +129,45 @@ impl<'p> Parser<'_, 'p> {
         self.meter.allocate(CLAUSE_BYTES + bytes + 8 * self.schema.fields.len())
     }
 
-    fn union(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let mut filters = Vec::from_iter(self.intersection(fields)?);
-        while self.cursor.eat("|") {
-            filters.extend(self.intersection(fields)?);
+    /// Parses the operand that follows `operator`.
+    fn operand(&mut self, operator: Operator, fields: &[usize]) -> Result<Option<Filter>> {
+        let is_empty = matches!(operator, Operator::Group | Operator::Or)
+            && matches!(self.peek(), Token::End | Token::Or);
+        let mut filter = if is_empty { None } else { self.clause(fields)? };
+        while operator.includes(self.peek(), self.options.is_dialect_1) {
+            filter = if self.cursor.eat("|") {
+                union(filter, self.operand(Operator::Or, fields)?)
+            } else {
+                intersection(filter, self.operand(Operator::And, fields)?)
+            };
         }
-        Ok(combined(filters, Filter::Or))
+        Ok(filter)
     }
 
-    fn intersection(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let mut filters = Vec::new();
-        loop {
-            self.skip_separators();
-            if matches!(self.cursor.peek(), None | Some(b')' | b'|' | b'=')) {
-                break;
-            }
-            match self.clause(fields)? {
-                // Parentheses must not separate the words to which SLOP applies.
-                Some(Filter::And(inner)) if !inner.is_empty() => filters.extend(inner),
-                clause => filters.extend(clause),
-            }
+    /// Skips separators, and returns the kind of the next token. Every enclosing operator asks for
+    /// the same token, which may be long, so the result is cached.
+    fn peek(&mut self) -> Token {
+        if let Some((token, _)) = self.peeked.filter(|(_, left)| *left == self.cursor.rest().len())
+        {
+            return token;
         }
-        Ok(combined(filters, Filter::And))
+        self.skip_separators();
+        let mut ahead = self.cursor.clone();
+        let token = match (ahead.take_escaped(is_in_word), ahead.peek()) {
+            (b"", None | Some(b')' | b'=')) => Token::End,
+            (b"", Some(b'|')) => Token::Or,
+            (b"", Some(b'-')) => Token::Not,
+            (b"", Some(b'~')) => Token::Optional,
+            (b"", Some(b'"' | b'\'')) => Token::Phrase,
+            (b"", Some(b'$')) => Token::Parameter,
+            (b"", Some(b'%')) | (_, Some(b'*')) | (b"w", Some(b'\'')) => Token::Pattern,
+            (b"", _) | (b"ismissing", Some(b'(')) => Token::Other,
+            (word, _) if word.iter().all(u8::is_ascii_digit) => Token::Number,
+            (word, _) if self.schema.stop_words.contains(&lower_case(word)) => Token::StopWord,
+            _ => Token::Word,
+        };
+        self.peeked = Some((token, self.cursor.rest().len()));
+        token
     }
 
     /// Skips punctuation without a meaning, which separates words as it does in a document.
@@ -149,29 +192,24 @@ impl<'p> Parser<'_, 'p> {
             && !ahead.peek().is_some_and(is_in_word)
     }
 
-    /// Parses the words after `@field:` in dialect 1, where `@f:a b | c` means `@f:(a b | c)`.
-    fn field_words(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let (mut union, mut words) = (Vec::new(), Vec::new());
-        loop {
-            words.extend(self.clause(fields)?);
-            self.skip_separators();
-            if !starts_with_word(self.cursor.rest()) {
-                union.extend(combined(core::mem::take(&mut words), Filter::And));
-                if !self.cursor.rest().strip_prefix(b"|").is_some_and(starts_with_word) {
-                    return Ok(combined(union, Filter::Or));
-                }
-                self.cursor.next_byte();
-            }
+    /// Parses one word, or in dialect 1 a sequence of plain words.
+    fn words(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
+        let is_sequence = self.options.is_dialect_1 && self.peek().continues_words(0);
+        let (mut filter, mut length) = (self.word(fields)?, 1);
+        while is_sequence && self.peek().continues_words(length) {
+            self.count_clause(0)?;
+            (filter, length) = (intersection(filter, self.word(fields)?), length + 1);
         }
+        Ok(filter)
     }
 
     fn clause(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
         self.cursor.enter()?;
         self.count_clause(0)?;
         let filter = if self.cursor.eat_token("-") {
-            self.clause(fields)?.map(|inner| Filter::Not(Box::new(inner)))
+            self.operand(Operator::Not, fields)?.map(|inner| Filter::Not(Box::new(inner)))
         } else if self.cursor.eat("~") {
-            self.clause(fields)?.map(|inner| Filter::Optional(Box::new(inner)))
+            self.operand(Operator::Optional, fields)?.map(|inner| Filter::Optional(Box::new(inner)))
         } else {
             let atom = self.atom(fields)?;
             self.attributes(atom)?
@@ -182,7 +220,7 @@ impl<'p> Parser<'_, 'p> {
 
     fn atom(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
         if self.cursor.eat("(") {
-            let inner = self.union(fields)?;
+            let inner = self.operand(Operator::Group, fields)?;
             return self.cursor.expect(")").map(|()| inner);
         }
         if self.cursor.eat("ismissing(") {
@@ -195,12 +233,12 @@ impl<'p> Parser<'_, 'p> {
             ));
         }
         match self.cursor.rest() {
-            [b'@', ..] => self.field_clause(),
+            [b'@', ..] => self.field_clause(fields),
             [b'w', b'\'', ..] => {
                 Err(self.cursor.error("the wildcard syntax w'...' is not supported"))
             }
             [b'"' | b'\'', ..] => self.phrase(fields),
-            _ => self.word(fields),
+            _ => self.words(fields),
         }
     }
 
@@ -320,7 +358,9 @@ impl<'p> Parser<'_, 'p> {
         (has_kind(&field.kind) && field.is_searchable()).then_some(number)
     }
 
-    fn field_clause(&mut self) -> Result<Option<Filter>> {
+    /// Parses a clause that starts with `@`. Its words are searched only in those of its fields that
+    /// are also among the `enclosing` ones.
+    fn field_clause(&mut self, enclosing: &[usize]) -> Result<Option<Filter>> {
         let name = self.field_name()?;
         let mut fields = self.text_fields(|alias| alias == name);
         let has_several = self.cursor.peek() == Some(b'|');
@@ -342,10 +382,9 @@ impl<'p> Parser<'_, 'p> {
         } else if self.cursor.eat("[") {
             let filter = self.bracket(&name)?;
             self.cursor.expect("]").map(|()| Some(filter))
-        } else if self.options.is_dialect_1 && starts_with_word(self.cursor.rest()) {
-            self.field_words(&fields)
         } else {
-            self.clause(&fields)
+            fields.retain(|field| enclosing.binary_search(field).is_ok());
+            self.operand(Operator::Field, &fields)
         }
     }
 

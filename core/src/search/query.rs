@@ -26,8 +26,8 @@ const UNSUPPORTED_PROXIMITY: ReplyError = ReplyError::from_static(
 pub(crate) struct QueryOptions<'a> {
     /// The values of `PARAMS`, by name.
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
-    /// Whether `DIALECT` is 1 or missing. `@field:` then applies to a sequence of words, and
-    /// single quotes are punctuation.
+    /// Whether `DIALECT` is 1 or missing. Operators then have another precedence, and single
+    /// quotes are punctuation.
     pub(crate) is_dialect_1: bool,
     /// `VERBATIM`: words match only themselves.
     pub(crate) is_verbatim: bool,

@@ -150,12 +150,12 @@ impl Model {
             ),
             5 => {
                 let (text, test) = self.query(depth - 1);
-                (format!("-({text})"), Box::new(move |it| !test(it)))
+                (format!("(-({text}))"), Box::new(move |it| !test(it)))
             }
             kind => {
                 let ((left, one), (right, two)) = (self.query(depth - 1), self.query(depth - 1));
                 match kind {
-                    6 => (format!("({left}|{right})"), Box::new(move |it| one(it) || two(it))),
+                    6 => (format!("(({left})|({right}))"), Box::new(move |it| one(it) || two(it))),
                     _ => (format!("({left}~{right})"), Box::new(move |it| one(it) && two(it))),
                 }
             }
@@ -207,6 +207,54 @@ fn random_queries_match_a_brute_force_model() {
     }
     assert_eq!(world.machine.statistics().contained_panics, 0);
     assert_eq!(world.restored(1000).machine.used_bytes(), world.machine.used_bytes());
+}
+
+/// The documents have every combination of three words in `f`, in `g` and in the tag `t`.
+#[test]
+fn each_dialect_has_the_precedence_of_redisearch() {
+    let mut world = world();
+    world.query("FT.CREATE i SCHEMA f TEXT g TEXT t TAG");
+    let subsets = ["q", "x", "y", "z", "x,y", "x,z", "y,z", "x,y,z"];
+    for key in 0..512 {
+        let [f, g, t] = [key % 8, key / 8 % 8, key / 64].map(|it| subsets[it]);
+        world.query(&format!("HSET {key} f {f} g {g} t {t}"));
+    }
+    for (query, in_1, in_2) in [
+        ("@t:{x} @t:{y}|@t:{z}", "@t:{x} (@t:{y|z})", "(@t:{x} @t:{y})|@t:{z}"),
+        ("@t:{x}|@t:{y} @t:{z}", "(@t:{x|y}) @t:{z}", "@t:{x}|(@t:{y} @t:{z})"),
+        ("x y|z", "(x y)|z", "(x y)|z"),
+        ("x|y z", "x|(y z)", "x|(y z)"),
+        ("x|y \"z\"", "(x|y) z", "x|(y z)"),
+        ("x|y z*", "(x|y) z", "x|(y z)"),
+        ("x the y|z", "x (y|z)", "(x y)|z"),
+        ("-x y", "-(x y)", "(-x) y"),
+        ("-x|y", "-(x|y)", "(-x)|y"),
+        ("-x -y", "(-x) (-y)", "(-x) (-y)"),
+        ("-x \"y\"", "(-x) y", "(-x) y"),
+        ("-x y*", "-(x y)", "-(x y)"),
+        ("-@t:{x} @t:{y}", "-(@t:{x} @t:{y})", "(-@t:{x}) @t:{y}"),
+        ("x|-\"y\" z", "x|(-(y z))", "x|((-y) z)"),
+        ("x ~y -z", "x", "x (-z)"),
+        ("@f:x y", "@f:(x y)", "(@f:x) y"),
+        ("@f:x|y", "@f:(x|y)", "(@f:x)|y"),
+        ("@f:(x) y", "(@f:x) y", "(@f:x) y"),
+        ("@f:x y @g:z", "(@f:(x y)) (@g:z)", "(@f:x) y (@g:z)"),
+        ("@f:x=>{$weight:2} y", "(@f:x) y", "(@f:x) y"),
+        ("@f:x|@g:y", "@f:x", "(@f:x)|(@g:y)"),
+    ] {
+        for (dialect, grouped) in [(1, in_1), (2, in_2), (3, in_2)] {
+            let [found, expected] = [query, grouped].map(|it| {
+                let mut search =
+                    command(&format!("FT.AGGREGATE i * LOAD 1 __key DIALECT {dialect}"));
+                search[2] = it.into();
+                world.run(0, &[search]).replies()[0].to_owned()
+            });
+            assert!(
+                found.starts_with("[:") && found != "[:0]" && found == expected,
+                "{query} in dialect {dialect}"
+            );
+        }
+    }
 }
 
 /// At each step, a replica that is restored from a snapshot must charge the same memory.
