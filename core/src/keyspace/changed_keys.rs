@@ -1,8 +1,9 @@
-//! Records which keys have changed, so that the search indexes can follow (`search/indexes.rs`).
-//! Nothing is recorded while there is no index.
+//! Records which items have changed, so that the search indexes can follow (`search/indexes.rs`).
+//! It holds locations, and never copies a name. Nothing is recorded while there is no index.
+//!
+//! A deleted item has no location, so the caller of [`Keyspace::remove`] tells the indexes at once.
 
-use alloc::boxed::Box;
-use alloc::vec::Vec;
+use alloc::collections::BTreeMap;
 
 use super::{Keyspace, Location};
 
@@ -12,17 +13,17 @@ pub(crate) const INDEXED_DB: usize = 0;
 /// What has happened to a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum KeyChange {
-    /// The key was created or deleted, or its value has changed.
+    /// Only the deadline of the key has changed.
+    Deadline,
+    /// The key was created, or its value has changed.
     Value,
-    /// Only the deadline of the key or its position in its slot has changed.
-    Metadata,
 }
 
-/// The keys that have changed since the indexes were last updated.
+/// The items that have changed since the indexes were last updated.
 #[derive(Debug, Default)]
 pub(super) struct ChangedKeys {
     is_recording: bool,
-    keys: Vec<(Box<[u8]>, KeyChange)>,
+    items: BTreeMap<Location, KeyChange>,
 }
 
 impl Keyspace {
@@ -32,19 +33,16 @@ impl Keyspace {
     }
 
     #[inline]
-    pub(crate) const fn has_changed_keys(&self) -> bool {
-        !self.changed.keys.is_empty()
+    pub(crate) fn has_changed_keys(&self) -> bool {
+        !self.changed.items.is_empty()
     }
 
-    /// Takes the recorded keys, sorted and each once.
-    pub(crate) fn take_changed_keys(&mut self) -> Vec<(Box<[u8]>, KeyChange)> {
-        let mut keys = core::mem::take(&mut self.changed.keys);
-        keys.sort_unstable();
-        keys.dedup_by(|later, earlier| later.0 == earlier.0);
-        keys
+    /// Takes the recorded changes. Their locations are valid until the next deletion.
+    pub(crate) fn take_changed_keys(&mut self) -> BTreeMap<Location, KeyChange> {
+        core::mem::take(&mut self.changed.items)
     }
 
-    /// Records a change of the item at `location`, if there is such an item.
+    /// Records a change of the item at `location`.
     #[inline]
     pub(super) fn note_change(&mut self, location: Location, change: KeyChange) {
         if self.changed.is_recording {
@@ -54,14 +52,18 @@ impl Keyspace {
 
     #[inline(never)]
     fn record_change(&mut self, location: Location, change: KeyChange) {
-        let Location { db, slot, position } = location;
-        if db == INDEXED_DB && position < self.databases[db].slots.at(slot).len() {
-            let key = self.item(location).key;
-            // A command often changes the same key several times in a row.
-            let last = self.changed.keys.last();
-            if !last.is_some_and(|(last, recorded)| **last == *key && *recorded <= change) {
-                self.changed.keys.push((key.into(), change));
-            }
+        if location.db == INDEXED_DB {
+            let recorded = self.changed.items.entry(location).or_insert(change);
+            *recorded = change.max(*recorded);
+        }
+    }
+
+    /// Records that the item at `location` is gone, and that the item at position `last` of the same
+    /// slot has taken its place.
+    pub(super) fn note_removal(&mut self, location: Location, last: usize) {
+        self.changed.items.remove(&location);
+        if let Some(change) = self.changed.items.remove(&Location { position: last, ..location }) {
+            self.changed.items.insert(location, change);
         }
     }
 }

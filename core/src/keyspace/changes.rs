@@ -67,7 +67,6 @@ impl Keyspace {
 
     /// Removes an item. The last item of the slot takes its position.
     pub(crate) fn remove(&mut self, location: Location) -> Item {
-        self.note_change(location, KeyChange::Value);
         let digest = self.subtract_contribution(location, WHOLE);
         let database = &mut self.databases[location.db];
         database.add_to_digest(location.slot, digest.wrapping_neg());
@@ -81,15 +80,13 @@ impl Keyspace {
             database.assert_counters();
         }
         self.update_tables(location);
-        self.note_change(location, KeyChange::Metadata); // the item that has filled the gap
+        self.note_removal(location, last);
         item
     }
 
     /// The exact inverse of [`Self::remove`] and [`Self::record_deletion`].
     pub(crate) fn undo_remove(&mut self, removal: Removal, work: &Work) -> Location {
         let Removal { db, slot, position, deleted_at, item } = removal;
-        // the item that moves back to the end of the slot
-        self.note_change(Location { db, slot, position }, KeyChange::Metadata);
         let database = &mut self.databases[db];
         database.set_deleted_at(slot, deleted_at);
         database.copy_for_snapshot(slot, Some(position));
@@ -98,7 +95,6 @@ impl Keyspace {
         let location = Location { db, slot, position };
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
-        self.note_change(location, KeyChange::Value);
         location
     }
 
@@ -142,7 +138,7 @@ impl Keyspace {
         self.slot_mut(location)
             .set_metadata(location.position, (expires_at, changed, fencing_token));
         self.add_contribution(location, (0, 0), digest, work);
-        self.note_change(location, KeyChange::Metadata);
+        self.note_change(location, KeyChange::Deadline);
     }
 
     /// Truncates or zero-pads a string to `length`, writes `bytes` at `offset`, and sets the

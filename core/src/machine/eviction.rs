@@ -124,7 +124,6 @@ impl StateMachine {
         }
         self.statistics.evicted_keys += 1;
         self.state.remove(location);
-        self.state.update_indexes_without_limit();
         self.state.notify(location.db, EventClass::Evicted, "evicted", key);
     }
 

@@ -173,12 +173,15 @@ impl StateMachine {
     }
 
     /// Returns the earliest deadline of any key, hash field, blocked request, pending job or `ONCE`
-    /// session. The leader proposes a tick at that time.
+    /// session, or the current log time if a backfill can continue. The leader proposes a tick at that
+    /// time.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let key_deadlines =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
         let others =
             self.state.waiters.next_due().into_iter().chain(self.state.tables.next_deadline());
+        let others =
+            others.chain(self.state.due_backfills().next().map(|_| self.state.stamp.time.0));
         let fields =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
         let fields = fields.map(|(deadline, _)| deadline);

@@ -56,7 +56,7 @@ impl StateMachine {
             due(self, table).iter().for_each(|key| drop(self.state.delete_row(table, key)));
         }
         self.state.commit();
-        self.state.continue_backfills();
+        self.continue_backfills(sink);
         let mut jobs = due(self, TableId::PendingJobs);
         sort_for_return(&mut jobs);
         jobs.iter().for_each(|job| self.return_job(job, sink));

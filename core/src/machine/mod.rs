@@ -10,6 +10,7 @@
 
 mod admission;
 mod apply;
+mod backfill;
 mod blocking;
 mod eviction;
 pub mod inspect;

@@ -6,19 +6,25 @@ use alloc::boxed::Box;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 
+use super::limits::UpdateLimits;
 use super::schema::{Field, FieldFlags, FieldKind, Schema, VectorField};
 use super::source::Source;
-use super::text::{lower_case, stem};
-use crate::base::cost::VISIT;
-use crate::base::error::{ReplyError, Result};
+use super::text::lower_case;
+use crate::base::cost::{EXCESS_MAX, VISIT};
+use crate::base::error::Result;
 use crate::base::meter::Meter;
-use crate::base::number::parse_double;
-use crate::types::geo::Point;
-use crate::types::json::Node;
-use crate::types::packed::{PackedIter, put_entry};
+use crate::types::packed::{PackedIter, put_entry, size_of_entry, split_length};
 
-/// Marks a value that does not fit its field. No client sees this error.
-const INVALID: ReplyError = ReplyError::from_static("a value does not fit its field");
+/// The work that a JSON path may take: its share of a constant for the whole schema, plus an amount
+/// per byte of the parsed document. A document that needs more is left out of the index.
+const PATH_WORK: usize = 2 << 20;
+const PATH_WORK_PER_BYTE: usize = 32;
+/// The terms of a field whose value does not fit. Such a field has no values.
+const INVALID_TERMS: &[u8] = &[0];
+
+/// Decides whether to read a field from its key, given the number of the field and whether the old
+/// content has it. A field that is not read stays as it is.
+pub(super) type FieldChoice<'c> = &'c mut dyn FnMut(usize, bool) -> Result<bool>;
 
 /// A key that an index covers.
 #[derive(Debug)]
@@ -27,13 +33,20 @@ pub(crate) struct Document {
     /// The revision at which the value was last written.
     pub(super) revision: u64,
     pub(super) expires_at: u64,
-    /// `None` if a value does not fit its field. No query finds such a key.
-    pub(super) content: Option<Content>,
+    /// The value of `revision` when `content` was built. It differs between replicas once that
+    /// revision is committed.
+    pub(super) content_revision: u64,
+    pub(super) content: Content,
     /// The memory that is charged for the document and its postings, in bytes.
     pub(super) used_bytes: u64,
 }
 
 impl Document {
+    /// Returns `None` if a value does not fit its field. No query finds such a key.
+    pub(super) fn valid_content(&self) -> Option<&Content> {
+        self.content.is_valid.then_some(&self.content)
+    }
+
     /// Breaks ties between results: the key that was written first comes first, as in RediSearch.
     pub(crate) fn order(&self) -> (u64, &[u8]) {
         (self.revision, &self.key)
@@ -45,11 +58,15 @@ impl Document {
 pub(super) struct Content {
     /// One packed entry per field, which holds that field's values as packed entries. A number is
     /// encoded by [`sortable_bits`], a point as two such numbers, and a vector as an empty value.
-    values: Box<[u8]>,
-    /// The components of all vectors, or nothing if there is none. A missing vector is all NaN.
+    ///
+    /// A second entry per field follows, with the result of [`Field::terms`]. Removing or restoring a
+    /// document therefore takes time in proportion to its memory, and never splits a text again.
+    entries: Box<[u8]>,
+    /// The components of all vectors, or nothing if there is none. A missing vector starts with NaN.
     vectors: Box<[f32]>,
     /// The number of words in all text fields.
-    pub(super) word_count: usize,
+    pub(super) word_count: u32,
+    is_valid: bool,
 }
 
 /// Maps a double to an integer with the same order. Both zeros are equal.
@@ -69,47 +86,163 @@ pub(super) fn stored_number(value: &[u8]) -> f64 {
     f64::from_bits(if bits >> 63 == 1 { bits ^ 1 << 63 } else { !bits })
 }
 
-impl Content {
-    /// Reads the fields of a schema from a key's value. Also returns whether every value fits its
-    /// field. The other values are left out.
+/// One field of a [`Content`]. All parts are empty if the key lacks the field.
+#[derive(Default, PartialEq)]
+struct FieldContent<'c> {
+    values: Cow<'c, [u8]>,
+    terms: Cow<'c, [u8]>,
+    vector: Option<Cow<'c, [f32]>>,
+}
+
+impl FieldContent<'_> {
+    /// Reads the field again, and returns whether it has changed. A value whose work exceeds a limit
+    /// counts as invalid.
     ///
     /// # Errors
-    /// `meter` is exhausted.
-    pub(super) fn extract(
+    /// The memory budget is exceeded.
+    fn update(
+        &mut self,
+        (schema, field): (&Schema, &Field),
+        (source, read_work_max): (&Source<'_>, u64),
+        limits: &UpdateLimits<'_>,
+    ) -> Result<bool> {
+        let read = || -> Result<Self> {
+            let meter = Meter::with_limit(limits.budget, limits.work, read_work_max);
+            let (values, vector) = field.read(source, &meter)?;
+            let terms = if *self.values == values && !values.is_empty() {
+                self.terms.clone()
+            } else {
+                field.terms(&values, schema, &limits.meter())?.into()
+            };
+            Ok(Self { values: values.into(), terms, vector: vector.map(Cow::Owned) })
+        };
+        let invalid = |_| Self { terms: INVALID_TERMS.into(), ..Self::default() };
+        let new = limits.budget.temporarily(read).unwrap_or_else(invalid);
+        if new == *self {
+            return limits.budget.reserve(0).map(|()| false);
+        }
+        *self = new;
+        limits
+            .budget
+            .reserve(self.entry_bytes() + self.vector.as_deref().map_or(0, size_of_val))?;
+        Ok(true)
+    }
+
+    fn entry_bytes(&self) -> usize {
+        size_of_entry(self.values.len()) + size_of_entry(self.terms.len())
+    }
+}
+
+impl Content {
+    /// Returns the content after the chosen fields were read from `source`, or `None` if that changes
+    /// nothing. The content of a new document starts as the default.
+    ///
+    /// # Errors
+    /// The memory budget is exceeded, or `reads` fails.
+    pub(super) fn updated(
+        &self,
         schema: &Schema,
         source: &Source<'_>,
-        meter: &Meter<'_>,
-    ) -> Result<(Self, bool)> {
-        let (mut values, mut vectors, mut word_count) = (Vec::new(), Vec::new(), 0);
-        let mut is_valid = true;
-        for field in &schema.fields {
-            let mut writer = FieldWriter { field, meter, values: Vec::new(), vector: None };
-            match writer.add_from(source) {
-                Err(error) if error == INVALID => is_valid = false,
-                outcome => outcome?,
+        limits: &UpdateLimits<'_>,
+        reads: FieldChoice<'_>,
+    ) -> Result<Option<Self>> {
+        limits.work.visit(schema.fields.len());
+        let read_work_max = source.prepare(limits)?.map_or(EXCESS_MAX, |root| {
+            let bytes = root.used_bytes();
+            limits.work.add_bytes(bytes);
+            EXCESS_MAX.min((PATH_WORK / schema.fields.len() + PATH_WORK_PER_BYTE * bytes) as u64)
+        });
+        let (mut parts, mut has_changed) =
+            (Vec::from_iter(self.fields(schema)), self.entries.is_empty());
+        for (number, (field, part)) in schema.fields.iter().zip(&mut parts).enumerate() {
+            if reads(number, !part.terms.is_empty())? {
+                has_changed |= part.update((schema, field), (source, read_work_max), limits)?;
             }
-            if let (FieldKind::Vector(VectorField { offset, .. }), Some(vector)) =
-                (&field.kind, writer.vector)
-            {
-                if vectors.is_empty() {
-                    meter.allocate(size_of::<f32>() * schema.vector_components())?;
-                    vectors = alloc::vec![f32::NAN; schema.vector_components()];
-                }
-                vectors[*offset..][..vector.len()].copy_from_slice(&vector);
-            }
-            if let FieldKind::Text { .. } = field.kind {
-                let texts = PackedIter::from_rank(&writer.values, 0);
-                word_count += texts.flat_map(|text| schema.stop_words.words(text)).count();
-            }
-            put_entry(&mut values, &writer.values);
         }
-        Ok((Self { values: values.into(), vectors: vectors.into(), word_count }, is_valid))
+        has_changed.then(|| Self::join(schema, &parts, limits)).transpose()
+    }
+
+    fn join(
+        schema: &Schema,
+        parts: &[FieldContent<'_>],
+        limits: &UpdateLimits<'_>,
+    ) -> Result<Self> {
+        let has_vectors = parts.iter().any(|part| part.vector.is_some());
+        let components = if has_vectors { schema.vector_components() } else { 0 };
+        let length: usize = parts.iter().map(FieldContent::entry_bytes).sum();
+        let bytes = length + size_of::<f32>() * components;
+        limits.budget.reserve(bytes)?;
+        limits.work.write(bytes);
+        let (mut entries, mut vectors) =
+            (Vec::with_capacity(length), alloc::vec![f32::NAN; components]);
+        for (field, part) in schema.fields.iter().zip(parts) {
+            put_entry(&mut entries, &part.values);
+            if let Some((field, vector)) = field.vector().zip(part.vector.as_ref()) {
+                vectors[field.offset..][..vector.len()].copy_from_slice(vector);
+            }
+        }
+        parts.iter().for_each(|part| put_entry(&mut entries, &part.terms));
+        let mut content =
+            Self { entries: entries.into(), vectors: vectors.into(), ..Self::default() };
+        content.summarize(schema);
+        Ok(content)
+    }
+
+    fn summarize(&mut self, schema: &Schema) {
+        let words = |part: FieldContent<'_>| split_length(&part.terms).map_or(0, |it| it.0 as u32);
+        self.word_count = self.fields(schema).map(words).fold(0, u32::saturating_add);
+        let is_valid = self.fields(schema).all(|it| it.values.is_empty() == it.terms.is_empty());
+        self.is_valid = is_valid;
+    }
+
+    fn fields<'c>(&'c self, schema: &'c Schema) -> impl Iterator<Item = FieldContent<'c>> {
+        let mut values = PackedIter::from_rank(&self.entries, 0);
+        schema.fields.iter().zip(self.terms(schema)).map(move |(field, terms)| FieldContent {
+            values: values.next().unwrap_or_default().into(),
+            terms: terms.into(),
+            vector: field.vector().and_then(|it| self.vector(it)).map(Cow::Borrowed),
+        })
+    }
+
+    /// Returns the result of [`Field::terms`] for each field.
+    pub(super) fn terms<'c>(&'c self, schema: &Schema) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+        let count = schema.fields.len();
+        PackedIter::from_rank(&self.entries, count).chain(core::iter::repeat(&[][..])).take(count)
+    }
+
+    /// Removes the fields that are marked in `is_removed`, without allocating a second copy.
+    pub(super) fn remove_fields(&mut self, schema: &Schema, is_removed: &[bool]) {
+        let mut entries = core::mem::take(&mut self.entries).into_vec();
+        let (mut read, mut written) = (0, 0);
+        for is_removed in is_removed.iter().chain(is_removed) {
+            let (length, _) = split_length(&entries[read..]).expect("each field has two entries");
+            let size = size_of_entry(length);
+            if *is_removed {
+                entries[written] = 0;
+                written += 1;
+            } else {
+                entries.copy_within(read..read + size, written);
+                written += size;
+            }
+            read += size;
+        }
+        entries.truncate(written);
+        self.entries = entries.into();
+        for (field, _) in schema.fields.iter().zip(is_removed).filter(|(_, it)| **it) {
+            if let Some(first) = field.vector().and_then(|it| self.vectors.get_mut(it.offset)) {
+                *first = f32::NAN;
+            }
+        }
+        if self.fields(schema).all(|part| part.vector.is_none()) {
+            self.vectors = Box::default();
+        }
+        self.summarize(schema);
     }
 
     /// Returns the values of the field with this number.
     pub(super) fn values(&self, field: usize) -> PackedIter<'_> {
         PackedIter::from_rank(
-            PackedIter::from_rank(&self.values, field).next().unwrap_or_default(),
+            PackedIter::from_rank(&self.entries, field).next().unwrap_or_default(),
             0,
         )
     }
@@ -117,21 +250,6 @@ impl Content {
     /// Returns the work of calling [`Self::values`], which steps over all earlier fields.
     pub(super) const fn lookup_work(field: usize) -> usize {
         VISIT + 8 * field
-    }
-
-    /// Returns the number of searchable words and other values. Each needs about one posting.
-    pub(super) fn term_count(&self, schema: &Schema) -> usize {
-        let count = |(field, values): (&Field, &[u8])| {
-            let values = PackedIter::from_rank(values, 0);
-            match field.kind {
-                _ if !field.is_searchable() => 0,
-                FieldKind::Text { .. } => {
-                    values.map(|text| schema.stop_words.words(text).count().max(1)).sum()
-                }
-                _ => values.count(),
-            }
-        };
-        schema.fields.iter().zip(PackedIter::from_rank(&self.values, 0)).map(count).sum()
     }
 
     pub(super) fn vector(&self, field: &VectorField) -> Option<&[f32]> {
@@ -144,47 +262,20 @@ impl Content {
     }
 
     pub(super) fn used_bytes(&self) -> usize {
-        self.values.len() + size_of_val(&*self.vectors)
-    }
-
-    /// Returns whether both contents have the same postings.
-    pub(super) fn has_terms_of(&self, other: &Self) -> bool {
-        self.values == other.values
-    }
-
-    /// Calls `visit` with the number of a field and a term, for each term under which the document
-    /// must be found. A term may repeat.
-    pub(super) fn for_each_term(
-        &self,
-        schema: &Schema,
-        visit: &mut dyn FnMut(usize, &[u8]) -> Result<()>,
-    ) -> Result<()> {
-        let fields = schema.fields.iter().zip(PackedIter::from_rank(&self.values, 0)).enumerate();
-        for (number, (field, values)) in fields.filter(|(_, (field, _))| field.is_searchable()) {
-            for value in PackedIter::from_rank(values, 0) {
-                match field.kind {
-                    FieldKind::Text { .. } if value.is_empty() => visit(number, value)?,
-                    FieldKind::Text { .. } => {
-                        for word in schema.stop_words.words(value) {
-                            visit(number, &word)?;
-                            let stem =
-                                if field.is_stemmed() { stem(&word) } else { Cow::from(&*word) };
-                            if stem != word {
-                                visit(number, &stem)?;
-                            }
-                        }
-                    }
-                    FieldKind::Tag { .. } => visit(number, &field.comparable(value))?,
-                    FieldKind::Numeric => visit(number, value)?,
-                    FieldKind::Geo | FieldKind::Vector(_) => {}
-                }
-            }
-        }
-        Ok(())
+        self.entries.len() + size_of_val(&*self.vectors)
     }
 }
 
+/// Returns the terms in a result of [`Field::terms`].
+pub(super) fn unpack_terms(packed: &[u8]) -> PackedIter<'_> {
+    PackedIter::from_rank(split_length(packed).unwrap_or_default().1, 0)
+}
+
 impl Field {
+    pub(super) const fn vector(&self) -> Option<&VectorField> {
+        if let FieldKind::Vector(vector) = &self.kind { Some(vector) } else { None }
+    }
+
     pub(super) const fn is_searchable(&self) -> bool {
         !self.flags.contains(FieldFlags::NOINDEX)
     }
@@ -196,93 +287,5 @@ impl Field {
     /// Returns the form in which a tag is compared.
     pub(super) fn comparable<'t>(&self, tag: &'t [u8]) -> Cow<'t, [u8]> {
         if self.flags.contains(FieldFlags::CASESENSITIVE) { tag.into() } else { lower_case(tag) }
-    }
-}
-
-/// Collects the values of one field.
-struct FieldWriter<'w> {
-    field: &'w Field,
-    meter: &'w Meter<'w>,
-    values: Vec<u8>,
-    vector: Option<Vec<f32>>,
-}
-
-impl FieldWriter<'_> {
-    fn add_from(&mut self, source: &Source<'_>) -> Result<()> {
-        if let (Some(path), Some(root)) = (&self.field.path, source.root(self.meter)?) {
-            let matches = path.select(root, self.meter)?;
-            return matches.iter().try_for_each(|it| self.add_node(it.node, true));
-        }
-        let value = source.hash_field(&self.field.identifier, self.meter)?;
-        value.map_or(Ok(()), |bytes| self.add_bytes(bytes))
-    }
-
-    fn push(&mut self, value: &[u8]) -> Result<()> {
-        self.meter.allocate(2 * (value.len() + 4))?;
-        put_entry(&mut self.values, value);
-        Ok(())
-    }
-
-    fn push_number(&mut self, number: Option<f64>) -> Result<()> {
-        self.push(&sortable_bits(number.ok_or(INVALID)?).to_be_bytes())
-    }
-
-    /// A field has at most one vector.
-    fn push_vector(&mut self, vector: Option<Vec<f32>>) -> Result<()> {
-        self.vector.replace(vector.ok_or(INVALID)?).map_or_else(|| self.push(b""), |_| Err(INVALID))
-    }
-
-    /// Adds the value of a hash field, or a JSON string.
-    fn add_bytes(&mut self, bytes: &[u8]) -> Result<()> {
-        self.meter.spend(8 * bytes.len())?;
-        let keeps_empty = self.field.flags.contains(FieldFlags::INDEXEMPTY);
-        match &self.field.kind {
-            FieldKind::Text { .. } => {
-                // Splitting the text into words and stemming them.
-                self.meter.spend(128 * bytes.len()).and_then(|()| self.push(bytes))
-            }
-            FieldKind::Tag { separator } => {
-                let tags = bytes.split(|byte| Some(*byte) == *separator).map(<[u8]>::trim_ascii);
-                tags.filter(|tag| keeps_empty || !tag.is_empty()).try_for_each(|tag| self.push(tag))
-            }
-            FieldKind::Numeric => self.push_number(parse_double(bytes)),
-            FieldKind::Geo => {
-                let parts =
-                    bytes.split(|byte| matches!(byte, b',' | b' ')).filter(|it| !it.is_empty());
-                let numbers: Vec<_> = parts.take(3).map(parse_double).collect();
-                let [Some(longitude), Some(latitude)] = numbers[..] else { return Err(INVALID) };
-                Point::new(longitude, latitude).ok_or(INVALID)?;
-                self.push(
-                    [longitude, latitude].map(|it| sortable_bits(it).to_be_bytes()).as_flattened(),
-                )
-            }
-            FieldKind::Vector(field) => self.push_vector(field.space.decode(bytes)),
-        }
-    }
-
-    /// Adds a JSON value. If `may_be_list` is set, an array stands for its elements.
-    fn add_node(&mut self, node: &Node, may_be_list: bool) -> Result<()> {
-        self.meter.spend(VISIT * (1 + node.len()))?;
-        match (&self.field.kind, node) {
-            (_, Node::Null) => Ok(()),
-            (FieldKind::Vector(field), Node::Array(elements)) => {
-                let components = elements.iter().map(|it| it.as_f64().map(|it| it as f32));
-                self.push_vector(
-                    components.collect::<Option<_>>().and_then(|it| field.space.prepare(it)),
-                )
-            }
-            (_, Node::Array(elements)) if may_be_list => {
-                elements.iter().try_for_each(|element| self.add_node(element, false))
-            }
-            (FieldKind::Numeric, _) => self.push_number(node.as_f64()),
-            (FieldKind::Tag { .. }, Node::Bool(value)) => {
-                self.push(if *value { b"true" } else { b"false" })
-            }
-            (
-                FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Geo,
-                Node::String(text),
-            ) => self.add_bytes(text.as_bytes()),
-            _ => Err(INVALID),
-        }
     }
 }

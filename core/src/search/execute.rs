@@ -62,7 +62,7 @@ impl<'i> Searcher<'i, '_> {
         let mut kept = 0;
         for position in 0..documents.len() {
             let document = documents[position];
-            if let Some(content) = &document.content
+            if let Some(content) = document.valid_content()
                 && self.is_readable(document)?
                 && query.matches(&query.filter, content, self.meter)?
                 && (self.is_live)(document.expires_at)
@@ -90,9 +90,9 @@ impl<'i> Searcher<'i, '_> {
         let mut measured = Vec::with_capacity(documents.len());
         for (position, document) in documents.iter().enumerate() {
             let later =
-                documents.get(position + PREFETCH_DISTANCE).and_then(|it| it.content.as_ref());
+                documents.get(position + PREFETCH_DISTANCE).and_then(|it| it.valid_content());
             later.and_then(|content| content.vector_slot(vector.field)).inspect(|it| prefetch(*it));
-            let distance = document.content.as_ref().and_then(|content| vector.distance(content));
+            let distance = document.valid_content().and_then(|content| vector.distance(content));
             measured.extend(distance.map(|distance| (distance, *document)));
         }
         keep_first(&mut measured, count, |one, other| {
@@ -190,7 +190,7 @@ impl<'i> Searcher<'i, '_> {
         documents: &[&'i Document],
     ) -> Result<Vec<Scalar<'i>>> {
         let definition = &self.index.schema().fields[field];
-        let first = |document: &&'i Document| document.content.as_ref()?.values(field).next();
+        let first = |document: &&'i Document| document.valid_content()?.values(field).next();
         let keeps_case = definition.flags.intersects(FieldFlags::UNF | FieldFlags::CASESENSITIVE);
         let scalar = |value: &'i [u8]| match definition.kind {
             FieldKind::Numeric => Scalar::Number(stored_number(value)),

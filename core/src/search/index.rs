@@ -3,55 +3,60 @@
 use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
+use core::mem::replace;
 use core::ops::Range;
 
-use super::document::{Content, Document};
+use super::backfill::Backfill;
+use super::document::{Content, Document, FieldChoice, unpack_terms};
+use super::field_reader::TERM_BYTES_MAX;
 use super::limits::UpdateLimits;
-use super::schema::{FieldKind, Schema};
+use super::schema::Schema;
 use super::source::Source;
 use super::store::{DocumentId, DocumentStore};
-use crate::base::budget::Budget;
-use crate::base::cost::EXCESS_MAX;
+use crate::base::cost::Work;
 use crate::base::error::Result;
-use crate::base::key_hash::SLOTS;
-use crate::base::meter::Meter;
 use crate::keyspace::Location;
 use crate::types::value::ItemRef;
 use crate::types::{FreeQueue, Tree};
 
 /// The estimated memory of a document in both maps, without its key and its values.
-const DOCUMENT_BYTES: usize = 288;
-/// The estimated memory of a posting besides its own bytes: its length, and its share of the tree.
-const POSTING_BYTES: usize = 8;
-/// A posting holds at most this much of its term.
-const TERM_BYTES_MAX: usize = 128;
-/// The work that the paths of a schema may take: a constant, plus an amount per byte of the JSON
-/// document. A document that needs more is left out of the index.
-const PATH_WORK: u64 = 2 << 20;
-const PATH_WORK_PER_BYTE: u64 = 1024;
+const DOCUMENT_BYTES: usize = 296;
+/// The estimated memory of a posting without its term, including its share of the tree.
+const POSTING_BYTES: usize = 18;
+/// The estimated memory of a [`DocumentUndo`], without its key and its values.
+const UNDO_BYTES: usize = 128;
 
-/// The progress of indexing the keys that existed before an index.
-///
-/// Within a slot, the backfill runs from the last key to the first. A deletion moves the last key
-/// into the gap, so it can remove a key from the indexed part but never add one. Expiry and eviction
-/// therefore need no memory.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Backfill {
-    /// All earlier slots are indexed.
-    pub(crate) slot: u16,
-    /// The number of positions at the start of `slot` that are not indexed. It may exceed the number
-    /// of keys in the slot.
-    pub(crate) keys_left: usize,
+/// The inverse of a change to a document. Applying it costs as much as the change did.
+#[derive(Debug)]
+pub(crate) enum DocumentUndo {
+    Added(Rc<[u8]>),
+    /// The document was replaced or removed.
+    Replaced(Document),
+    Metadata {
+        key: Rc<[u8]>,
+        revision: u64,
+        expires_at: u64,
+    },
 }
 
-impl Backfill {
-    /// Returns a backfill that has indexed only the slots before `slot`, or `None` if it is complete.
-    pub(crate) fn at_slot(slot: u16) -> Option<Self> {
-        (usize::from(slot) < SLOTS).then_some(Self { slot, keys_left: u32::MAX as usize })
+impl DocumentUndo {
+    /// Returns the bytes that the inverse retains. They are fewer than a removal releases.
+    pub(crate) fn bytes(&self) -> usize {
+        UNDO_BYTES
+            + match self {
+                Self::Added(key) | Self::Metadata { key, .. } => key.len(),
+                Self::Replaced(old) => old.key.len() + old.content.used_bytes(),
+            }
     }
 
-    const fn has_passed(self, Location { slot, position, .. }: Location) -> bool {
-        slot < self.slot || slot == self.slot && position >= self.keys_left
+    /// Returns whether a rollback of all revisions from `first_revision` on needs this inverse. It
+    /// does not if one of those revisions wrote the old data, and so has recorded an earlier inverse.
+    pub(crate) const fn is_needed(&self, first_revision: u64) -> bool {
+        match self {
+            Self::Added(_) => true,
+            Self::Replaced(old) => old.content_revision < first_revision,
+            Self::Metadata { revision, .. } => *revision < first_revision,
+        }
     }
 }
 
@@ -70,9 +75,9 @@ impl Totals {
         let change =
             |total: &mut u64, by: u64| *total = if is_added { *total + by } else { *total - by };
         change(&mut self.used_bytes, document.used_bytes);
-        let Some(content) = &document.content else { return change(&mut self.failures, 1) };
+        let Some(content) = document.valid_content() else { return change(&mut self.failures, 1) };
         change(&mut self.documents, 1);
-        change(&mut self.words, content.word_count as u64);
+        change(&mut self.words, content.word_count.into());
     }
 }
 
@@ -85,7 +90,7 @@ pub(crate) struct Index {
     ids: BTreeMap<Rc<[u8]>, DocumentId>,
     documents: DocumentStore,
     next_id: DocumentId,
-    /// Sorted entries of the form `field number · term · document id`. See [`Self::term`].
+    /// Sorted entries of the form `field number · term · 0 · document id`. Only valid documents have them.
     postings: Tree,
     totals: Totals,
 }
@@ -109,11 +114,11 @@ impl Index {
     }
 
     /// Returns the progress of the backfill, or `None` if it is complete.
-    pub(crate) const fn backfill(&self) -> Option<Backfill> {
-        self.backfill
+    pub(crate) const fn backfill(&self) -> Option<&Backfill> {
+        self.backfill.as_ref()
     }
 
-    pub(super) const fn set_backfill(&mut self, progress: Option<Backfill>) {
+    pub(crate) fn set_backfill(&mut self, progress: Option<Backfill>) {
         self.backfill = progress;
     }
 
@@ -141,7 +146,7 @@ impl Index {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Rc<[u8]>> {
         self.ids
             .iter()
-            .filter(|(_, id)| self.documents.get(**id).content.is_some())
+            .filter(|(_, id)| self.documents.get(**id).valid_content().is_some())
             .map(|(key, _)| key)
     }
 
@@ -155,177 +160,142 @@ impl Index {
 
     /// Returns whether the index must have a document for the item at `location`.
     pub(super) fn covers(&self, item: &ItemRef<'_>, location: Location) -> bool {
-        item.record.value.type_name() == self.schema.key_type
-            && self.schema.has_prefix_of(item.key)
-            && self.backfill.is_none_or(|backfill| backfill.has_passed(location))
+        self.schema.covers(item) && self.backfill().is_none_or(|it| it.has_passed(location))
     }
 
-    /// Records a key's new deadline. Returns false if the index has no document for the key.
-    pub(super) fn set_deadline(&mut self, item: &ItemRef<'_>) -> bool {
-        let document = self.ids.get(item.key).map(|id| self.documents.get_mut(*id));
-        document.map(|document| document.expires_at = item.record.expires_at).is_some()
+    /// Copies the revision and the deadline of an item to its document, if it has one.
+    pub(super) fn set_metadata(&mut self, item: &ItemRef<'_>) -> Option<DocumentUndo> {
+        let document = self.documents.get_mut(*self.ids.get(item.key)?);
+        Some(DocumentUndo::Metadata {
+            key: Rc::clone(&document.key),
+            revision: replace(&mut document.revision, item.record.fencing_token),
+            expires_at: replace(&mut document.expires_at, item.record.expires_at),
+        })
     }
 
-    /// Adds or replaces the document for an item, whose value is `source`.
+    /// Adds or updates the document for an item, whose value is `source`.
     ///
     /// # Errors
-    /// A limit is exceeded. The key's document is then outdated or missing.
+    /// The memory budget is exceeded, or `reads` fails. Nothing has changed.
     pub(super) fn put(
         &mut self,
         item: &ItemRef<'_>,
         source: &Source<'_>,
         limits: &UpdateLimits<'_>,
-    ) -> Result<()> {
+        reads: FieldChoice<'_>,
+    ) -> Result<DocumentUndo> {
         let UpdateLimits { budget, work, .. } = limits;
-        let (content, content_bytes) = budget.temporarily(|| self.extract(source, limits));
-        limits.check_work()?;
-        let own_bytes = DOCUMENT_BYTES + item.key.len() + content_bytes;
-        budget.reserve(own_bytes)?;
-        work.insert(2);
-        let mut document = Document {
-            key: item.key.into(),
-            revision: item.record.fencing_token,
-            expires_at: item.record.expires_at,
-            content,
-            used_bytes: own_bytes as u64,
+        source.prepare(limits)?; // the tree outlives the temporary reservations below
+        work.write(item.key.len());
+        let (old, empty) = (self.document(item.key), Content::default());
+        let old_content = old.map_or(&empty, |old| &old.content);
+        let updated = || old_content.updated(&self.schema, source, limits, reads);
+        let Some(content) = budget.temporarily(updated)? else {
+            return Ok(self.set_metadata(item).expect("only an existing document is unchanged"));
         };
-        let unchanged = self.ids.get(item.key).copied().filter(|id| {
-            let contents = self.documents.get(*id).content.as_ref().zip(document.content.as_ref());
-            contents.is_some_and(|(old, new)| old.has_terms_of(new))
-        });
-        let id = if let Some(id) = unchanged {
-            let old = self.documents.get(id);
-            (document.key, document.used_bytes) = (Rc::clone(&old.key), old.used_bytes);
-            self.totals.count(old, false);
-            id
-        } else {
-            work.insert(self.term_count(&document));
-            limits.check_work()?;
-            self.remove(item.key, limits);
-            self.next_id += 1;
-            document.used_bytes += self.add_postings(self.next_id, &document, budget)?;
-            self.ids.insert(Rc::clone(&document.key), self.next_id);
-            self.next_id
-        };
-        self.totals.count(&document, true);
-        self.documents.insert(id, document);
-        Ok(())
+        let used_bytes = charge(&self.schema, item.key, &content);
+        // The old postings are freed, but the undo list keeps the old content.
+        let freed = old.map_or(0, |old| old.used_bytes as usize - old.content.used_bytes());
+        budget.reserve((used_bytes as usize).saturating_sub(freed).max(content.used_bytes()))?;
+        let key = old.map_or_else(|| item.key.into(), |old| Rc::clone(&old.key));
+        let (revision, expires_at) = (item.record.fencing_token, item.record.expires_at);
+        let new =
+            Document { key, revision, expires_at, content_revision: revision, content, used_bytes };
+        // If removing its postings counted, the largest document could never be replaced.
+        Ok(limits.exempt(|| self.insert(new, work)))
     }
 
-    /// Returns the indexed fields of a value if they are valid, and the memory to charge for them.
-    fn extract(&self, source: &Source<'_>, limits: &UpdateLimits<'_>) -> (Option<Content>, usize) {
-        let UpdateLimits { budget, work, .. } = limits;
-        let work_max = match source {
-            // If a hash exceeds the limit, the write fails. Leaving the hash out would not be safe,
-            // because the expiry of a field could add it to the index later.
-            Source::Hash(_) => limits.work_left(),
-            Source::Json(json, _) => {
-                EXCESS_MAX.min(PATH_WORK + PATH_WORK_PER_BYTE * json.text().len() as u64)
-            }
-        };
-        let meter = &Meter::with_limit(budget, work, work_max);
-        let Ok((content, is_valid)) = Content::extract(&self.schema, source, meter) else {
-            return (None, 0);
-        };
-        let mut bytes = content.used_bytes();
-        if is_valid {
-            return (Some(content), bytes);
+    /// Adds or replaces a document.
+    fn insert(&mut self, new: Document, work: &Work) -> DocumentUndo {
+        let Self { schema, ids, documents, postings, totals, next_id, .. } = self;
+        work.insert(2);
+        totals.count(&new, true);
+        if let Some(&id) = ids.get(&new.key) {
+            let old = documents.get_mut(id);
+            totals.count(old, false);
+            Postings { tree: postings, id, work }.replace(
+                schema,
+                old.valid_content(),
+                new.valid_content(),
+            );
+            // After a rollback, `new` may have its own copy of the key.
+            let key = Rc::clone(&old.key);
+            return DocumentUndo::Replaced(replace(old, Document { key, ..new }));
         }
-        // A hash becomes valid when its invalid field expires, and expiry cannot fail. So the memory and
-        // the work for the other fields are charged in advance.
-        work.insert(content.term_count(&self.schema));
-        let counted = content.for_each_term(&self.schema, &mut |field, term| {
-            bytes += Self::posting(&self.schema, field, term, 0).len() + POSTING_BYTES;
-            Ok(())
-        });
-        counted.expect("counting cannot fail");
-        (None, bytes)
+        *next_id += 1;
+        let (id, key) = (*next_id, Rc::clone(&new.key));
+        Postings { tree: postings, id, work }.replace(schema, None, new.valid_content());
+        ids.insert(Rc::clone(&key), id);
+        documents.insert(id, new);
+        DocumentUndo::Added(key)
     }
 
     /// Removes the document of a key, if there is one.
-    pub(super) fn remove(&mut self, key: &[u8], limits: &UpdateLimits<'_>) {
-        let Some(id) = self.ids.remove(key) else { return };
-        let document = self.documents.remove(id);
-        limits.count_removals(self.term_count(&document));
-        self.remove_postings(id, &document);
-        self.totals.count(&document, false);
+    pub(super) fn remove(&mut self, key: &[u8], work: &Work) -> Option<DocumentUndo> {
+        let id = self.ids.remove(key)?;
+        let (old, postings) = (self.documents.remove(id), &mut self.postings);
+        work.insert(2);
+        Postings { tree: postings, id, work }.replace(&self.schema, old.valid_content(), None);
+        self.totals.count(&old, false);
+        Some(DocumentUndo::Replaced(old))
     }
 
-    fn term_count(&self, document: &Document) -> usize {
-        document.content.as_ref().map_or(0, |content| content.term_count(&self.schema))
-    }
-
-    /// Returns the bytes that the new postings use. Adds none if the budget is exceeded.
-    fn add_postings(
-        &mut self,
-        id: DocumentId,
-        document: &Document,
-        budget: &Budget,
-    ) -> Result<u64> {
-        let mut used_bytes = 0;
-        let added = self.for_each_posting(id, document, &mut |postings, rank, posting, exists| {
-            if !exists {
-                budget.reserve(posting.len() + POSTING_BYTES)?;
-                used_bytes += (posting.len() + POSTING_BYTES) as u64;
-                postings.insert(rank, posting);
+    /// Removes the fields that a hash has lost from its document. This cannot be undone.
+    pub(super) fn remove_missing_fields(&mut self, item: &ItemRef<'_>, work: &Work) {
+        self.set_metadata(item);
+        let Self { schema, ids, documents, postings, totals, .. } = self;
+        let Some((&id, source)) = ids.get(item.key).zip(Source::of(item.record.value)) else {
+            return;
+        };
+        let (document, mut postings) =
+            (documents.get_mut(id), Postings { tree: postings, id, work });
+        let (was_valid, mut is_removed) = (document.valid_content().is_some(), Vec::new());
+        work.visit(schema.fields.len());
+        for (field, terms) in document.content.terms(schema).enumerate() {
+            let name = &schema.fields[field].identifier;
+            is_removed.push(!terms.is_empty() && source.lacks_field(name, work));
+            if was_valid && is_removed[field] {
+                postings.change(field, terms, false);
             }
-            Ok(())
-        });
-        added.inspect_err(|_| self.remove_postings(id, document)).map(|()| used_bytes)
+        }
+        if is_removed.contains(&true) {
+            work.write(document.content.used_bytes());
+            totals.count(document, false);
+            document.content.remove_fields(schema, &is_removed);
+            document.used_bytes = charge(schema, item.key, &document.content);
+            totals.count(document, true);
+            postings.replace(schema, None, document.valid_content().filter(|_| !was_valid));
+        }
     }
 
-    fn remove_postings(&mut self, id: DocumentId, document: &Document) {
-        let removed = self.for_each_posting(id, document, &mut |postings, rank, _, exists| {
-            postings.remove_range(rank, rank + usize::from(exists), &mut |_| {});
-            Ok(())
-        });
-        removed.expect("removing a posting cannot fail");
+    pub(crate) fn undo(&mut self, undo: DocumentUndo, work: &Work) {
+        match undo {
+            DocumentUndo::Added(key) => drop(self.remove(&key, work)),
+            DocumentUndo::Replaced(old) => drop(self.insert(old, work)),
+            DocumentUndo::Metadata { key, revision, expires_at } => {
+                // The document is missing if the inverse of its removal was not needed.
+                if let Some(document) = self.ids.get(&key).map(|id| self.documents.get_mut(*id)) {
+                    (document.revision, document.expires_at) = (revision, expires_at);
+                }
+            }
+        }
     }
 
-    /// Calls `visit` with the tree, and with the rank, the bytes and the presence of each posting.
-    fn for_each_posting(
-        &mut self,
-        id: DocumentId,
-        document: &Document,
-        visit: PostingVisitor<'_>,
-    ) -> Result<()> {
-        let Some(content) = &document.content else { return Ok(()) };
-        let Self { schema, postings, .. } = self;
-        content.for_each_term(schema, &mut |field, term| {
-            let posting = Self::posting(schema, field, term, id);
-            let (rank, found) = postings.seek(&posting);
-            let exists = found == Some(&posting[..]);
-            visit(postings, rank, &posting, exists)
-        })
-    }
-
-    fn posting(schema: &Schema, field: usize, term: &[u8], id: DocumentId) -> Vec<u8> {
-        let mut posting = Self::term(schema, field, term);
-        posting.push(0);
-        posting.extend(id.to_be_bytes());
-        posting
-    }
-
-    /// Returns the start of a term's postings. In a posting, a zero byte follows. Words and tags
-    /// that differ only in zero bytes or after [`TERM_BYTES_MAX`] bytes share their postings.
-    fn term(schema: &Schema, field: usize, term: &[u8]) -> Vec<u8> {
-        let lowest = u8::from(!matches!(schema.fields[field].kind, FieldKind::Numeric));
-        let mut start =
-            Vec::with_capacity(TERM_BYTES_MAX.min(term.len()) + 2 + size_of::<DocumentId>());
-        start.push(field as u8);
-        start.extend(term.iter().take(TERM_BYTES_MAX).map(|byte| lowest.max(*byte)));
-        start
+    /// Returns the start of a term's postings.
+    fn term(&self, field: usize, term: &[u8]) -> Vec<u8> {
+        [&[field as u8], &*self.schema.fields[field].stored_term(term.into())].concat()
     }
 
     /// Returns the ranks of the postings of all terms from `first` to `last`, inclusive.
     pub(super) fn postings_between(&self, field: usize, first: &[u8], last: &[u8]) -> Range<usize> {
-        let end = [&Self::term(&self.schema, field, last)[..], &[1]].concat();
-        let start = self.postings.seek(&Self::term(&self.schema, field, first)).0;
+        let end = [&self.term(field, last)[..], &[1]].concat();
+        let start = self.postings.seek(&self.term(field, first)).0;
         start..self.postings.seek(&end).0.max(start)
     }
 
     /// Returns the ranks of the postings of all terms that start with `prefix`.
     pub(super) fn postings_with_prefix(&self, field: usize, prefix: &[u8]) -> Range<usize> {
+        let prefix = &prefix[..prefix.len().min(TERM_BYTES_MAX)];
         self.postings_between(field, prefix, &[prefix, &[u8::MAX; TERM_BYTES_MAX]].concat())
     }
 
@@ -354,4 +324,49 @@ impl Index {
     }
 }
 
-type PostingVisitor<'v> = &'v mut dyn FnMut(&mut Tree, usize, &[u8], bool) -> Result<()>;
+/// Returns the memory to charge for a document. A hash becomes valid when its invalid field expires,
+/// and expiry cannot fail, so an invalid document is also charged for postings.
+fn charge(schema: &Schema, key: &[u8], content: &Content) -> u64 {
+    let postings = content.terms(schema).flat_map(unpack_terms).map(|it| POSTING_BYTES + it.len());
+    (DOCUMENT_BYTES + key.len() + content.used_bytes() + postings.sum::<usize>()) as u64
+}
+
+/// Changes the postings of one document.
+struct Postings<'p> {
+    tree: &'p mut Tree,
+    id: DocumentId,
+    work: &'p Work,
+}
+
+impl Postings<'_> {
+    /// Replaces the postings of the fields whose terms differ.
+    fn replace(&mut self, schema: &Schema, old: Option<&Content>, new: Option<&Content>) {
+        self.work.visit(schema.fields.len());
+        let empty = Content::default();
+        let [old, new] = [old, new].map(|content| content.unwrap_or(&empty).terms(schema));
+        for (field, (old, new)) in old.zip(new).enumerate().filter(|(_, (old, new))| old != new) {
+            self.change(field, old, false);
+            self.change(field, new, true);
+        }
+    }
+
+    /// Adds or removes the postings of the packed terms of a field.
+    fn change(&mut self, field: usize, terms: &[u8], is_added: bool) {
+        let mut posting = Vec::new();
+        for term in unpack_terms(terms) {
+            posting.clear();
+            for part in [&[field as u8], term, &[0], &self.id.to_be_bytes()] {
+                posting.extend_from_slice(part);
+            }
+            let (rank, found) = self.tree.seek(&posting);
+            assert!(is_added != (found == Some(&posting)), "the postings match their documents");
+            if is_added {
+                self.work.search(1); // finding the term was charged most of the cost
+                self.tree.insert(rank, &posting);
+            } else {
+                self.work.insert(1);
+                self.tree.remove_range(rank, rank + 1, &mut |_| {});
+            }
+        }
+    }
+}

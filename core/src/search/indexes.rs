@@ -1,23 +1,25 @@
 //! All indexes. This module keeps their contents in step with the keys.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::rc::Rc;
+use core::ops::Bound::Included;
 
-use super::index::{Backfill, Index};
+use super::index::{DocumentUndo, Index};
 use super::limits::UpdateLimits;
 use super::source::Source;
-use crate::base::budget::Budget;
-use crate::base::cost::VISIT;
+use crate::base::cost::{SEARCH, VISIT, Work};
 use crate::base::error::Result;
-use crate::base::meter::Meter;
 use crate::keyspace::changed_keys::{INDEXED_DB, KeyChange};
 use crate::keyspace::{Keyspace, Location};
 use crate::types::value::ItemRef;
 
+/// Receives the inverse of each change, with the name of its index.
+pub(crate) type UndoRecorder<'r> = &'r mut dyn FnMut(&Rc<[u8]>, DocumentUndo);
+
 /// The indexes, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
-    all: BTreeMap<Box<[u8]>, Index>,
+    all: BTreeMap<Rc<[u8]>, Index>,
     used_bytes: u64,
 }
 
@@ -28,6 +30,10 @@ impl Indexes {
 
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.all.keys().map(|name| &**name)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Rc<[u8]>, &Index)> {
+        self.all.iter()
     }
 
     /// Returns the total number of prefixes of all indexes.
@@ -63,103 +69,136 @@ impl Indexes {
         core::mem::take(self).all.into_values()
     }
 
-    /// Makes every index agree with the current state of a key.
-    ///
-    /// # Errors
-    /// A limit is exceeded. The key must then be updated again after the rollback.
-    pub(crate) fn update(
-        &mut self,
-        keyspace: &Keyspace,
-        (key, change): (&[u8], KeyChange),
-        limits: &UpdateLimits<'_>,
-    ) -> Result<()> {
-        let work = limits.work;
-        work.add_bytes(self.prefix_count() * (VISIT + key.len() / 8));
-        let mut indexes =
-            self.all.values_mut().filter(|it| it.schema().has_prefix_of(key)).peekable();
-        if indexes.peek().is_none() {
-            return Ok(());
-        }
-        work.search(1);
-        let found = keyspace.find_item(INDEXED_DB, key);
-        let source = found.and_then(|(_, item)| Source::of(item.record.value));
-        indexes.try_for_each(|index| {
-            let before = index.totals().used_bytes;
-            let item = found.filter(|(at, item)| index.covers(item, *at));
-            let outcome = match item.zip(source.as_ref()) {
-                Some(((_, item), _))
-                    if change == KeyChange::Metadata && index.set_deadline(&item) =>
-                {
-                    Ok(())
-                }
-                Some(((_, item), source)) => put(index, &item, source, limits),
-                None => {
-                    index.remove(key, limits);
-                    Ok(())
-                }
-            };
-            self.used_bytes = self.used_bytes + index.totals().used_bytes - before;
-            outcome
-        })
-    }
-
-    /// Indexes more of the keys that existed before the index `name`, until the backfill is complete
-    /// or `is_done` returns true.
-    ///
-    /// # Errors
-    /// The budget is exceeded. The backfill can continue with the same key later.
-    pub(crate) fn backfill(
+    /// Changes an index, which must exist. `change` also receives the shared name of the index.
+    pub(crate) fn change<T>(
         &mut self,
         name: &[u8],
-        keyspace: &Keyspace,
+        change: impl FnOnce(&Rc<[u8]>, &mut Index) -> T,
+    ) -> T {
+        let only = (Included(name), Included(name));
+        let (name, index) = self.all.range_mut::<[u8], _>(only).next().expect("the index exists");
+        counted(&mut self.used_bytes, index, |index| change(name, index))
+    }
+
+    /// Changes each index that has a prefix of `key`.
+    fn change_each(
+        &mut self,
+        key: &[u8],
+        work: &Work,
+        mut change: impl FnMut(&Rc<[u8]>, &mut Index),
+    ) {
+        work.add_bytes(self.prefix_count() * (VISIT + key.len() / 8));
+        for (name, index) in self.all.iter_mut().filter(|(_, it)| it.schema().has_prefix_of(key)) {
+            work.add_bytes(SEARCH + name.len() + key.len());
+            counted(&mut self.used_bytes, index, |index| change(name, index));
+        }
+    }
+
+    /// Makes every index agree with an item that a command has changed. If `written` is set, the
+    /// command has not set any hash field with another name.
+    ///
+    /// # Errors
+    /// A limit is exceeded, and the request must be rolled back.
+    pub(crate) fn update(
+        &mut self,
+        (location, item): (Location, &ItemRef<'_>),
+        (change, written): (KeyChange, Option<&[&[u8]]>),
         limits: &UpdateLimits<'_>,
-        is_done: &dyn Fn() -> bool,
+        record: UndoRecorder<'_>,
     ) -> Result<()> {
-        let Some(index) = self.all.get_mut(name) else { return Ok(()) };
-        let (before, mut outcome) = (index.totals().used_bytes, Ok(()));
-        let UpdateLimits { budget, work, .. } = limits;
-        while let Some(progress) = index.backfill().filter(|_| outcome.is_ok() && !is_done()) {
-            let Backfill { slot, keys_left } = progress;
-            let keys_left = keys_left.min(keyspace.db(INDEXED_DB).slots().at(slot).len());
-            let Some(position) = keys_left.checked_sub(1) else {
-                work.scan_slots(1);
-                index.set_backfill(Backfill::at_slot(slot + 1));
-                continue;
-            };
-            work.visit(2);
-            let location = Location { db: INDEXED_DB, slot, position };
-            let item = keyspace.item(location);
-            index.set_backfill(Some(Backfill { slot, keys_left: position }));
-            if index.covers(&item, location)
-                && let Some(source) = Source::of(item.record.value)
-            {
-                let added = index.totals().used_bytes;
-                outcome = budget.temporarily(|| put(index, &item, &source, limits));
-                match outcome {
-                    Ok(()) => {
-                        budget.try_reserve((index.totals().used_bytes - added) as usize);
-                    }
-                    Err(_) => index.set_backfill(Some(progress)),
+        let (source, mut outcome) = (Source::of(item.record.value), Ok(()));
+        self.change_each(item.key, limits.work, |name, index| {
+            let undo = match source.as_ref().filter(|_| index.covers(item, location)) {
+                _ if outcome.is_err() => None,
+                None => limits.exempt(|| index.remove(item.key, limits.work)),
+                Some(_) if change == KeyChange::Deadline => index.set_metadata(item),
+                Some(source) => {
+                    let undo = update(index, (item, source), written, limits);
+                    outcome = undo.as_ref().map_err(Clone::clone).and_then(|_| limits.check_work());
+                    undo.ok()
                 }
+            };
+            undo.into_iter().for_each(|undo| record(name, undo));
+        });
+        outcome
+    }
+
+    /// Removes a key that was just deleted at `location` from every index. This needs no memory.
+    pub(crate) fn remove(
+        &mut self,
+        keyspace: &Keyspace,
+        (location, key): (Location, &[u8]),
+        work: &Work,
+        record: UndoRecorder<'_>,
+    ) {
+        let mut remove = |name: &Rc<[u8]>, index: &mut Index, key: &[u8]| {
+            index.remove(key, work).into_iter().for_each(|undo| record(name, undo));
+        };
+        self.change_each(key, work, |name, index| remove(name, index, key));
+        // The last key of the slot has filled the gap, and may have left the part that is indexed.
+        let position = keyspace.db(INDEXED_DB).slots().at(location.slot).len();
+        let last = Location { position, ..location };
+        for (name, index) in &mut self.all {
+            if index.backfill().is_some_and(|it| it.has_passed(last) && !it.has_passed(location)) {
+                let moved = keyspace.item(location).key;
+                counted(&mut self.used_bytes, index, |index| remove(name, index, moved));
             }
         }
-        self.used_bytes += index.totals().used_bytes - before;
-        outcome
+    }
+
+    /// Makes every index agree with an item that has lost hash fields, or has become a type that no
+    /// index covers. This needs no memory, and cannot be undone.
+    pub(crate) fn shrink(&mut self, (location, item): (Location, &ItemRef<'_>), work: &Work) {
+        self.change_each(item.key, work, |_, index| {
+            if index.covers(item, location) {
+                index.remove_missing_fields(item, work);
+            } else {
+                index.remove(item.key, work);
+            }
+        });
+    }
+
+    /// Adds an item of a snapshot. It may have taken many entries to index, so only the limits of
+    /// each field apply.
+    pub(crate) fn restore(
+        &mut self,
+        (location, item): (Location, &ItemRef<'_>),
+        limits: &UpdateLimits<'_>,
+    ) {
+        let Some(source) = Source::of(item.record.value) else { return };
+        self.change_each(item.key, limits.work, |_, index| {
+            if index.covers(item, location) {
+                let count = index.indexed_fields(item.key);
+                let added = index.put(item, &source, limits, &mut |field, _| Ok(field < count));
+                added.expect("loading a snapshot has no memory budget");
+            }
+        });
     }
 }
 
-fn put(
+/// Runs `change`, and adds the growth of the index to `used_bytes`.
+fn counted<T>(used_bytes: &mut u64, index: &mut Index, change: impl FnOnce(&mut Index) -> T) -> T {
+    let (before, outcome) = (index.used_bytes(), change(index));
+    *used_bytes = *used_bytes + index.used_bytes() - before;
+    outcome
+}
+
+/// Reads the fields of an item that a command may have changed. See [`Indexes::update`].
+fn update(
     index: &mut Index,
-    item: &ItemRef<'_>,
-    source: &Source<'_>,
+    (item, source): (&ItemRef<'_>, &Source<'_>),
+    written: Option<&[&[u8]]>,
     limits: &UpdateLimits<'_>,
-) -> Result<()> {
-    limits.check_work()?;
-    let UpdateLimits { budget, work, .. } = limits;
-    // Parse here, so that whether a document exceeds the work limit of one index does not depend on
-    // whether another index has parsed it before.
-    if source.root(&Meter::with_limit(budget, work, u64::MAX)).is_err() && budget.is_exceeded() {
-        return Err(Budget::EXCEEDED);
-    }
-    index.put(item, source, limits)
+) -> Result<DocumentUndo> {
+    let (schema, count) = (Rc::clone(index.schema()), index.indexed_fields(item.key));
+    index.put(item, source, limits, &mut |field, was_present| {
+        limits.check_work()?;
+        let name = &schema.fields[field].identifier[..];
+        let may_have_changed = |written: &[&[u8]]| {
+            limits.work.add_bytes(written.len() * (4 + name.len() / 8));
+            // A command also deletes expired fields that it does not name.
+            written.contains(&name) || was_present && source.lacks_field(name, limits.work)
+        };
+        Ok(field < count && written.is_none_or(may_have_changed))
+    })
 }

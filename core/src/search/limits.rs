@@ -3,38 +3,44 @@
 use core::cell::Cell;
 
 use crate::base::budget::Budget;
-use crate::base::cost::Work;
+use crate::base::cost::{EXCESS_MAX, Work};
 use crate::base::error::Result;
+use crate::base::meter::Meter;
 
-/// The limits on all index updates that one command or one backfill step causes.
+/// The limits on all index updates that one command or one backfill step causes: a memory budget,
+/// and about two seconds of work.
 pub(crate) struct UpdateLimits<'a> {
     pub(super) budget: &'a Budget,
     pub(super) work: &'a Work,
-    start: u64,
-    work_max: Cell<u64>,
+    start: Cell<u64>,
 }
 
 impl<'a> UpdateLimits<'a> {
-    /// Allows `work_max` more units of work (see [`crate::base::cost`]).
-    pub(crate) fn new(budget: &'a Budget, work: &'a Work, work_max: u64) -> Self {
-        Self { budget, work, start: work.mark(), work_max: Cell::new(work_max) }
+    pub(crate) fn new(budget: &'a Budget, work: &'a Work) -> Self {
+        Self { budget, work, start: Cell::new(work.mark()) }
     }
 
-    pub(super) fn work_left(&self) -> u64 {
-        self.work_max.get().saturating_sub(self.work.mark().wrapping_sub(self.start))
+    /// Returns a meter for one part of an update. Its limit does not depend on the other parts, so
+    /// whether a value exceeds it depends only on that value.
+    pub(super) const fn meter(&self) -> Meter<'a> {
+        Meter::new(self.budget, self.work)
     }
 
-    /// Counts the removal of postings, and raises the limit by the same amount. Otherwise a large
-    /// document could never be replaced.
-    pub(super) fn count_removals(&self, postings: usize) {
-        let before = self.work.mark();
-        self.work.insert(postings);
-        self.work_max.update(|max| max.saturating_add(self.work.mark().wrapping_sub(before)));
+    /// Returns the units of work that count toward the limit (see [`crate::base::cost`]).
+    pub(super) fn spent(&self) -> u64 {
+        self.work.mark().wrapping_sub(self.start.get())
+    }
+
+    /// Runs `operation`. Its work is charged, but does not count toward the limit.
+    pub(super) fn exempt<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let (spent, outcome) = (self.spent(), operation());
+        self.start.set(self.work.mark().wrapping_sub(spent));
+        outcome
     }
 
     /// Fails the request if it has reached the work limit.
     pub(super) fn check_work(&self) -> Result<()> {
-        if self.work_left() == 0 {
+        if self.spent() >= EXCESS_MAX {
             self.budget.run_out_of_time();
             return Err(Budget::EXCEEDED);
         }

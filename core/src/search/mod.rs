@@ -2,8 +2,8 @@
 //!
 //! The definition of an index (`schema.rs`) is replicated state. Its contents (`index.rs`) are
 //! derived: they are a function of the definition, of the keys of database 0, and of how far the
-//! backfill has come. Snapshots do not store the contents, and the undo list does not record their
-//! changes. Instead, `indexes.rs` reads each changed key again after a command or a rollback.
+//! backfill has come. Snapshots do not store the contents. `indexes.rs` reads the changed fields
+//! after each command, and the undo list keeps the replaced documents.
 //!
 //! A query (`query.rs`, `parser.rs`) runs in two steps (`execute.rs`). The postings give a superset
 //! of the matches, and then the query is evaluated against the values that the index keeps for each
@@ -12,9 +12,11 @@
 //! The ids and the order of documents differ between replicas. No result, work count or memory
 //! reservation may depend on them.
 
+pub(crate) mod backfill;
 pub(crate) mod document;
 pub(crate) mod execute;
 pub(crate) mod expression;
+mod field_reader;
 pub(crate) mod index;
 pub(crate) mod indexes;
 pub(crate) mod limits;

@@ -204,7 +204,7 @@ impl Query<'_> {
         meter: &Meter<'_>,
     ) -> Result<Scalar<'static>> {
         meter.spend(self.vectors[number].work())?;
-        let distance = document.content.as_ref().and_then(|it| self.vectors[number].distance(it));
+        let distance = document.valid_content().and_then(|it| self.vectors[number].distance(it));
         Ok(distance.map_or(Scalar::Missing, |distance| Scalar::number(distance.into())))
     }
 

@@ -13,7 +13,7 @@ use crate::base::meter::Meter;
 use crate::base::number::{parse_double, parse_int};
 use crate::spec::args::{Args, keyword, unsupported};
 use crate::types::json::JsonPath;
-use crate::types::value::TypeName;
+use crate::types::value::{ItemRef, TypeName};
 
 /// A posting stores the number of its field in one byte.
 const FIELDS_MAX: usize = 256;
@@ -216,17 +216,18 @@ impl Schema {
         self.key_type == TypeName::Json
     }
 
+    /// Returns whether an item has the type and one of the prefixes of the index.
+    pub(super) fn covers(&self, item: &ItemRef<'_>) -> bool {
+        item.record.value.type_name() == self.key_type && self.has_prefix_of(item.key)
+    }
+
     pub(super) fn has_prefix_of(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
     /// Returns the total number of components in the vectors of a document.
     pub(super) fn vector_components(&self) -> usize {
-        let dimensions = |field: &Field| match &field.kind {
-            FieldKind::Vector(vector) => vector.space.dimensions,
-            _ => 0,
-        };
-        self.fields.iter().map(dimensions).sum()
+        self.fields.iter().filter_map(Field::vector).map(|it| it.space.dimensions).sum()
     }
 }
 

@@ -66,7 +66,7 @@ impl Searcher<'_, '_> {
         let average_words = (totals.words as f64 / total).max(1.0);
         let scoring = Scoring { query, scorer, average_words, meter: self.meter };
         let score = |document: &&Document| {
-            let content = document.content.as_ref().expect("only valid documents match");
+            let content = document.valid_content().expect("only valid documents match");
             Ok(factor * scoring.score(&query.filter, content)?)
         };
         documents.iter().map(score).collect()
@@ -79,7 +79,7 @@ impl Searcher<'_, '_> {
         }
         let mut frequency = 0;
         for document in self.index.documents().iter() {
-            let Some(content) = &document.content else { continue };
+            let Some(content) = document.valid_content() else { continue };
             if self.is_readable(document)? {
                 for field in &term.fields {
                     let found = occurrences(query, term, (content, *field), self.meter)?;
@@ -155,7 +155,7 @@ impl Scoring<'_> {
             frequency +=
                 weight * occurrences(self.query, term, (content, *field), self.meter)? as f64;
         }
-        let words = content.word_count.max(1) as f64;
+        let words = f64::from(content.word_count.max(1));
         Ok(match self.scorer {
             Scorer::Bm25 => {
                 let saturation = BM25_K1 * (1.0 - BM25_B + BM25_B * words / self.average_words);

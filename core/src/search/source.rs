@@ -5,9 +5,10 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 
+use super::limits::UpdateLimits;
 use super::schema::Schema;
 use crate::base::budget::REPLY_BYTES;
-use crate::base::cost::SEARCH;
+use crate::base::cost::{SEARCH, Work};
 use crate::base::error::Result;
 use crate::base::meter::Meter;
 use crate::base::number::print_double;
@@ -53,6 +54,10 @@ pub(crate) enum FieldValue<'a> {
     Text(Cow<'a, [u8]>),
 }
 
+const fn lookup_work(hash: &HashRef<'_>, name: &[u8]) -> usize {
+    SEARCH + name.len() + if let HashRef::Small(bytes) = hash { 4 * bytes.len() } else { 0 }
+}
+
 impl<'a> Source<'a> {
     /// Returns `None` for a value of another type. Hash fields count even if they have expired.
     pub(crate) fn of(value: ValueRef<'a>) -> Option<Self> {
@@ -73,10 +78,24 @@ impl<'a> Source<'a> {
         Ok(root.get())
     }
 
+    /// Parses a JSON document for indexing, so that no field is charged for that.
+    ///
+    /// # Errors
+    /// The memory budget is exceeded.
+    pub(super) fn prepare(&self, limits: &UpdateLimits<'_>) -> Result<Option<&Node>> {
+        self.root(&limits.meter()).or_else(|_| limits.budget.reserve(0).map(|()| None))
+    }
+
+    /// Returns whether the value is a hash that lacks a field.
+    pub(super) fn lacks_field(&self, name: &[u8], work: &Work) -> bool {
+        let Self::Hash(hash) = self else { return false };
+        work.add_bytes(lookup_work(hash, name));
+        hash.get(name).is_none()
+    }
+
     pub(super) fn hash_field(&self, name: &[u8], meter: &Meter<'_>) -> Result<Option<&'a [u8]>> {
         let Self::Hash(hash) = self else { return Ok(None) };
-        let scanned = if let HashRef::Small(bytes) = hash { bytes.len() } else { 0 };
-        meter.spend(SEARCH + scanned + name.len()).map(|()| hash.get(name))
+        meter.spend(lookup_work(hash, name)).map(|()| hash.get(name))
     }
 
     /// Returns a field as a search returns it. For a path, that is the first match, or with

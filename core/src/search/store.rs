@@ -43,16 +43,12 @@ impl DocumentStore {
         &mut self.chunks[position / CHUNK_LENGTH][position % CHUNK_LENGTH]
     }
 
-    /// Adds or replaces a document.
+    /// Adds a document with a new id.
     pub(super) fn insert(&mut self, id: DocumentId, document: Document) {
         let end = self.len();
-        let position = *self.positions.entry(id).or_insert(end);
-        if position < end {
-            self.entry_at(position).1 = document;
-        } else {
-            self.chunks.resize_with(end / CHUNK_LENGTH + 1, Vec::new);
-            self.chunks[end / CHUNK_LENGTH].push((id, document));
-        }
+        self.positions.insert(id, end);
+        self.chunks.resize_with(end / CHUNK_LENGTH + 1, Vec::new);
+        self.chunks[end / CHUNK_LENGTH].push((id, document));
     }
 
     /// Removes a document, which must exist. The last document takes its position.
@@ -74,9 +70,17 @@ impl DocumentStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::search::document::Content;
 
     fn document(revision: u64) -> Document {
-        Document { key: [].into(), revision, expires_at: 0, content: None, used_bytes: 0 }
+        Document {
+            key: [].into(),
+            revision,
+            expires_at: 0,
+            content_revision: 0,
+            content: Content::default(),
+            used_bytes: 0,
+        }
     }
 
     #[test]
@@ -84,7 +88,7 @@ mod tests {
         let count = 2 * CHUNK_LENGTH as u64 + 1;
         let mut store = DocumentStore::default();
         (0..count).for_each(|id| store.insert(id, document(0)));
-        (0..count).for_each(|id| store.insert(id, document(id)));
+        (0..count).for_each(|id| store.get_mut(id).revision = id);
         let mut sum: u64 = (0..count).sum();
         for id in (0..count).step_by(2).chain((1..count).step_by(2)) {
             assert_eq!(store.get(id).revision, id);

@@ -13,7 +13,6 @@ use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
 use crate::base::budget::Budget;
 use crate::base::canary::{Canary, is_injected};
-use crate::base::cost::Work;
 use crate::base::key_hash::SLOTS;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
@@ -416,7 +415,9 @@ fn row_section(state: &mut Replicated, body: &mut SectionReader<'_>) -> Result<(
     let key = body.read_bytes(length)?;
     let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
     if table == TableId::Indexes {
-        state.restore_index(key, &row).ok_or(SnapshotError::Damaged("invalid index definition"))?;
+        state
+            .restore_index(key, &row, &Budget::default())
+            .ok_or(SnapshotError::Damaged("invalid index definition"))?;
     }
     match state.tables.put(table, key.into(), Some(row)) {
         None => Ok(()),
@@ -505,7 +506,7 @@ impl ItemSink<'_> {
             let lru_word = self.state.initial_lru().initial_word();
             let is_new = self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
             if self.state.keyspace.has_changed_keys() {
-                self.state.update_indexes(&Budget::default(), &Work::default(), u64::MAX);
+                self.state.index_restored_keys(&Budget::default());
             }
             return is_new;
         };

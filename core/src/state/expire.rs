@@ -34,7 +34,6 @@ impl State {
                 expired += 1;
             }
         }
-        self.update_indexes_after_expiry();
         expired
     }
 
@@ -43,6 +42,9 @@ impl State {
     /// deletion revision. This aborts any transaction whose WATCH began before the key was created.
     fn expire_key(&mut self, location: Location) -> Box<[u8]> {
         let Item { key, record } = self.replicated.keyspace.remove(location);
+        if !is_injected(Canary::IndexMissesExpiry) {
+            self.remove_from_indexes(location, &key, false);
+        }
         if !is_injected(Canary::NoInvalidationOnExpiry) {
             self.track_change(&key);
         }
@@ -102,16 +104,8 @@ impl State {
             let removed = ttl_hash.remove_expired(now, max);
             (removed, removed > 0)
         });
-        self.update_indexes_after_expiry();
+        self.shrink_indexes();
         self.notify(db, EventClass::Hash, "hexpired", key);
         expired
-    }
-
-    #[inline]
-    fn update_indexes_after_expiry(&mut self) {
-        if is_injected(Canary::IndexMissesExpiry) {
-            self.replicated.keyspace.take_changed_keys();
-        }
-        self.update_indexes_without_limit();
     }
 }

@@ -171,6 +171,7 @@ impl State {
         self.mutate(|state| {
             let revision = state.touch();
             let mut item = state.replicated.keyspace.remove(location);
+            state.remove_from_indexes(location, &item.key, true);
             state.track_change(&item.key);
             if state.is_intermediate(location.db, item.record.fencing_token, || &item.key) {
                 core::mem::take(&mut item.record.value).defer_free(state.local.lazy_free.queue());

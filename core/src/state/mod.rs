@@ -209,7 +209,9 @@ impl State {
         if self.has_feed_entries() {
             self.append_feed_entries();
         }
-        self.update_indexes_without_limit();
+        if self.keyspace.has_changed_keys() {
+            self.shrink_indexes();
+        }
         let Self { replicated, pending, local } = self;
         assert!(
             replicated.revision >= pending.committed_revision,

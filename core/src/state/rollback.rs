@@ -93,10 +93,7 @@ impl State {
                 state.undo(undo);
             }
         });
-        if is_injected(Canary::IndexMissesRollback) {
-            self.replicated.keyspace.take_changed_keys();
-        }
-        self.update_indexes_without_limit();
+        self.replicated.keyspace.take_changed_keys(); // the indexes have their own inverses
         self.local.tracking.roll_back(mark);
         self.work().note_rollback(work);
     }
@@ -158,6 +155,7 @@ impl State {
             Undo::Message(queued) => pending.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),
             Undo::Index(change) => self.undo_index(*change),
+            Undo::Document(index, change) => self.undo_document(&index, *change),
             Undo::FeedEntry => pending.feeds.undo(),
             Undo::User(change) => {
                 replicated.users.undo(change);

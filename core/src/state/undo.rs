@@ -2,6 +2,7 @@
 //! estimate of the memory that the inverses retain.
 
 use alloc::boxed::Box;
+use alloc::rc::Rc;
 use alloc::vec::{Drain, Vec};
 
 use super::pubsub;
@@ -13,7 +14,7 @@ use crate::keyspace::slot::{Removal, Removals};
 use crate::keyspace::{Database, Location, is_charged};
 use crate::script::cache::{self, ScriptCache};
 use crate::script::functions;
-use crate::search::index::Index;
+use crate::search::index::{DocumentUndo, Index};
 use crate::types::value::{Content, Record};
 
 /// The capacity of the undo list that is retained between commands.
@@ -103,6 +104,8 @@ pub(super) enum Undo {
     User(acl::UserUndo),
     Row(RowUndo),
     Index(Box<IndexUndo>),
+    /// A document of the index with this name was changed.
+    Document(Rc<[u8]>, Box<DocumentUndo>),
     /// An entry was buffered for a feed.
     FeedEntry,
 }
@@ -148,6 +151,7 @@ impl Undo {
             Self::User(change) => (change.bytes() as u64, 0),
             Self::Row(change) => (change.bytes() as u64, 0),
             Self::Index(change) => (change.old.as_ref().map_or(0, Index::used_bytes), 0),
+            Self::Document(_, change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
         (UNDO_BYTES + kept, shared)

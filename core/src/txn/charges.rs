@@ -112,7 +112,7 @@ impl Txn<'_> {
         let enclosing = self.state.budget().enter();
         self.state.budget().reserve(temporary)?;
         let outcome = command(self);
-        self.state.update_indexes_for_command();
+        self.state.update_indexes_for_command(spec.categories, argv);
         self.state.budget().leave(enclosing, self.state.held_bytes())?;
         outcome
     }

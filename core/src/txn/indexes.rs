@@ -31,8 +31,8 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// The backfill is incomplete, or expired hash fields have not been deleted yet.
-    pub(crate) fn await_index(&self, name: &[u8], index: &Index) -> Result<()> {
-        if self.state.is_backfill_paused(name) {
+    pub(crate) fn await_index(&self, index: &Index) -> Result<()> {
+        if self.state.is_backfill_paused(index) {
             return Err(PAUSED);
         }
         let fields = self.state.keyspace.db(INDEXED_DB).deadlines().first_field();

@@ -17,6 +17,7 @@ mod eviction;
 mod eviction_protection;
 mod fair_locks;
 mod feeds;
+mod index_costs;
 mod key_tracking;
 mod memory;
 mod min_replicas;

@@ -18,12 +18,12 @@ const CREATE: &str = "FT.CREATE i PREFIX 1 {d} SCHEMA tag TAG n NUMERIC text TEX
     v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
 const WORDS: [&str; 5] = ["red", "green", "blue", "black", "grey"];
 
-fn world() -> World {
+pub(crate) fn world() -> World {
     World::with(TestSandbox::new(|| Box::new(LuaEngine::new())))
 }
 
 /// Splits a command line. `~` stands for a space inside an argument.
-fn command(line: &str) -> Argv {
+pub(crate) fn command(line: &str) -> Argv {
     line.split(' ').map(|arg| arg.replace('~', " ").into_bytes()).collect()
 }
 
@@ -36,7 +36,7 @@ fn read_as(world: &World, user: &str, line: &str) -> String {
     }
 }
 
-fn read(world: &World, line: &str) -> String {
+pub(crate) fn read(world: &World, line: &str) -> String {
     read_as(world, "default", line)
 }
 
@@ -50,7 +50,7 @@ fn write_as(world: &mut World, user: &str, line: &str) -> String {
 }
 
 /// Applies ticks until the backfill of the index `i` is complete, and returns their number.
-fn finish_backfill(world: &mut World) -> usize {
+pub(crate) fn finish_backfill(world: &mut World) -> usize {
     (0..10_000)
         .find(|_| {
             read(world, "FT.SEARCH i x") != "waits" || {

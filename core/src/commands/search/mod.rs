@@ -149,7 +149,7 @@ fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let (index, mut keys) = (view.indexes().get(name).ok_or(NO_INDEX)?, Vec::new());
     if deletes_keys {
-        view.await_index(name, index)?;
+        view.await_index(index)?;
         let (permissions, meter) =
             (permissions(&view, args, KeyAccess::WRITE, index.schema()), view.meter());
         for key in index.keys() {

@@ -92,7 +92,7 @@ impl<'r> Request<'r> {
         let index = view.indexes().get(self.index).ok_or(NO_INDEX)?;
         with_searcher(view, self.args, index, |searcher| {
             let query = Query::parse(self.query, index.schema(), &self.options, searcher.meter)?;
-            view.await_index(self.index, index)?;
+            view.await_index(index)?;
             search(searcher, &query)
         })
     }

@@ -1,7 +1,7 @@
 //! Creates, drops and updates search indexes.
 //!
 //! Each index has a row that holds its definition and the position of its backfill. While the
-//! backfill is incomplete, the row is due, so the leader proposes ticks and every entry indexes a few
+//! backfill can continue, the leader proposes ticks and every entry indexes a few
 //! more keys. The contents of the index are derived from the row and the keys (`crate::search`).
 
 use alloc::boxed::Box;
@@ -12,25 +12,20 @@ use alloc::vec::Vec;
 use super::codec::{FieldReader, FieldWriter};
 use super::{Row, TableId};
 use crate::base::budget::Budget;
-use crate::base::cost::{BYTES_PER_INSTRUCTION, EXCESS_MAX, INSTRUCTIONS_PER_SECOND, Work};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::Work;
 use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
-use crate::search::index::{Backfill, Index};
+use crate::keyspace::Location;
+use crate::keyspace::changed_keys::INDEXED_DB;
+use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill, Shortage};
+use crate::search::index::{DocumentUndo, Index};
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
-use crate::state::undo::Undo;
+use crate::spec::Categories;
+use crate::state::undo::{Undo, UndoList};
 use crate::state::{Replicated, State};
-
-/// The work that one entry spends on backfills, about two milliseconds.
-const BACKFILL_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
-/// How long a backfill pauses when memory is full, in milliseconds.
-const PAUSE_MS: u64 = 1000;
-
-const _: () = assert!(
-    BACKFILL_INSTRUCTIONS * BYTES_PER_INSTRUCTION > 16 * 16 * SLOTS as u64,
-    "one entry can finish the backfills of several indexes over few keys"
-);
 
 /// The inverse of creating, dropping or replacing an index.
 #[derive(Debug)]
@@ -42,26 +37,63 @@ pub(in crate::state) struct IndexUndo {
 /// The row of an index.
 struct IndexRow<'a> {
     backfill: Option<Backfill>,
-    /// The arguments of FT.CREATE, starting with the name.
-    definition: Vec<&'a [u8]>,
+    /// The arguments of FT.CREATE after the name.
+    arguments: FieldReader<'a>,
 }
 
 impl<'a> IndexRow<'a> {
-    fn decode(name: &'a [u8], row: &'a Row) -> Option<Self> {
+    fn decode(row: &'a Row) -> Option<Self> {
         let mut fields = FieldReader::new(&row.value);
         let (slot, keys_left) = (fields.number()? as usize, fields.number()? as usize);
-        let definition =
-            core::iter::once(name).chain(core::iter::from_fn(|| fields.bytes())).collect();
-        let backfill = (slot < SLOTS).then_some(Backfill { slot: slot as u16, keys_left });
-        Some(Self { backfill, definition })
+        if slot >= SLOTS {
+            return Some(Self { backfill: None, arguments: fields });
+        }
+        let unfinished = match fields.number()? {
+            0 => None,
+            done => Some((fields.bytes()?.into(), done as usize)),
+        };
+        let shortage = match fields.number()? {
+            0 => None,
+            key_bytes => Some(Shortage {
+                key_bytes,
+                free_bytes: fields.number()?,
+                eviction_scope: fields.number()?,
+            }),
+        };
+        let backfill = Some(Backfill { slot: slot as u16, keys_left, unfinished, shortage });
+        Some(Self { backfill, arguments: fields })
     }
 
-    fn encode(&self) -> Vec<u8> {
-        let (slot, keys_left) =
-            self.backfill.map_or((SLOTS as u16, 0), |it| (it.slot, it.keys_left));
+    fn arguments(mut self) -> impl Iterator<Item = &'a [u8]> {
+        core::iter::from_fn(move || self.arguments.bytes())
+    }
+
+    fn encode(backfill: Option<&Backfill>, arguments: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+        let (slot, keys_left) = backfill.map_or((SLOTS as u16, 0), |it| (it.slot, it.keys_left));
         let mut fields = FieldWriter::default();
         fields.number(slot.into()).number(keys_left as u64);
-        self.definition[1..].iter().fold(&mut fields, |fields, arg| fields.bytes(arg)).finish()
+        if let Some(Backfill { unfinished, shortage, .. }) = backfill {
+            match unfinished {
+                Some((key, done)) => fields.number(*done as u64).bytes(key),
+                None => fields.number(0),
+            };
+            match shortage {
+                Some(it) => {
+                    fields.number(it.key_bytes).number(it.free_bytes).number(it.eviction_scope)
+                }
+                None => fields.number(0),
+            };
+        }
+        arguments.fold(&mut fields, FieldWriter::bytes).finish()
+    }
+}
+
+impl UndoList {
+    /// Records the inverse of a change to a document, if a rollback to `first_revision` needs it.
+    fn push_document(&mut self, index: &Rc<[u8]>, undo: DocumentUndo, first_revision: u64) {
+        if undo.is_needed(first_revision) {
+            self.push(Undo::Document(Rc::clone(index), Box::new(undo)));
+        }
     }
 }
 
@@ -69,23 +101,59 @@ impl Replicated {
     /// Returns the FT.CREATE command of each index.
     pub fn index_definitions(&self) -> impl Iterator<Item = Vec<Vec<u8>>> {
         let rows = self.tables.get(TableId::Indexes).rows.iter();
-        rows.filter_map(|(name, row)| IndexRow::decode(name, row)).map(|row| {
-            core::iter::once(&b"FT.CREATE"[..]).chain(row.definition).map(<[u8]>::to_vec).collect()
+        rows.filter_map(|(name, row)| {
+            let command =
+                [&b"FT.CREATE"[..], name].into_iter().chain(IndexRow::decode(row)?.arguments());
+            Some(command.map(<[u8]>::to_vec).collect())
         })
     }
 
+    /// Returns the current conditions for indexing the key at `location`.
+    fn shortage(&self, location: Location) -> Shortage {
+        let (limits, policy) = (self.limits(), self.settings().policy());
+        Shortage {
+            free_bytes: limits.total_max - limits.stored,
+            key_bytes: self.keyspace.item(location).used_bytes(),
+            eviction_scope: 2 * u64::from(policy.evicts()) - u64::from(policy.is_volatile()),
+        }
+    }
+
     /// Returns whether the backfill of an index has paused because memory is full.
-    pub(crate) fn is_backfill_paused(&self, name: &[u8]) -> bool {
-        let row = self.tables.get(TableId::Indexes).get(name);
-        row.is_some_and(|row| row.deadline != NEVER && row.deadline > self.stamp.time.0)
+    pub(crate) fn is_backfill_paused(&self, index: &Index) -> bool {
+        index.backfill_key(&self.keyspace).is_some_and(|location| {
+            let shortage = index.backfill().and_then(|it| it.shortage);
+            shortage.is_some_and(|it| it.persists(self.shortage(location)))
+                || self.is_full() && !self.is_eviction_behind()
+        })
+    }
+
+    /// Returns whether the data has used half of its slack above the limit. Backfills then wait for
+    /// the leader to evict keys, and leave the other half to the writes of clients.
+    fn is_eviction_behind(&self) -> bool {
+        let (used, limit) = (self.used_bytes(), self.memory_limit());
+        self.settings().policy().evicts()
+            && used < self.exhausted_at
+            && limit.is_some_and(|limit| used.saturating_sub(limit) > self.slack(limit) / 2)
+    }
+
+    fn can_continue_backfill(&self, index: &Index) -> bool {
+        index.backfill().is_some()
+            && !self.is_backfill_paused(index)
+            && !(self.is_eviction_behind() && index.backfill_key(&self.keyspace).is_some())
+    }
+
+    /// Returns the names of the indexes whose backfill can continue.
+    pub(crate) fn due_backfills(&self) -> impl Iterator<Item = &Rc<[u8]>> {
+        self.indexes.iter().filter(|(_, it)| self.can_continue_backfill(it)).map(|(name, _)| name)
     }
 
     /// Creates the empty index for a row of a snapshot. Returns `None` if the row is invalid.
-    pub(crate) fn restore_index(&mut self, name: &[u8], row: &Row) -> Option<()> {
-        let (row, budget, work) =
-            (IndexRow::decode(name, row)?, Budget::default(), Work::default());
-        let schema = Schema::parse(&row.definition, &Meter::new(&budget, &work)).ok()?;
-        self.put_index(name, Some(Index::new(Rc::new(schema), row.backfill)));
+    pub(crate) fn restore_index(&mut self, name: &[u8], row: &Row, budget: &Budget) -> Option<()> {
+        let mut row = IndexRow::decode(row)?;
+        let backfill = row.backfill.take();
+        let definition: Vec<_> = core::iter::once(name).chain(row.arguments()).collect();
+        let schema = Schema::parse(&definition, &Meter::new(budget, &Work::default())).ok()?;
+        self.put_index(name, Some(Index::new(Rc::new(schema), backfill)));
         Some(())
     }
 
@@ -95,20 +163,11 @@ impl Replicated {
         old
     }
 
-    /// Makes the indexes agree with the keys that have changed. If the budget or the limit on
-    /// work is exceeded, some stay outdated until the rollback of the request updates them.
-    #[inline(never)]
-    pub(crate) fn update_indexes(&mut self, budget: &Budget, work: &Work, work_max: u64) {
-        let keys = self.keyspace.take_changed_keys();
-        let limits = UpdateLimits::new(budget, work, work_max);
-        budget.try_reserve_temporary(keys.iter().map(|(key, _)| key.len()).sum());
-        for (key, change) in keys {
-            let before = self.indexes.used_bytes();
-            let update = || self.indexes.update(&self.keyspace, (&key, change), &limits);
-            if budget.temporarily(update).is_err() {
-                break;
-            }
-            budget.try_reserve(self.indexes.used_bytes().saturating_sub(before) as usize);
+    /// Indexes the keys that were just loaded from a snapshot.
+    pub(crate) fn index_restored_keys(&mut self, budget: &Budget) {
+        for location in self.keyspace.take_changed_keys().into_keys() {
+            let item = self.keyspace.item(location);
+            self.indexes.restore((location, &item), &UpdateLimits::new(budget, &Work::default()));
         }
     }
 }
@@ -116,36 +175,86 @@ impl Replicated {
 impl State {
     /// Updates the indexes after a command, within the budget of its request.
     #[inline]
-    pub(crate) fn update_indexes_for_command(&mut self) {
+    pub(crate) fn update_indexes_for_command(&mut self, categories: Categories, argv: &[&[u8]]) {
         if self.keyspace.has_changed_keys() {
-            self.mutate(|state| {
-                state.replicated.update_indexes(
-                    &state.pending.budget,
-                    &state.pending.work,
-                    EXCESS_MAX,
-                );
-            });
+            // A hash command sets only the fields that it names after its key.
+            self.update_indexes(argv.get(2..).filter(|_| categories.contains(Categories::HASH)));
         }
     }
 
-    /// Updates the indexes after changes that cannot fail: expiry, eviction and rollback.
+    #[inline(never)]
+    fn update_indexes(&mut self, written: Option<&[&[u8]]>) {
+        self.mutate(
+            |Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. }| {
+                let (budget, undo, first) =
+                    (&pending.budget, &mut pending.undo, pending.first_revision);
+                let limits = UpdateLimits::new(budget, &pending.work);
+                for (location, change) in keyspace.take_changed_keys() {
+                    let (item, before) =
+                        (keyspace.item(location), indexes.used_bytes() + undo.bytes());
+                    let outcome = budget.temporarily(|| {
+                        indexes.update(
+                            (location, &item),
+                            (change, written),
+                            &limits,
+                            &mut |name, it| {
+                                undo.push_document(name, it, first);
+                            },
+                        )
+                    });
+                    let growth = (indexes.used_bytes() + undo.bytes()).saturating_sub(before);
+                    if outcome.is_err() || !budget.try_reserve(growth as usize) {
+                        break;
+                    }
+                }
+            },
+        );
+    }
+
+    /// Removes a key that was just deleted at `location` from the indexes.
     #[inline]
-    pub(crate) fn update_indexes_without_limit(&mut self) {
-        if self.keyspace.has_changed_keys() {
-            self.mutate(|state| {
-                state.replicated.update_indexes(&Budget::default(), &state.pending.work, u64::MAX);
+    pub(in crate::state) fn remove_from_indexes(
+        &mut self,
+        location: Location,
+        key: &[u8],
+        can_undo: bool,
+    ) {
+        let Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. } = self;
+        if indexes.used_bytes() > 0 && location.db == INDEXED_DB {
+            indexes.remove(keyspace, (location, key), &pending.work, &mut |name, undo| {
+                if can_undo {
+                    pending.undo.push_document(name, undo, pending.first_revision);
+                }
             });
         }
     }
 
-    /// Creates an index, and runs the first step of its backfill. `definition` holds the arguments of
-    /// FT.CREATE, starting with the name, and `schema` is parsed from it.
+    /// Updates the indexes after changes that no command has made. Such a change can only remove
+    /// indexed data: hash fields expire, or a feed or a queue replaces an expired key.
+    #[inline(never)]
+    pub(in crate::state) fn shrink_indexes(&mut self) {
+        let Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. } = self;
+        for location in keyspace.take_changed_keys().into_keys() {
+            if !is_injected(Canary::IndexMissesExpiry) {
+                indexes.shrink((location, &keyspace.item(location)), &pending.work);
+            }
+        }
+    }
+
+    /// Creates an index, and starts its backfill. `definition` holds the arguments of FT.CREATE,
+    /// starting with the name, and `schema` is parsed from it.
     pub(crate) fn create_index(&mut self, definition: &[&[u8]], schema: Schema) {
-        let (name, budget) = (definition[0], Rc::clone(self.budget()));
-        let row = IndexRow { backfill: Backfill::at_slot(0), definition: definition.to_vec() };
-        self.put_row(TableId::Indexes, name, self.stamp.time.0, row.encode());
+        let (name, mut left) = (definition[0], BACKFILL_INSTRUCTIONS);
         self.replace_index(name, Some(Index::new(Rc::new(schema), Backfill::at_slot(0))));
-        self.step_backfill(name, &budget, self.work().mark());
+        while self.seek_backfill(name, &mut left) {
+            let start = self.work().mark();
+            let Some(progress) = self.step_backfill(name) else { break };
+            self.set_backfill(name, progress);
+            left = left.saturating_sub(self.work().instructions_since(start));
+        }
+        let backfill = self.indexes.get(name).and_then(Index::backfill);
+        let row = IndexRow::encode(backfill, definition[1..].iter().copied());
+        self.put_row(TableId::Indexes, name, NEVER, row);
     }
 
     /// Drops an index, if it exists. The keys stay.
@@ -167,12 +276,16 @@ impl State {
     /// Empties all indexes and restarts their backfills. Call this before their database is swapped.
     pub(in crate::state) fn restart_indexes(&mut self) {
         for name in self.index_names() {
+            let before = self.held_bytes();
             let schema = self.indexes.get(&name).map(|index| Rc::clone(index.schema()));
             self.replace_index(
                 &name,
                 schema.map(|schema| Index::new(schema, Backfill::at_slot(0))),
             );
-            self.save_backfill(&name, 0);
+            self.save_backfill(&name);
+            if !self.budget().try_reserve(self.held_bytes().saturating_sub(before) as usize) {
+                break;
+            }
         }
     }
 
@@ -188,43 +301,61 @@ impl State {
         self.local.lazy_free.add_indexes(created);
     }
 
-    /// Continues the backfills that are due. Must be called between requests.
-    pub(crate) fn continue_backfills(&mut self) {
-        let due: Vec<_> =
-            self.tables.get(TableId::Indexes).due(self.stamp.time.0).cloned().collect();
-        let start = self.work().mark();
-        for name in due {
-            if self.work().instructions_since(start) >= BACKFILL_INSTRUCTIONS {
-                break;
-            }
-            let (limits, budget) = (self.limits(), Budget::default());
-            budget.start(limits.stored, if self.is_full() { 0 } else { limits.stored_max });
-            self.step_backfill(&name, &budget, start);
+    pub(in crate::state) fn undo_document(&mut self, name: &[u8], undo: DocumentUndo) {
+        if !is_injected(Canary::IndexMissesRollback) {
+            self.replicated.indexes.change(name, |_, index| index.undo(undo, &self.pending.work));
         }
-        self.commit();
     }
 
-    /// Indexes keys until the work since the mark `start` reaches the limit of an entry.
-    fn step_backfill(&mut self, name: &[u8], budget: &Budget, start: u64) {
-        let outcome = self.mutate(|Self { replicated, pending, .. }| {
-            let is_done = || pending.work.instructions_since(start) >= BACKFILL_INSTRUCTIONS;
-            replicated.indexes.backfill(
-                name,
-                &replicated.keyspace,
-                &UpdateLimits::new(budget, &pending.work, u64::MAX),
-                &is_done,
-            )
-        });
-        self.save_backfill(name, if outcome.is_ok() { 0 } else { PAUSE_MS });
+    /// Advances a backfill to the next key that it has to index, and subtracts the work from
+    /// `instructions_left`. Returns whether [`Self::step_backfill`] should run.
+    pub(crate) fn seek_backfill(&mut self, name: &[u8], instructions_left: &mut u64) -> bool {
+        let Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. } = self;
+        let (work, start) = (&pending.work, pending.work.mark());
+        let has_key =
+            indexes.change(name, |_, it| it.seek_backfill(keyspace, work, *instructions_left));
+        work.write(name.len());
+        *instructions_left = instructions_left.saturating_sub(work.instructions_since(start));
+        has_key && self.indexes.get(name).is_some_and(|index| self.can_continue_backfill(index))
     }
 
-    /// Writes the position of a backfill to its row. An incomplete one is due after `pause_ms`.
-    fn save_backfill(&mut self, name: &[u8], pause_ms: u64) {
-        let backfill = self.indexes.get(name).and_then(Index::backfill);
-        let row =
-            self.tables.get(TableId::Indexes).get(name).and_then(|row| IndexRow::decode(name, row));
-        let value = IndexRow { backfill, ..row.expect("every index has a valid row") }.encode();
-        let deadline = if backfill.is_some() { self.deadline_after(pause_ms) } else { NEVER };
-        self.put_row(TableId::Indexes, name, deadline, value);
+    /// Indexes the key at which a backfill stands, or some of its fields. Returns the progress to pass
+    /// to [`Self::set_backfill`], or `None` if there is no such key or the budget is exceeded.
+    pub(crate) fn step_backfill(&mut self, name: &[u8]) -> Option<Backfill> {
+        let before = self.held_bytes();
+        let progress = self.mutate(|Self { replicated, pending, .. }| {
+            let limits = UpdateLimits::new(&pending.budget, &pending.work);
+            replicated.indexes.change(name, |name, index| {
+                let step = || index.step_backfill(&replicated.keyspace, &limits);
+                let (undo, progress) = pending.budget.temporarily(step).ok()??;
+                pending.undo.push_document(name, undo, pending.first_revision);
+                Some(progress)
+            })
+        })?;
+        // Writing the row copies the name of an unfinished key.
+        let row_bytes = progress.unfinished.as_ref().map_or(0, |(key, _)| 3 * key.len());
+        let growth = self.held_bytes().saturating_sub(before) as usize;
+        self.budget().try_reserve(growth + row_bytes).then_some(progress)
+    }
+
+    /// Sets the progress of a backfill. This cannot be undone, except by dropping a new index.
+    pub(crate) fn set_backfill(&mut self, name: &[u8], progress: Backfill) {
+        self.replicated.indexes.change(name, |_, index| index.set_backfill(Some(progress)));
+    }
+
+    /// Returns the progress to set if a backfill must pause until the current conditions have improved.
+    pub(crate) fn paused_backfill(&self, name: &[u8]) -> Option<Backfill> {
+        let index = self.indexes.get(name)?;
+        let shortage = Some(self.shortage(index.backfill_key(&self.keyspace)?));
+        Some(Backfill { shortage, ..index.backfill()?.clone() })
+    }
+
+    /// Writes the progress of a backfill to its row.
+    pub(crate) fn save_backfill(&mut self, name: &[u8]) {
+        let row = self.tables.get(TableId::Indexes).get(name).and_then(IndexRow::decode);
+        let arguments = row.expect("every index has a valid row").arguments();
+        let value = IndexRow::encode(self.indexes.get(name).and_then(Index::backfill), arguments);
+        self.work().add_bytes(16 * (name.len() + value.len()));
+        self.put_row(TableId::Indexes, name, NEVER, value);
     }
 }
