@@ -13,26 +13,36 @@ use crate::spec::KeyAccess;
 pub(crate) struct KeyPermissions<'a> {
     /// The selectors that allow the command.
     selectors: Vec<&'a Selector>,
-    patterns: usize,
     access: KeyAccess,
 }
 
 impl<'a> KeyPermissions<'a> {
     /// Returns `None` if `user` has `access` to all keys that start with one of `prefixes`. A user
     /// that was deleted has no access.
+    ///
+    /// # Errors
+    /// `meter` is exhausted.
     pub(crate) fn new(
         user: Option<&'a User>,
         request: &AclRequest<'_>,
         access: KeyAccess,
         prefixes: &[Vec<u8>],
-    ) -> Option<Self> {
+        meter: &Meter<'_>,
+    ) -> Result<Option<Self>> {
         let selectors = user.into_iter().flat_map(User::all_selectors);
         let selectors: Vec<_> = selectors.filter(|it| request.check_selector(it).is_ok()).collect();
-        let patterns = selectors.iter().map(|selector| 1 + selector.pattern_count()).sum();
-        let allows_all = prefixes
-            .iter()
-            .all(|prefix| selectors.iter().any(|it| it.allows_prefix(prefix, access)));
-        (!allows_all).then_some(Self { selectors, patterns, access })
+        let permissions = Self { selectors, access };
+        for prefix in prefixes {
+            permissions.charge(prefix, meter)?;
+            if !permissions.selectors.iter().any(|it| it.allows_prefix(prefix, access)) {
+                return Ok(Some(permissions));
+            }
+        }
+        Ok(None)
+    }
+
+    fn charge(&self, key: &[u8], meter: &Meter<'_>) -> Result<()> {
+        meter.spend(32 + self.selectors.iter().map(|it| it.work_to_match(key)).sum::<usize>())
     }
 
     /// Tests a key.
@@ -40,7 +50,7 @@ impl<'a> KeyPermissions<'a> {
     /// # Errors
     /// `meter` is exhausted.
     pub(crate) fn allows(&self, key: &[u8], meter: &Meter<'_>) -> Result<bool> {
-        meter.spend(self.patterns * (32 + 4 * key.len()))?;
+        self.charge(key, meter)?;
         Ok(self.selectors.iter().any(|selector| selector.allows_key(key, self.access)))
     }
 }

@@ -232,13 +232,20 @@ impl Selector {
         self.all_keys || self.keys.iter().any(is_match)
     }
 
+    /// Estimates the work of matching a key or a prefix against all key patterns.
+    pub(super) fn work_to_match(&self, key: &[u8]) -> usize {
+        32 + self.keys.iter().map(|it| 32 + glob::work(&it.pattern, key.len())).sum::<usize>()
+    }
+
     /// Returns whether a single pattern that ends with `*` allows all keys with a prefix.
     pub(super) fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         let covers = |entry: &KeyPattern| {
             // After a bracket or a backslash, the final `*` might not be a wildcard.
-            let is_open_ended = entry.pattern.ends_with(b"*")
-                && !entry.pattern.iter().any(|byte| b"[\\".contains(byte));
-            entry.access.contains(access) && is_open_ended && glob::matches(&entry.pattern, prefix)
+            // The pattern is scanned only after a match, which limits its length.
+            entry.access.contains(access)
+                && entry.pattern.ends_with(b"*")
+                && glob::matches(&entry.pattern, prefix)
+                && !entry.pattern.iter().any(|byte| b"[\\".contains(byte))
         };
         self.all_keys || self.keys.iter().any(covers)
     }

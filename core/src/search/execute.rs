@@ -72,6 +72,8 @@ impl<'i> Searcher<'i, '_> {
             }
         }
         documents.truncate(kept);
+        // Sorting compares the keys of equal results.
+        self.meter.spend(documents.iter().map(|document| document.key.len()).sum())?;
         match query.nearest {
             Some(nearest) => self.nearest(query, nearest, &documents),
             None => Ok(documents),
@@ -199,7 +201,9 @@ impl<'i> Searcher<'i, '_> {
         };
         self.meter.spend(2 * Content::lookup_work(field) * documents.len())?;
         // One reservation, because a failed one must be the same on every replica.
-        self.meter.allocate(documents.iter().filter_map(first).map(<[u8]>::len).sum())?;
+        let bytes = documents.iter().filter_map(first).map(<[u8]>::len).sum();
+        self.meter.allocate(bytes)?;
+        self.meter.spend(16 * bytes)?;
         Ok(documents
             .iter()
             .map(|document| first(document).map_or(Scalar::Missing, scalar))

@@ -9,13 +9,18 @@ use super::scalar::Scalar;
 use super::text::is_in_word;
 use crate::base::cursor::{Cursor, unescape};
 use crate::base::error::Result;
+use crate::base::meter::Meter;
 use crate::base::number::parse_double;
 use crate::spec::args::unsupported;
 
 const EXPRESSION_BYTES_MAX: usize = 64 << 10;
 /// An upper bound on the memory of a parsed expression and on the work of evaluating it, per byte of
 /// its text.
-pub(crate) const COST_PER_BYTE: usize = 64;
+const COST_PER_BYTE: usize = 64;
+/// The work of parsing a byte. Each operand passes through all levels of precedence.
+const PARSING_WORK_PER_BYTE: usize = 256;
+/// The work of `%` or `^`, which the processor does not compute in one step.
+const SLOW_OPERATOR_WORK: usize = 1024;
 
 /// The binary operators, from the lowest precedence to the highest. All associate to the left.
 const OPERATORS: [&[&str]; 6] =
@@ -40,11 +45,19 @@ impl Expression {
     /// Parses an expression.
     ///
     /// # Errors
-    /// The expression is invalid, too long or too deep, or `resolve` fails.
-    pub(crate) fn parse(text: &[u8], resolve: Resolver<'_>) -> Result<Self> {
+    /// The expression is invalid, too long or too deep, `meter` is exhausted, or `resolve` fails.
+    pub(crate) fn parse(text: &[u8], meter: &Meter<'_>, resolve: Resolver<'_>) -> Result<Self> {
         let mut cursor = Cursor::new(text, "expression", EXPRESSION_BYTES_MAX)?;
+        meter.allocate(COST_PER_BYTE * text.len())?;
+        meter.spend(PARSING_WORK_PER_BYTE * text.len())?;
         let expression = Self::parse_level(&mut cursor, 0, resolve)?;
         cursor.expect_end().map(|()| expression)
+    }
+
+    /// Returns the work of evaluating the expression `text` once, without reading its properties.
+    pub(crate) fn work(text: &[u8]) -> usize {
+        let of_byte = |byte| if b"%^".contains(byte) { SLOW_OPERATOR_WORK } else { COST_PER_BYTE };
+        text.iter().map(of_byte).sum()
     }
 
     fn parse_level(cursor: &mut Cursor<'_>, level: usize, resolve: Resolver<'_>) -> Result<Self> {

@@ -40,6 +40,9 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 const CLAUSES_MAX: usize = 4096;
 /// The estimated memory of a clause or a tag, without its text.
 const CLAUSE_BYTES: usize = 256;
+/// The work of parsing a byte of a query or a parameter, and of creating and stemming a clause.
+const WORK_PER_BYTE: usize = 64;
+const WORK_PER_CLAUSE: usize = 2048;
 
 impl<'s> Query<'s> {
     /// Parses a query on an index.
@@ -53,6 +56,7 @@ impl<'s> Query<'s> {
         meter: &Meter<'_>,
     ) -> Result<Self> {
         let cursor = Cursor::new(text, "query", QUERY_BYTES_MAX)?;
+        meter.spend(WORK_PER_BYTE * text.len())?;
         let mut parser = Parser {
             cursor,
             schema,
@@ -68,7 +72,7 @@ impl<'s> Query<'s> {
         let fields = parser.text_fields(is_searched);
         let mut filter = parser.operand(Operator::Group, &fields)?.unwrap_or(Filter::NOTHING);
         if options.proximity != Proximity::default() {
-            filter.require_proximity(options.proximity)?;
+            filter.require_proximity(options.proximity, meter)?;
         }
         let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
         parser.cursor.expect_end()?;
@@ -121,12 +125,13 @@ impl<'p> Parser<'_, 'p> {
         fields.map(|(number, _)| number).collect()
     }
 
-    fn count_clause(&mut self, bytes: usize) -> Result<()> {
+    fn count_clause(&mut self) -> Result<()> {
         self.clauses += 1;
         if self.clauses > CLAUSES_MAX {
             return Err(self.cursor.error(&format!("more than {CLAUSES_MAX} clauses")));
         }
-        self.meter.allocate(CLAUSE_BYTES + bytes + 8 * self.schema.fields.len())
+        self.meter.spend(WORK_PER_CLAUSE + 32 * self.schema.fields.len())?;
+        self.meter.allocate(CLAUSE_BYTES + 8 * self.schema.fields.len())
     }
 
     /// Parses the operand that follows `operator`.
@@ -197,7 +202,7 @@ impl<'p> Parser<'_, 'p> {
         let is_sequence = self.options.is_dialect_1 && self.peek().continues_words(0);
         let (mut filter, mut length) = (self.word(fields)?, 1);
         while is_sequence && self.peek().continues_words(length) {
-            self.count_clause(0)?;
+            self.count_clause()?;
             (filter, length) = (intersection(filter, self.word(fields)?), length + 1);
         }
         Ok(filter)
@@ -205,7 +210,7 @@ impl<'p> Parser<'_, 'p> {
 
     fn clause(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
         self.cursor.enter()?;
-        self.count_clause(0)?;
+        self.count_clause()?;
         let filter = if self.cursor.eat_token("-") {
             self.operand(Operator::Not, fields)?.map(|inner| Filter::Not(Box::new(inner)))
         } else if self.cursor.eat("~") {
@@ -260,7 +265,7 @@ impl<'p> Parser<'_, 'p> {
         }
         let mut terms = Vec::new();
         for word in self.schema.stop_words.words(text) {
-            self.count_clause(0)?;
+            self.count_clause()?;
             terms.push(self.term(fields, Pattern::Exact(word.to_vec()), word.len())?);
         }
         let adjacent = Proximity { slop: Some(0), is_ordered: true };
@@ -324,7 +329,7 @@ impl<'p> Parser<'_, 'p> {
         let missing = || ReplyError::new(format!("ERR No such parameter `{}`", excerpt(name)));
         let value = self.options.parameters.get(name).copied().ok_or_else(missing)?;
         // A query can use a long parameter many times.
-        self.meter.spend(32 * value.len()).map(|()| Some(value))
+        self.meter.spend(WORK_PER_BYTE * value.len()).map(|()| Some(value))
     }
 
     /// Parses a parameter, or the text up to the next space or delimiter.
@@ -365,7 +370,7 @@ impl<'p> Parser<'_, 'p> {
         let mut fields = self.text_fields(|alias| alias == name);
         let has_several = self.cursor.peek() == Some(b'|');
         while self.cursor.eat("|") {
-            self.count_clause(0)?;
+            self.count_clause()?;
             let other = self.name();
             fields.extend(self.text_fields(|alias| alias == other));
             fields.sort_unstable();
@@ -455,7 +460,7 @@ impl<'p> Parser<'_, 'p> {
             let tag = field.map(|field| self.schema.fields[field].comparable(&tag).into_owned());
             match Pattern::with_stars(has_star_before, tag.unwrap_or_default(), has_star_after) {
                 Pattern::Exact(tag) => drop(exact.insert(tag)),
-                pattern => self.count_clause(0).map(|()| patterns.push(pattern))?,
+                pattern => self.count_clause().map(|()| patterns.push(pattern))?,
             }
             if !self.cursor.eat_token("|") {
                 break;
@@ -591,7 +596,7 @@ impl<'p> Parser<'_, 'p> {
             }
         }
         if let Some(filter) = filter.as_mut().filter(|_| proximity != self.options.proximity) {
-            filter.require_proximity(proximity)?;
+            filter.require_proximity(proximity, self.meter)?;
         }
         Ok(filter.map(|inner| match weight {
             Some(weight) => Filter::Weighted(weight, Box::new(inner)),

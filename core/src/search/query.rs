@@ -142,12 +142,27 @@ impl Filter {
         }
     }
 
+    /// Returns the number of clauses, including this one.
+    fn size(&self) -> usize {
+        1 + match self {
+            Self::And(filters) | Self::Or(filters) => filters.iter().map(Self::size).sum(),
+            Self::Not(inner) | Self::Optional(inner) | Self::Weighted(_, inner) => inner.size(),
+            Self::Near(terms, _) => terms.len(),
+            _ => 0,
+        }
+    }
+
     /// Requires the words of each intersection to be close to each other. A phrase, and words that
     /// already have such a requirement, keep their own.
     ///
     /// # Errors
     /// An intersection combines words with unions or phrases, or with words in other fields.
-    pub(super) fn require_proximity(&mut self, proximity: Proximity) -> Result<()> {
+    pub(super) fn require_proximity(
+        &mut self,
+        proximity: Proximity,
+        meter: &Meter<'_>,
+    ) -> Result<()> {
+        meter.spend(VISIT * self.size())?;
         let has_words = |filter: &Self| {
             let mut terms = Vec::new();
             filter.collect_terms(&mut terms);
@@ -167,13 +182,13 @@ impl Filter {
                     }
                 }
                 filters.push(Self::Near(terms, proximity));
-                self.require_proximity(proximity) // for the negated parts
+                self.require_proximity(proximity, meter) // for the negated parts
             }
             Self::And(filters) | Self::Or(filters) => {
-                filters.iter_mut().try_for_each(|it| it.require_proximity(proximity))
+                filters.iter_mut().try_for_each(|it| it.require_proximity(proximity, meter))
             }
             Self::Not(inner) | Self::Optional(inner) | Self::Weighted(_, inner) => {
-                inner.require_proximity(proximity)
+                inner.require_proximity(proximity, meter)
             }
             _ => Ok(()),
         }
@@ -192,8 +207,9 @@ impl Query<'_> {
     }
 
     /// Returns the number that [`Self::distance`] needs for one of [`Self::distance_names`].
-    pub(crate) fn distance_named(&self, name: &[u8]) -> Option<usize> {
-        self.vectors.iter().position(|vector| vector.alias.as_deref() == Some(name))
+    pub(crate) fn distance_named(&self, name: &[u8], meter: &Meter<'_>) -> Result<Option<usize>> {
+        meter.spend(self.vectors.len() * (16 + name.len()))?;
+        Ok(self.vectors.iter().position(|vector| vector.alias.as_deref() == Some(name)))
     }
 
     /// Returns the distance of a document, which is missing if the document has no vector.
@@ -245,7 +261,7 @@ impl Query<'_> {
                 any(values(*field)?, |text| self.are_near(terms, *proximity, (*field, text), meter))
             }),
             Filter::Tags { field, exact, patterns } => {
-                any_value(*field, 8 + 8 * patterns.len(), &|tag| {
+                any_value(*field, 16 + 32 * patterns.len(), &|tag| {
                     let tag = self.schema.fields[*field].comparable(tag);
                     exact.contains(&*tag) || patterns.iter().any(|it| it.matches(&tag, false))
                 })

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::text::{StopWords, lower_case};
 use super::vector::{Element, Metric, VectorSpace};
+use crate::base::cost::SEARCH;
 use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
@@ -115,6 +116,7 @@ impl Schema {
         if length > DEFINITION_BYTES_MAX {
             return Err(invalid("the definition is longer than 64 KB"));
         }
+        meter.spend(32 * length + 2 * SEARCH * definition.len())?;
         let mut args = Args::new(definition);
         let mut schema = Self {
             key_type: TypeName::Hash,

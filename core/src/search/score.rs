@@ -77,6 +77,7 @@ impl Searcher<'_, '_> {
         if self.may_read.is_none() {
             return Ok(count(&self.postings_of(term)?.unwrap_or_default()));
         }
+        self.meter.spend(16 * self.index.documents().len())?;
         let mut frequency = 0;
         for document in self.index.documents().iter() {
             let Some(content) = document.valid_content() else { continue };

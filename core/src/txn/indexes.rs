@@ -2,7 +2,9 @@
 
 use super::{Txn, View};
 use crate::acl::{AclRequest, KeyPermissions};
+use crate::base::cost::SEARCH;
 use crate::base::error::{ReplyError, Result};
+use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::entry::Principal;
 use crate::keyspace::changed_keys::INDEXED_DB;
@@ -61,22 +63,24 @@ impl<'a> View<'a> {
         request: &AclRequest<'_>,
         access: KeyAccess,
         schema: &Schema,
-    ) -> Option<KeyPermissions<'a>> {
+    ) -> Result<Option<KeyPermissions<'a>>> {
         if self.user == Principal::INTERNAL.user {
-            return None;
+            return Ok(None);
         }
         KeyPermissions::new(
             self.state.replicated().users.get(self.user).map(|it| &**it),
             request,
             access,
             &schema.prefixes,
+            &self.meter(),
         )
     }
 
     /// Returns the value of a key that a search has found. This counts as an access for eviction.
-    pub(crate) fn indexed_value(&self, key: &[u8]) -> Source<'a> {
+    pub(crate) fn indexed_value(&self, key: &[u8], meter: &Meter<'_>) -> Result<Source<'a>> {
+        meter.spend(SEARCH + 8 * key.len())?;
         let value = self.with_db(INDEXED_DB).value(key);
-        value.and_then(Source::of).expect("a search finds only live hashes and JSON documents")
+        Ok(value.and_then(Source::of).expect("a search finds only live hashes and JSON documents"))
     }
 }
 
@@ -100,6 +104,7 @@ impl Txn<'_> {
         self.state.drop_index(name);
         let selected = core::mem::replace(&mut self.db, INDEXED_DB);
         self.state.work().insert(keys.len());
+        self.state.work().add_bytes(keys.iter().map(|key| 8 * key.as_ref().len()).sum());
         keys.iter().for_each(|key| _ = self.delete(key.as_ref()));
         self.db = selected;
     }

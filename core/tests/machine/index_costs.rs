@@ -1,4 +1,4 @@
-//! Tests the work and the memory that it takes to keep search indexes up to date.
+//! Tests the work and the memory that it takes to keep search indexes up to date, and to parse queries.
 
 use steadfast_core::entry::encode_tick;
 
@@ -197,5 +197,37 @@ fn backfill_that_does_not_fit_is_idle_until_it_can_continue() {
         assert!(world.machine.next_deadline() < idle, "{remedy}");
         finish_backfill(&mut world);
         assert_eq!(read(&world, "FT.SEARCH i * NOCONTENT"), "[:1 j]", "{remedy}");
+    }
+}
+
+#[test]
+fn parsing_counts_as_work_even_if_it_fails() {
+    let mut world = world_after(&["FT.CREATE i SCHEMA t TEXT"]);
+    let long = |unit: &str| unit.repeat(20_000 / unit.len());
+    for line in [
+        format!("FT.SEARCH i {})", long("|")),
+        format!("FT.SEARCH missing * PARAMS 10000{}", long(" p")),
+        format!("FT.AGGREGATE i * FILTER {}", long("1+")),
+        format!("FT.CREATE other STOPWORDS 10000{}", long(" w")),
+        format!("JSON.NUMINCRBY missing $ 0.{}", long("1")),
+    ] {
+        assert!(work_of(&mut world, &line) > 10_000, "{}", &line[..30]);
+    }
+}
+
+#[test]
+fn aggregation_is_charged_for_the_names_that_it_copies() {
+    let mut world = world_after(&["FT.CREATE i SCHEMA t TEXT", "HSET h t x", "EVAL return 0"]);
+    for (start, repeated) in [
+        ("'GROUPBY',0", "'REDUCE','COUNT',0,'AS',long"),
+        ("'GROUPBY',0", "'REDUCE','SUM',1,long"),
+        ("", "'LOAD',3,long,'AS',i"),
+    ] {
+        let script = format!(
+            "local long, call = ('n'):rep(50000), {{'FT.AGGREGATE','i','*',{start}}} for i = 1, 200 do \
+             for _, it in ipairs({{{repeated}}}) do call[#call + 1] = it end end redis.pcall(unpack(call))"
+        );
+        let (_, peak) = peak_of(|| world.run(0, &[vec!["EVAL".into(), script.into(), "0".into()]]));
+        assert!(peak < world.machine.last_charge() + 1_000_000, "{repeated}: {peak} bytes");
     }
 }

@@ -34,7 +34,9 @@ impl Operation {
 
     fn run(&self, tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         let target = (args.bytes()?, args.bytes()?);
-        let operand: Number = serde_json::from_slice(args.bytes()?).map_err(|_| NOT_A_NUMBER)?;
+        let Ok(Node::Number(operand)) = Node::parse(args.bytes()?, &tx.view().meter()) else {
+            return Err(NOT_A_NUMBER);
+        };
         let results = edit_matches(tx, target, (self.event, "a number"), &|node, _| {
             let Node::Number(number) = node else { return Ok(None) };
             *number = self.apply(number, &operand).ok_or(NOT_FINITE)?;

@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::request::{
-    NamedField, Request, ResultRow, Results, count, named_fields, print_number, without_at,
+    NamedField, PRINT_WORK, Request, ResultRow, Results, count, named_fields, print_number,
+    without_at,
 };
 use crate::base::cost::VISIT;
 use crate::base::cursor::excerpt;
@@ -17,7 +18,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::search::document::Document;
 use crate::search::execute::Searcher;
-use crate::search::expression::{COST_PER_BYTE, Expression};
+use crate::search::expression::Expression;
 use crate::search::query::Query;
 use crate::search::scalar::Scalar;
 use crate::search::schema::FieldKind;
@@ -56,8 +57,10 @@ enum Step<'r> {
 /// One `REDUCE` of a `GROUPBY`.
 struct Reduction<'r> {
     reducer: Reducer,
+    /// The name of the reducer.
+    function: &'r [u8],
     property: Option<&'r [u8]>,
-    name: Vec<u8>,
+    alias: Option<&'r [u8]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,13 +107,14 @@ impl<'r> Reduction<'r> {
                 ));
             }
         };
-        let generated = || {
-            [b"__generated_alias", function, property.unwrap_or_default()]
-                .concat()
-                .to_ascii_lowercase()
-        };
-        let name = if args.consume("AS") { args.bytes()?.to_vec() } else { generated() };
-        Ok(Self { reducer, property, name })
+        let alias = args.consume("AS").then(|| args.bytes()).transpose()?;
+        Ok(Self { reducer, function, property, alias })
+    }
+
+    /// Returns the name of the column for the results.
+    fn name(&self) -> Cow<'r, [u8]> {
+        let parts = [b"__generated_alias", self.function, self.property.unwrap_or_default()];
+        self.alias.map_or_else(|| parts.concat().to_ascii_lowercase().into(), Cow::Borrowed)
     }
 }
 
@@ -123,7 +127,7 @@ struct Aggregation<'r> {
 }
 
 pub(super) fn run<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let request = Request::begin(&mut args)?;
+    let request = Request::begin(view, &mut args)?;
     let mut aggregation = Aggregation {
         request,
         steps: Vec::new(),
@@ -236,7 +240,9 @@ impl<'a, 't> Table<'a, 't> {
             total,
         };
         for name in query.distance_names() {
-            let number = query.distance_named(name).expect("the name is one of the query's");
+            let number = query
+                .distance_named(name, searcher.meter)?
+                .expect("the name is one of the query's");
             let distances = documents.iter().map(|it| query.distance(number, it, searcher.meter));
             table.set_column(name, distances.collect::<Result<_>>()?)?;
         }
@@ -257,7 +263,8 @@ impl<'a, 't> Table<'a, 't> {
                 "ERR a row would have more than {COLUMNS_MAX} properties"
             )));
         }
-        self.searcher.meter.allocate(name.len() + CELL_BYTES * self.rows.len())?;
+        // Building the reply copies the columns, and copies the names for a row before it is charged.
+        self.searcher.meter.allocate(3 * name.len() + CELL_BYTES * self.rows.len())?;
         self.rows.iter_mut().for_each(|row| row.cells.push(Scalar::Missing));
         self.columns.push(Column { name: name.into(), source: None });
         Ok(self.columns.len() - 1)
@@ -309,12 +316,13 @@ impl<'a, 't> Table<'a, 't> {
                 .then(|| FieldLocator::new(schema, field.source, meter))
                 .transpose()?;
             let column = self.add_column(field.name)?;
+            meter.allocate(2 * field.source.len())?;
             self.columns[column].source = Some(field.source.into());
             loaded.push((column, locator, is_number));
         }
         for Row { document, cells } in &mut self.rows {
             let Some(document) = *document else { continue };
-            let source = self.view.indexed_value(&document.key);
+            let source = self.view.indexed_value(&document.key, meter)?;
             let bytes = meter.temporarily(|| -> Result<usize> {
                 loaded.iter().try_fold(0, |bytes, (column, locator, is_number)| {
                     meter.spend(VISIT)?;
@@ -338,13 +346,12 @@ impl<'a, 't> Table<'a, 't> {
     fn evaluate(&mut self, text: &[u8]) -> Result<Vec<Scalar<'a>>> {
         let meter = self.searcher.meter;
         let mut columns = Vec::new();
-        let expression =
-            Expression::parse(text, &mut |name| self.column(name).inspect(|it| columns.push(*it)))?;
-        meter.allocate(COST_PER_BYTE * text.len())?;
+        let expression = Expression::parse(text, meter, &mut |name| {
+            self.column(name).inspect(|it| columns.push(*it))
+        })?;
+        let work = Expression::work(text);
         let evaluate = |row: &Row<'_>| {
-            meter.spend(
-                COST_PER_BYTE * text.len() + TEXT_WORK_PER_BYTE * text_bytes(row, &columns),
-            )?;
+            meter.spend(work + TEXT_WORK_PER_BYTE * text_bytes(row, &columns))?;
             Ok(match expression.evaluate(&row.cells) {
                 Scalar::Text(text) => {
                     meter.allocate(text.len()).map(|()| Scalar::Text(text.into_owned().into()))?
@@ -408,7 +415,7 @@ impl<'a, 't> Table<'a, 't> {
                 let numbers = group.iter().filter_map(|row| Some(row.cells[input?].to_number()));
                 reduction.reducer.reduce(group.len(), numbers.filter(|number| !number.is_nan()))
             };
-            self.set_column(&reduction.name, groups.iter().map(reduce).collect())?;
+            self.set_column(&reduction.name(), groups.iter().map(reduce).collect())?;
         }
         Ok(())
     }
@@ -453,6 +460,8 @@ impl<'a, 't> Table<'a, 't> {
         let names: BTreeSet<&[u8]> = columns.iter().map(|column| &*column.name).collect();
         let (mut results, meter) = (Results::default(), self.searcher.meter);
         for Row { document, cells } in self.rows {
+            let numbers = cells.iter().filter(|cell| matches!(cell, Scalar::Number(_)));
+            meter.spend(PRINT_WORK * numbers.count())?;
             let cells = columns.iter().zip(cells).filter_map(|(Column { name, .. }, cell)| {
                 let value = match cell {
                     Scalar::Number(number) => Reply::bulk_owned(print_number(number)),
@@ -465,7 +474,7 @@ impl<'a, 't> Table<'a, 't> {
             let (mut fields, mut stored) = (cells.collect::<Vec<_>>(), Vec::new());
             if let Some(document) = document.filter(|_| self.aggregation.loads_all) {
                 let (source, request) =
-                    (self.view.indexed_value(&document.key), &self.aggregation.request);
+                    (self.view.indexed_value(&document.key, meter)?, &self.aggregation.request);
                 meter.temporarily(|| {
                     source.append_all_fields(&mut stored, request.returns_all_matches, meter)
                 })?;

@@ -5,7 +5,8 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::request::{
-    NamedField, Request, ResultRow, Results, count, named_fields, print_number, without_at,
+    NamedField, PRINT_WORK, Request, ResultRow, Results, count, named_fields, print_number,
+    without_at,
 };
 use crate::base::cost::VISIT;
 use crate::base::cursor::excerpt;
@@ -44,14 +45,14 @@ enum Origin<'s> {
 }
 
 pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let search = Search::parse(args)?;
+    let search = Search::parse(view, args)?;
     search.request.run(view, |searcher, query| search.run(view, searcher, query))
 }
 
 impl<'r> Search<'r> {
-    fn parse(mut args: Args<'r>) -> Result<Self> {
+    fn parse(view: &View<'_>, mut args: Args<'r>) -> Result<Self> {
         let mut search = Self {
-            request: Request::begin(&mut args)?,
+            request: Request::begin(view, &mut args)?,
             has_content: true,
             has_scores: false,
             returned: None,
@@ -146,7 +147,7 @@ impl<'r> Search<'r> {
             let scores = searcher.scores(query, self.request.scorer, documents)?;
             return Ok((scores.into_iter().map(Scalar::number).collect(), true));
         };
-        let values = if let Some(number) = query.distance_named(name) {
+        let values = if let Some(number) = query.distance_named(name, searcher.meter)? {
             let distance = |document: &&Document| query.distance(number, document, searcher.meter);
             documents.iter().map(distance).collect::<Result<_>>()?
         } else if let Some((field, _)) = searcher.index.schema().field(name) {
@@ -164,10 +165,8 @@ impl<'r> Search<'r> {
         searcher: &Searcher<'s, '_>,
         query: &'s Query<'_>,
     ) -> Result<Vec<(&'s [u8], Origin<'s>)>> {
-        let distances = query.distance_names().count();
         let origin = |field: NamedField<'s>| {
-            searcher.meter.spend(distances * (16 + field.source.len()))?;
-            let origin = match query.distance_named(field.source) {
+            let origin = match query.distance_named(field.source, searcher.meter)? {
                 Some(number) => Origin::Distance(number),
                 None => Origin::Key(FieldLocator::new(
                     searcher.index.schema(),
@@ -193,12 +192,15 @@ impl<'r> Search<'r> {
         origins: &[(&[u8], Origin<'_>)],
         (query, meter): (&Query<'_>, &Meter<'_>),
     ) -> Result<Vec<(Reply<'a>, Reply<'a>)>> {
-        let (source, mut fields) = (view.indexed_value(&document.key), Vec::new());
+        let (source, mut fields) = (view.indexed_value(&document.key, meter)?, Vec::new());
         for (name, origin) in origins {
             meter.allocate(2 * size_of::<Reply<'_>>() + name.len())?;
             let value = match origin {
                 Origin::Distance(number) => match query.distance(*number, document, meter)? {
-                    Scalar::Number(distance) => Reply::bulk_owned(print_number(distance)),
+                    Scalar::Number(distance) => {
+                        meter.spend(PRINT_WORK)?;
+                        Reply::bulk_owned(print_number(distance))
+                    }
                     _ => continue,
                 },
                 Origin::Key(locator) => {

@@ -126,7 +126,7 @@ fn create(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Err(INDEX_EXISTS);
     }
     // A JSON path can test a document, and the cost of the backfill would reveal the result.
-    if permissions(&view, args, KeyAccess::READ, &schema).is_some() {
+    if permissions(&view, args, KeyAccess::READ, &schema)?.is_some() {
         return Err(UNREADABLE_PREFIX);
     }
     if view.indexes().names().len() >= INDEXES_MAX
@@ -151,7 +151,8 @@ fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if deletes_keys {
         view.await_index(index)?;
         let (permissions, meter) =
-            (permissions(&view, args, KeyAccess::WRITE, index.schema()), view.meter());
+            (permissions(&view, args, KeyAccess::WRITE, index.schema())?, view.meter());
+        view.work().search((index.totals().documents + index.totals().failures) as usize);
         for key in index.keys() {
             if permissions.as_ref().map_or(Ok(true), |it| it.allows(key, &meter))? {
                 meter.allocate(size_of_val(key))?;
@@ -173,7 +174,7 @@ fn permissions<'a>(
     args: Args<'_>,
     access: KeyAccess,
     schema: &Schema,
-) -> Option<KeyPermissions<'a>> {
+) -> Result<Option<KeyPermissions<'a>>> {
     let spec = lookup(args.argv()[0]).expect("a handler runs only for a command of the table");
     view.key_permissions(&AclRequest::new(spec, args.argv()), access, schema)
 }
@@ -186,7 +187,7 @@ fn with_searcher<'a>(
     search: impl FnOnce(&Searcher<'a, '_>) -> Result<Reply<'a>>,
 ) -> Result<Reply<'a>> {
     let (permissions, meter) =
-        (permissions(view, args, KeyAccess::READ, index.schema()), &view.meter());
+        (permissions(view, args, KeyAccess::READ, index.schema())?, &view.meter());
     let may_read = permissions.map(|permissions| move |key: &[u8]| permissions.allows(key, meter));
     let may_read = may_read.as_ref().map(|test| test as KeyTest<'_>);
     search(&Searcher { index, may_read, is_live: &|deadline| view.is_before(deadline), meter })

@@ -6,6 +6,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{NO_INDEX, with_searcher};
+use crate::base::cost::VISIT;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::number::print_double;
@@ -17,6 +18,9 @@ use crate::search::schema::parse_language;
 use crate::search::score::Scorer;
 use crate::spec::args::{Args, keyword, unsupported};
 use crate::txn::View;
+
+/// The work of [`print_number`].
+pub(super) const PRINT_WORK: usize = 8 * VISIT;
 
 /// A query and the options that affect how it runs.
 pub(super) struct Request<'r> {
@@ -38,8 +42,10 @@ pub(super) struct NamedField<'r> {
 }
 
 impl<'r> Request<'r> {
-    /// Parses the name of the index and the query.
-    pub(super) fn begin(args: &mut Args<'r>) -> Result<Self> {
+    /// Parses the name of the index and the query, and charges for parsing the options. Their names
+    /// are sorted, and compared with the fields of the schema.
+    pub(super) fn begin(view: &View<'_>, args: &mut Args<'r>) -> Result<Self> {
+        view.meter().spend(args.argv().iter().map(|arg| 2 * VISIT + 8 * arg.len()).sum())?;
         Ok(Self {
             args: *args,
             index: args.bytes()?,

@@ -38,10 +38,11 @@ const TOO_DEEP: ReplyError = ReplyError::from_static(
 );
 
 /// Checks the size of a JSON text, and returns an upper bound on the number of its values and names.
-fn check_size(text: &[u8]) -> Result<usize> {
+fn check_size(text: &[u8], meter: &Meter<'_>) -> Result<usize> {
     if text.len() > DOCUMENT_BYTES_MAX {
         return Err(TOO_LARGE);
     }
+    meter.spend(2 * text.len())?;
     let (mut nodes, mut is_in_string, mut bytes) = (1, false, text.iter());
     while let Some(byte) = bytes.next() {
         match byte {
@@ -75,7 +76,7 @@ impl Json {
             return Err(TOO_DEEP);
         }
         let text = root.print(meter)?;
-        check_size(&text)?;
+        check_size(&text, meter)?;
         meter.allocate(text.len())?;
         Ok(Self(text.into()))
     }

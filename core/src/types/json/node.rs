@@ -51,7 +51,7 @@ impl Node {
     /// # Errors
     /// The text is invalid, too large or too deep, or `meter` is exhausted.
     pub(crate) fn parse(text: &[u8], meter: &Meter<'_>) -> Result<Self> {
-        let nodes = check_size(text)?;
+        let nodes = check_size(text, meter)?;
         meter.allocate(text.len() + nodes * NODE_BYTES)?;
         meter.spend(text.len() * WORK_PER_BYTE + nodes * WORK_PER_NODE)?;
         serde_json::from_slice(text).map_err(|error| parse_error(&error))
@@ -59,7 +59,7 @@ impl Node {
 
     /// Like [`Self::parse`], but does not build the tree, which can be 30 times as large as the text.
     pub(super) fn validate(text: &[u8], meter: &Meter<'_>) -> Result<()> {
-        meter.spend(text.len() * WORK_PER_BYTE + check_size(text)? * WORK_PER_NODE)?;
+        meter.spend(text.len() * WORK_PER_BYTE + check_size(text, meter)? * WORK_PER_NODE)?;
         meter.temporarily(|| meter.allocate(text.len()))?; // for the longest string
         serde_json::from_slice(text).map(|Discarded| ()).map_err(|error| parse_error(&error))
     }
@@ -86,6 +86,7 @@ impl Node {
         };
         let start_line = |out: &mut Vec<u8>, level: usize| {
             meter.allocate(style.newline.len() + level * style.indent.len() + style.space.len())?;
+            meter.spend(WORK_PER_NODE + WORK_PER_BYTE * level)?;
             out.extend_from_slice(style.newline);
             (0..level).for_each(|_| out.extend_from_slice(style.indent));
             Ok(())
