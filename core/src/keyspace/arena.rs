@@ -7,6 +7,7 @@
 //! not interpret the bytes.
 
 use alloc::vec::Vec;
+use core::cell::OnceCell;
 
 /// The size of a segment in bytes.
 const SEGMENT_BYTES: usize = 1 << SEGMENT_BITS;
@@ -37,6 +38,8 @@ pub(crate) struct Arena {
 struct Segment {
     bytes: Vec<u8>,
     dead: usize,
+    /// The hash of the key, if the segment holds one large item.
+    key_hash: OnceCell<u64>,
 }
 
 /// A segment that was taken out of the arena for compaction.
@@ -104,6 +107,21 @@ impl Arena {
         segment.and_then(|segment| segment.bytes.get(offset..)).unwrap_or_default()
     }
 
+    /// Returns `hash(key)` for the key of the item at `address`. A long key is hashed only once, because
+    /// changes to other keys of its slot need its hash and are not charged for its length.
+    #[inline]
+    pub(crate) fn key_hash(&self, address: u64, key: &[u8], hash: impl Fn(&[u8]) -> u64) -> u64 {
+        if key.len() <= SHARED_ITEM_BYTES_MAX {
+            return hash(key);
+        }
+        *self.segments[number_and_offset(address).0].key_hash.get_or_init(|| hash(key))
+    }
+
+    /// Discards the results of [`Self::key_hash`]. Call this when the hash function changes.
+    pub(crate) fn clear_key_hashes(&mut self) {
+        self.segments.iter_mut().for_each(|segment| segment.key_hash = OnceCell::new());
+    }
+
     /// Stores `bytes` and returns their address.
     pub(crate) fn put(&mut self, bytes: &[u8]) -> u64 {
         self.used += bytes.len();
@@ -125,7 +143,7 @@ impl Arena {
     }
 
     fn new_segment(&mut self, bytes: usize) -> usize {
-        let segment = Segment { bytes: Vec::with_capacity(bytes), dead: 0 };
+        let segment = Segment { bytes: Vec::with_capacity(bytes), ..Segment::default() };
         if let Some(number) = self.free.pop() {
             self.segments[number as usize] = segment;
             return number as usize;
@@ -184,7 +202,7 @@ impl Arena {
             .map(|ahead| (self.compaction_cursor + ahead) % count)
             .find(|it| should_compact(it))?;
         self.compaction_cursor = number + 1;
-        let Segment { bytes, dead } = core::mem::take(&mut self.segments[number]);
+        let Segment { bytes, dead, .. } = core::mem::take(&mut self.segments[number]);
         self.used -= bytes.len();
         self.dead -= dead;
         Some(DetachedSegment { number, dead, bytes })
@@ -201,7 +219,7 @@ impl Arena {
         DetachedSegment { number, bytes, .. }: DetachedSegment,
     ) {
         self.used += bytes.len();
-        self.segments[number] = Segment { bytes, dead: 0 };
+        self.segments[number] = Segment { bytes, ..Segment::default() };
     }
 
     /// Frees one segment of a discarded arena. Returns false if there are no segments left.

@@ -63,6 +63,7 @@ impl Slots {
 
     /// Rebuilds all indexes with a new hash key.
     pub(crate) fn rehash(&mut self, hash_key: [u64; 2]) {
+        self.groups.iter_mut().flatten().for_each(|group| group.arena.clear_key_hashes());
         self.for_each(|mut slot| slot.rehash(hash_key));
     }
 

@@ -331,7 +331,8 @@ impl<'a> SlotRef<'a> {
     ) -> Option<usize> {
         self.index().find(hash, |address| {
             let encoded = self.encoded_at(address);
-            encoded.expires_at == expires_at && hash_of(hash_key, encoded.key) == hash
+            encoded.expires_at == expires_at
+                && hash_at(&self.group.arena, hash_key)(address) == hash
         })
     }
 
@@ -348,7 +349,7 @@ impl<'a> SlotRef<'a> {
             address != own_address && {
                 let other = self.encoded_at(address);
                 other.expires_at == self.encoded_at(own_address).expires_at
-                    && hash_of(hash_key, other.key) == hash
+                    && hash_at(&self.group.arena, hash_key)(address) == hash
             }
         });
         duplicate.is_some()
@@ -357,7 +358,10 @@ impl<'a> SlotRef<'a> {
 
 /// Returns a function that hashes the key of the item at an arena address.
 fn hash_at(arena: &Arena, hash_key: [u64; 2]) -> impl Fn(u64) -> u64 {
-    move |address| hash_of(hash_key, size_and_key(arena.at(address)).expect(UNREADABLE).1)
+    move |address| {
+        let (_, key) = size_and_key(arena.at(address)).expect(UNREADABLE);
+        arena.key_hash(address, key, |key| hash_of(hash_key, key))
+    }
 }
 
 impl<'a> SlotMut<'a> {
