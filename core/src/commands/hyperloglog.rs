@@ -137,6 +137,12 @@ fn copy_for_update(tx: &Txn<'_>, bytes: &[u8]) -> Result<Vec<u8>> {
     Ok(bytes.to_vec())
 }
 
+/// Counts the work of updating one register. The sparse encoding is scanned to find the register.
+fn charge_update(tx: &Txn<'_>, bytes: &[u8]) {
+    let scanned = if sketch::is_dense(bytes) { 0 } else { 2 * bytes.len() };
+    tx.view().work().add_bytes(STRING_WORK_PER_BYTE + scanned);
+}
+
 fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
     let old = get_hll(&tx.view(), key)?;
@@ -156,6 +162,7 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut is_changed = old.is_none();
     let mut bytes = old.unwrap_or_else(sketch::empty);
     for element in elements {
+        charge_update(tx, &bytes);
         is_changed |= sketch::add(&mut bytes, element, tx.settings().hll_sparse_bytes_max())?;
     }
     if is_changed {
@@ -200,6 +207,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }
         // validate first: a corrupted value can have more runs than registers
         sketch::merge(&mut sketch::EMPTY_REGISTERS.clone(), &bytes)?;
+        tx.view().work().visit(bytes.len());
         return Ok(Reply::bulk_owned(sketch::format_runs(&bytes)));
     }
     if !(is("GETREG") || is("TODENSE")) {
@@ -232,6 +240,7 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         sketch::make_dense(&mut bytes)?;
     }
     for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
+        charge_update(tx, &bytes);
         sketch::raise(&mut bytes, index, *value, tx.settings().hll_sparse_bytes_max())?;
     }
     sketch::mark_stale(&mut bytes);

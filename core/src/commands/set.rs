@@ -506,10 +506,18 @@ fn lookup<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>
     keys.iter().map(|key| view.get::<Set>(key)).collect()
 }
 
+/// Counts the work of looking up each member of `set` in other sets, `times` times.
+fn charge_lookups(view: &View<'_>, set: SetRef<'_>, times: usize) {
+    view.work().search(set.len().saturating_mul(times));
+    if let SetRef::Large(sorted) = set {
+        view.work().write(sorted.entries().bytes().saturating_mul(times));
+    }
+}
+
 /// Looks up the sets and charges for visiting all of their members.
 fn lookup_for_union<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<SetRef<'a>>>> {
     let sets = lookup(view, keys)?;
-    view.work().search(sets.iter().flatten().map(|set| set.len()).sum());
+    sets.iter().flatten().for_each(|set| charge_lookups(view, *set, 1));
     Ok(sets)
 }
 
@@ -517,8 +525,9 @@ fn lookup_for_union<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<Se
 /// set. Returns `None` if a key is missing.
 fn lookup_for_intersection<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Option<Vec<SetRef<'a>>>> {
     let sets: Option<Vec<SetRef<'_>>> = lookup(view, keys)?.into_iter().collect();
-    let smallest = sets.iter().flatten().map(|set| set.len()).min().unwrap_or(0);
-    view.work().search(smallest.saturating_mul(keys.len()));
+    if let Some(smallest) = sets.iter().flatten().min_by_key(|set| set.len()) {
+        charge_lookups(view, *smallest, keys.len());
+    }
     Ok(sets)
 }
 

@@ -10,6 +10,9 @@ use crate::keyspace::Location;
 use crate::types::value::{Content, Record, RecordRef, Value};
 use crate::types::{FreeQueue, Journal, Tree};
 
+/// How often an edit reads a collection that is not a tree.
+const SMALL_EDIT_PASSES: usize = 3;
+
 /// Guards an in-place edit. `placeholder` is the old value without its trees. If it is still set
 /// when the guard is dropped, the old value is restored.
 struct EditGuard<'a> {
@@ -123,6 +126,8 @@ impl State {
                 );
             });
         } else {
+            // A small collection is copied, searched and counted, even if it does not change.
+            self.work().add_bytes(SMALL_EDIT_PASSES * value.flat_bytes().len());
             let mut value = value.to_value();
             let before = ValueSize::of(&value);
             if !edit(&mut value) {
@@ -165,6 +170,8 @@ impl State {
         if before.entries > 0 {
             self.work().update_tree();
             self.pending.undo.record_copied_bytes(before.bytes.saturating_sub(after.bytes));
+        } else {
+            self.work().search(after.entries); // a small collection may have become a tree
         }
     }
 

@@ -70,9 +70,11 @@ fn parse_hex(text: &str) -> Option<(f64, bool)> {
             scale = scale.checked_add(4)?;
         }
     }
-    let mut value = mantissa as f64;
+    // The first factor is exact. After 128 further steps, every value is zero or infinite.
+    let first = scale.clamp(-1022, 1023);
+    let mut value = mantissa as f64 * f64::from_bits(((first + 1023) as u64) << 52);
     let step = if scale < 0 { 0.5 } else { 2.0 };
-    for _ in 0..scale.unsigned_abs().min(2400) {
+    for _ in 0..scale.abs_diff(first).min(128) {
         value *= step;
     }
     Some((value, value == 0.0 && mantissa != 0))

@@ -28,7 +28,10 @@ impl Extended {
     /// infinities. Returns `None` for other text, for NaN, and for numbers that round to infinity
     /// or to zero.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX)?;
+        if bytes.len() > TEXT_BYTES_MAX {
+            return None;
+        }
+        let text = str::from_utf8(bytes).ok()?;
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         if unsigned.eq_ignore_ascii_case("inf") || unsigned.eq_ignore_ascii_case("infinity") {
             let infinity = X87DoubleExtended::INFINITY;

@@ -11,6 +11,7 @@ use crate::spec::{
 };
 use crate::state::local::lru::RestoredUsage;
 use crate::txn::{Handler, Txn, View};
+use crate::types::value::Content;
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Generic,
@@ -42,10 +43,19 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     ],
 };
 
+/// The work of encoding and checksumming a payload, for each byte that is reserved for it.
+const DUMP_WORK_PER_BYTE: usize = 8;
+
 fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
     view.work().visit(value.content().tree_size().0);
-    view.budget().reserve(value.with_value(rdb::dump_bytes_max))?;
+    if let Content::Entries { second_tree: Some(metadata), .. } = value.content() {
+        // Each consumer group, pending entry or field deadline takes several lookups.
+        view.work().insert(metadata.len());
+    }
+    let bytes = value.with_value(rdb::dump_bytes_max);
+    view.work().add_bytes(DUMP_WORK_PER_BYTE * bytes);
+    view.budget().reserve(bytes)?;
     Ok(Reply::bulk_owned(value.with_value(|value| rdb::dump(value, view.now_with_offset()))))
 }
 

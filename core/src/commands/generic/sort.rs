@@ -240,7 +240,7 @@ impl<'q> SortQuery<'q> {
         check_weights(view, &looked_up)?;
         let mut looked_up = looked_up.into_iter();
         let weigh = |element: &Cow<'a, [u8]>| {
-            view.work().add_bytes(element.len());
+            view.work().add_bytes(WORK_PER_BYTE * element.len());
             let weight = match by {
                 Some(_) => looked_up.next().flatten(),
                 None if alpha => return Ok(Weight::Element),
@@ -283,7 +283,8 @@ fn check_lookups(view: &View<'_>, elements: &[Cow<'_, [u8]>], patterns: &[&[u8]]
     )?;
     // The lookups themselves are charged separately.
     view.work().add_bytes(
-        elements.len() * (pattern_work - patterns.len() * SEARCH) + patterns.len() * element_bytes,
+        elements.len() * (pattern_work - patterns.len() * SEARCH)
+            + patterns.len() * WORK_PER_BYTE * element_bytes,
     );
     Ok(())
 }

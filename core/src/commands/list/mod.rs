@@ -267,6 +267,7 @@ fn linsert(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let Some(rank) = elements.position(|candidate| candidate == pivot) else {
         return Ok(Reply::Int(-1));
     };
+    charge_renumbering(&view, list, rank);
     tx.expect_edits(SEALED_LEAF_EDITS);
     let length = tx.edit(key, "linsert", |list: &mut List| {
         list.insert(rank + usize::from(is_after), element);
@@ -274,6 +275,18 @@ fn linsert(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     })?;
     tx.wake(key);
     Ok(Reply::Int(length as i64))
+}
+
+/// Counts the work of inserting or removing an element next to `rank`, which hashes the elements on
+/// the shorter side twice. Near the middle of the list, that can be either side.
+fn charge_renumbering(view: &View<'_>, list: &List, rank: usize) {
+    let (length, charge) = (list.len(), |element: &[u8]| view.work().write(element.len()));
+    if 2 * rank <= length {
+        list.iter_from(0).take(rank + 1).for_each(charge);
+    }
+    if 2 * rank + 2 >= length {
+        list.iter_from(rank).for_each(charge);
+    }
 }
 
 fn llen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -361,10 +374,13 @@ fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if ranks.len() > 1 {
         // Removing several elements recomputes the digest of the whole list.
         list.iter_from(0).for_each(|candidate| view.work().read(candidate));
+    } else {
+        charge_renumbering(&view, list, ranks[0]);
     }
     if back {
         ranks.reverse();
     }
+    view.work().insert(ranks.len());
     tx.expect_edits(SEALED_LEAF_EDITS * ranks.len());
     tx.edit(key, "lrem", |list: &mut List| {
         list.remove_all(&ranks);

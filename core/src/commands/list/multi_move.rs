@@ -140,7 +140,7 @@ impl<'a> ListMove<'a> {
             moved.reverse();
         }
         tx.get::<List>(to)?;
-        tx.view().work().visit(count);
+        tx.view().work().insert(count);
         let push_all = |list: &mut List| match to_end {
             ListEnd::Left => moved.iter().rev().for_each(|element| list.push(to_end, element)),
             ListEnd::Right => moved.iter().for_each(|element| list.push(to_end, element)),

@@ -375,9 +375,16 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let ids: Vec<StreamId> = rest.iter().map_while(|arg| parse_id(arg).ok()).collect();
     let last = claim.parse_options(&rest[ids.len()..], tx.now_with_offset())?;
     check_repetition(ids.iter(), || {
-        let entry = |id: &StreamId| stream.and_then(|stream| stream.get(*id));
-        let fields = ids.iter().filter_map(entry).flat_map(StreamEntry::fields);
-        fields.map(|(name, value)| (REPLY_BYTES + name.len() + value.len()) as u64).sum()
+        let mut ids = ids.clone();
+        ids.sort_unstable();
+        let bytes = |equal: &[StreamId]| {
+            let entry = stream.and_then(|stream| stream.get(equal[0]));
+            let fields = entry.into_iter().flat_map(StreamEntry::fields);
+            let fields = fields.inspect(|_| tx.view().work().visit(1));
+            let bytes = fields.map(|(name, value)| REPLY_BYTES + name.len() + value.len());
+            (equal.len() * bytes.sum::<usize>()) as u64
+        };
+        ids.chunk_by(PartialEq::eq).map(bytes).sum()
     })?;
     let (replies, is_new) = tx.change_groups(key, |stream| {
         if last > claim.group.last_delivered {

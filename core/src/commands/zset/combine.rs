@@ -122,6 +122,7 @@ impl<'a> WeightedSource<'a> {
 
     fn score(&self, member: &[u8]) -> Option<f64> {
         self.work.search(1);
+        self.work.write(member.len());
         self.budget.try_reserve_lookup(member).then_some(())?;
         match self.content {
             SourceValue::Missing => None,
@@ -141,7 +142,7 @@ impl<'a> WeightedSource<'a> {
         let from_zset = zset.into_iter().flat_map(|zset| zset.iter_from(0));
         let work = self.work;
         let all = from_set.chain(from_zset.map(|(member, score)| (Cow::Borrowed(member), score)));
-        all.inspect(|_| work.visit(1))
+        all.inspect(|(member, _)| work.read(member))
     }
 
     /// Applies the weight. Infinity times 0 becomes 0.

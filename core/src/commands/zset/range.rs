@@ -195,6 +195,7 @@ fn remove(
         // member as a lookup key.
         let lengths = zset.iter_from(ranks.start).take(ranks.len()).map(|(member, _)| member.len());
         tx.view().budget().reserve(lengths.max().unwrap_or(0))?;
+        tx.view().work().search(ranks.len());
         tx.expect_edits(ranks.len());
     }
     let removed = tx.edit(key, event, |zset: &mut Zset| {
