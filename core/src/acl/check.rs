@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::selector::Selector;
+use super::selector::{Names, Selector};
 use crate::base::error::ReplyError;
 use crate::spec::{Categories, CommandSpec, Flags, KeyAccess, Keys};
 
@@ -86,10 +86,10 @@ impl<'a> AclRequest<'a> {
         Ok(())
     }
 
-    /// Estimates the work of matching one pattern against all keys and channels of the command.
-    pub(super) fn work_per_pattern(&self) -> usize {
-        let positions = self.keys.iter().map(|(position, _)| *position).chain(self.channels());
-        positions.map(|position| 32 + 4 * self.argv[position].len()).sum()
+    /// Returns the sizes of the keys and of the channels to check.
+    pub(super) fn names(&self) -> (Names, Names) {
+        let keys = Names::of(self.keys.iter().map(|(at, _)| self.argv[*at]));
+        (keys, Names::of(self.channels().map(|at| self.argv[at])))
     }
 
     /// Returns the argument indexes of the channels to check. Unsubscribing is not checked.

@@ -11,6 +11,31 @@ use crate::spec::args::keyword;
 use crate::spec::local_commands::{CommandKind, command_kind, rule_matches};
 use crate::spec::{Categories, KeyAccess, Table};
 
+/// The work of visiting a selector, a rule or a pattern, in the unit of `crate::base::cost`.
+const RULE_WORK: usize = 32;
+
+/// The number and the average length of the keys or the channels of a command.
+#[derive(Clone, Copy)]
+pub(super) struct Names {
+    count: usize,
+    average_bytes: usize,
+}
+
+impl Names {
+    pub(super) fn of<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
+        let count = names.len();
+        Self { count, average_bytes: names.map(<[u8]>::len).sum::<usize>().div_ceil(count.max(1)) }
+    }
+
+    /// Estimates the work of matching all names against a pattern.
+    fn work(self, pattern: &[u8]) -> usize {
+        match self.count {
+            0 => RULE_WORK,
+            count => count.saturating_mul(RULE_WORK + glob::work(pattern, self.average_bytes)),
+        }
+    }
+}
+
 /// A command rule, such as `+get`, `-@dangerous` or `+select|0`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Rule {
@@ -194,6 +219,15 @@ impl Selector {
     /// The number of patterns and command rules.
     pub(super) const fn rule_count(&self) -> usize {
         self.pattern_count() + self.rules.len()
+    }
+
+    /// Estimates the work of checking one command with these keys and channels.
+    pub(super) fn work_to_check(&self, keys: Names, channels: Names) -> usize {
+        let rules = self.rules.iter().map(|rule| RULE_WORK + rule.text.len());
+        let of_keys = self.keys.iter().map(|entry| keys.work(&entry.pattern));
+        let of_channels = self.channels.iter().map(|pattern| channels.work(pattern));
+        let own = RULE_WORK * (1 + keys.count + channels.count);
+        rules.chain(of_keys).chain(of_channels).fold(own, usize::saturating_add)
     }
 
     // ---- permission checks ----

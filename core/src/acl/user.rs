@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::check::{AclRequest, DenialReason};
 use super::selector::Selector;
-use crate::base::cost::{self, FREE_PASSES};
+use crate::base::cost::{self, Work};
 use crate::spec::Table;
 use crate::spec::args::keyword;
 
@@ -176,17 +176,6 @@ impl User {
         copy_work + (self.rule_count() + count).min(RULES_MAX) * (16 * count + bytes)
     }
 
-    /// Estimates the work of [`Self::check`], excluding the first `FREE_PASSES` passes over the
-    /// command's keys and channels.
-    pub(crate) fn excess_work_to_check(&self, request: &AclRequest<'_>) -> usize {
-        let passes =
-            self.all_selectors().map(|selector| selector.pattern_count() + 1).sum::<usize>();
-        match passes.saturating_sub(FREE_PASSES) {
-            0 => 0,
-            passes => passes.saturating_mul(request.work_per_pattern()),
-        }
-    }
-
     /// Adds a password hash. Existing passwords remain valid.
     #[must_use]
     pub fn with_password(mut self, hash: PasswordHash) -> Self {
@@ -243,7 +232,20 @@ impl User {
     /// # Errors
     /// Returns what was denied: the command, or the last key or channel that a selector rejected.
     pub fn check(&self, request: &AclRequest<'_>) -> Result<(), DenialReason> {
-        if self.excess_work_to_check(request) as u64 > cost::EXCESS_MAX {
+        self.check_and_charge(request, &Work::default())
+    }
+
+    /// Like [`Self::check`], but also counts the work of the check.
+    pub(crate) fn check_and_charge(
+        &self,
+        request: &AclRequest<'_>,
+        work: &Work,
+    ) -> Result<(), DenialReason> {
+        let (keys, channels) = request.names();
+        let needed = self.all_selectors().map(|selector| selector.work_to_check(keys, channels));
+        let needed = needed.fold(0, usize::saturating_add);
+        work.add_bytes(needed.min(cost::EXCESS_MAX as usize));
+        if needed as u64 > cost::EXCESS_MAX {
             return Err(DenialReason::TooMuchWork);
         }
         let mut denied = None;

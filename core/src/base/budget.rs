@@ -20,6 +20,22 @@ pub const REPLY_BYTES: usize = 32;
 pub const ALLOCATION_BYTES: usize = 24;
 /// A collection's overhead per element, in bytes.
 pub(crate) const ELEMENT_BYTES: usize = 16;
+/// Bytes copied by one edit of a tree that is shared with the undo list: one leaf, plus a fraction
+/// of its ancestors.
+pub(crate) const EDIT_BYTES: usize = 1280;
+
+/// How many copies of a key's name can exist while the key expires, is evicted or gets a job back.
+pub(crate) const NAME_COPIES: usize = 5;
+/// The memory that work between requests may use for one item. It is always free, because it is less
+/// than the part of the headroom that stored data cannot take (`state/memory.rs`).
+const DUE_BYTES_MAX: usize = 5 << 20;
+
+/// Returns the memory that an item holds in reserve while it is stored, if work between requests needs
+/// `bytes` to handle the item. Such work cannot fail, so the request that stores the item pays for it.
+#[inline]
+pub(crate) const fn reserved_in_advance(bytes: usize) -> usize {
+    bytes.saturating_sub(DUE_BYTES_MAX)
+}
 
 const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
 
@@ -260,6 +276,11 @@ impl Budget {
 /// so large buffers waste little space.
 pub(crate) fn grow(bytes: &mut Vec<u8>, additional: usize) {
     if bytes.capacity() - bytes.len() < additional {
-        bytes.reserve_exact(additional.max(bytes.len() / 8));
+        bytes.reserve_exact(additional.max(spare_bytes(bytes.len())));
     }
+}
+
+/// Returns the spare capacity that [`grow`] may add to a buffer of `length` bytes.
+pub(crate) const fn spare_bytes(length: usize) -> usize {
+    length / 8
 }

@@ -42,6 +42,9 @@ pub(crate) const FREE_PASSES: usize = 16;
 /// The maximum excess work of one command, about two seconds. Excess work is any work that is not
 /// linear in the size of the arguments and the data they refer to.
 pub(crate) const EXCESS_MAX: u64 = 2 * INSTRUCTIONS_PER_SECOND * BYTES_PER_INSTRUCTION;
+/// The work that one entry spends on each kind of due item, such as expired keys, before it leaves
+/// the rest to the next entry. This is about 20 milliseconds.
+pub(crate) const DUE_WORK_MAX: u64 = EXCESS_MAX / 100;
 
 /// Checks, before a nested loop runs, that `times` repetitions of `work` stay within
 /// [`EXCESS_MAX`].
@@ -136,6 +139,12 @@ impl Work {
     /// The work since `mark`, in instructions.
     pub(crate) fn instructions_since(&self, mark: u64) -> u64 {
         self.total.get().wrapping_sub(mark) / BYTES_PER_INSTRUCTION
+    }
+
+    /// Returns whether the work since `mark` is below `limit`. No request may have run in between,
+    /// because each replica may run a request a different number of times.
+    pub(crate) fn is_below(&self, mark: u64, limit: u64) -> bool {
+        self.total.get().wrapping_sub(mark) < limit
     }
 
     /// Records that the work since `mark` belongs to a rollback.

@@ -15,8 +15,8 @@ const CLASS_AND_STAR_BYTES_MAX: usize = 1024;
 /// The maximum length, in subject bytes, of a segment that lies between two stars and contains `?`
 /// or a class.
 const WILDCARD_SEGMENT_BYTES_MAX: usize = u128::BITS as usize;
-/// Segments of up to this many pattern bytes use a naive search, which has no setup cost.
-const SHORT_SEGMENT_BYTES_MAX: usize = 16;
+/// Subjects of up to this many bytes use a naive search for wildcards, which has no setup cost.
+const SHORT_SUBJECT_BYTES_MAX: usize = 256;
 /// If more than this many segments follow a star, Redis gives up and reports no match.
 const SEGMENTS_MAX: usize = 1000;
 /// The work of reading one byte of a pattern or subject, in the unit of `crate::base::cost`.
@@ -52,8 +52,14 @@ pub fn check(pattern: &[u8]) -> Result<()> {
 pub(crate) fn work(pattern: &[u8], subject_bytes: usize) -> usize {
     // Each subject byte consumes at most three pattern bytes: a star, a backslash and a literal.
     let read = pattern.get(..3 * subject_bytes + CLASS_AND_STAR_BYTES_MAX).unwrap_or(pattern);
-    let searches = read.iter().filter(|byte| **byte == b'*').nth(1).is_some();
-    WORK_PER_BYTE * (read.len() + if searches { subject_bytes } else { 0 })
+    if read.iter().filter(|byte| **byte == b'*').nth(1).is_none() {
+        return WORK_PER_BYTE * read.len();
+    }
+    // A search for wildcards reads its segment for each position of a short subject, or for each
+    // distinct byte of a long one.
+    let has_wildcards = memchr::memchr2(b'?', b'[', read).is_some();
+    let passes = if has_wildcards { subject_bytes.min(SHORT_SUBJECT_BYTES_MAX) } else { 0 };
+    WORK_PER_BYTE * (read.len() + subject_bytes + passes * read.len() / 2)
 }
 
 /// Whether `subject` matches `pattern`.
@@ -135,10 +141,12 @@ impl<'a> Segment<'a> {
 
     /// The start of the leftmost match in `subject`.
     fn find(&self, subject: &[u8]) -> Option<usize> {
-        let is_long = self.text.len() > SHORT_SEGMENT_BYTES_MAX;
+        let is_long = subject.len() > SHORT_SUBJECT_BYTES_MAX;
         if self.length == 0 {
             Some(0)
-        } else if is_long && self.is_literal {
+        } else if self.is_literal && self.length == self.text.len() {
+            memchr::memmem::find(subject, self.text)
+        } else if self.is_literal {
             memchr::memmem::find(subject, &self.unescaped())
         } else if is_long && self.length <= WILDCARD_SEGMENT_BYTES_MAX {
             self.find_by_shift_and(subject)

@@ -14,6 +14,7 @@ use alloc::format;
 use super::{Sink, StateMachine};
 use crate::base::budget::Budget;
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::entry::RequestBody;
@@ -123,10 +124,11 @@ impl StateMachine {
         self.state.budget().peak().saturating_sub(self.charged_from.get())
     }
 
-    /// Like [`Self::last_charge`], but returns the highest charge among a request, its retries and
-    /// the waiters that it served. Call this after each request.
+    /// Like [`Self::last_charge`], but returns the highest charge among a request, its retries, the
+    /// waiters that it served and the work between requests. Call this after each request.
     pub fn take_peak_charge(&mut self) -> u64 {
-        core::mem::take(&mut self.earlier_charge).max(self.last_charge())
+        let earlier = core::mem::take(&mut self.earlier_charge).max(self.state.take_due_bytes());
+        earlier.max(self.last_charge())
     }
 
     /// Keeps the current charge for [`Self::take_peak_charge`] before the budget starts again.
@@ -258,10 +260,13 @@ impl StateMachine {
             },
         };
         let target = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
-        let body = body.filter(|_| self.can_evict_in_time(*evicted + shortfall));
+        let body = body.filter(|_| self.can_evict_in_time(evicted.saturating_add(shortfall)));
+        let start = self.state.work().mark();
         let freed =
             body.map_or(0, |body| self.evict_for_request(shortfall, target, Some(body), sink));
-        *evicted += freed;
+        // Once an eviction has used up its work, the request gets no further one.
+        *evicted =
+            if self.state.work().is_below(start, EXCESS_MAX) { *evicted + freed } else { u64::MAX };
         if freed >= shortfall {
             return Ok(());
         }
@@ -313,6 +318,12 @@ impl StateMachine {
         self.state.budget().try_reserve(earlier as usize);
         let outcome = read(self);
         let is_exceeded = self.state.budget().is_exceeded();
+        if is_exceeded {
+            // A transaction pays for a read by the size of its reply, but this reply is discarded.
+            self.state
+                .work()
+                .write(self.state.budget().peak().saturating_sub(held + earlier) as usize);
+        }
         self.state.budget().resume(&request);
         if is_exceeded { Err(READ_TOO_LARGE) } else { outcome }
     }

@@ -4,18 +4,20 @@
 //! made their key ready, once that whole request (which may be a transaction or script) has
 //! finished. Serving one waiter can make another key ready (BLMOVE). As in Redis 7.2 and later, a
 //! waiter is served by running its command again, so a command with several keys uses the first
-//! non-empty key.
+//! non-empty key. Once serving has taken as much work as one command may, the next entry continues it.
 //!
 //! A waiter is also removed when log time reaches its deadline, when CLIENT UNBLOCK targets it,
 //! when its connection closes, or when its gateway restarts or the gateway's session expires.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Invocation, Outcome, Sink, StateMachine};
 use crate::acl::{AclCaller, AclContext};
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::{BYTES_PER_INSTRUCTION, DUE_WORK_MAX, EXCESS_MAX};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
@@ -32,6 +34,8 @@ use crate::types::value::TypeName;
 
 const UNBLOCKED: ReplyError =
     ReplyError::from_static("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+/// How many copies of a key are made to find its waiters.
+const LOOKUP_COPIES: usize = 2;
 
 impl StateMachine {
     /// Queues a request that found no data as a waiter on its keys.
@@ -45,17 +49,13 @@ impl StateMachine {
         let stored_argv: Option<Vec<&[u8]>> =
             wait.retry_argv.as_ref().map(|args| args.iter().map(Vec::as_slice).collect());
         let argv = stored_argv.as_deref().unwrap_or(argv);
-        let to_owned_argv = |stored_argv: &[&[u8]]| {
-            stored_argv.iter().map(|arg| Box::from(*arg)).collect::<Vec<Box<[u8]>>>()
-        };
         let spec = resolve(argv).expect("the command has just run");
         let Handler::Block { awaits, .. } = spec.handler else {
             unreachable!("only a blocking handler can wait")
         };
         let count = if awaits == AwaitedKeys::First { 1 } else { usize::MAX };
-        let keys = spec.keys.extract(argv).take(count).map(Box::from).collect();
-        let mut waiter =
-            Waiter::new(source, db, to_owned_argv(argv), to_waiter_time(wait.until), keys, awaits);
+        let keys: Vec<_> = spec.keys.extract(argv).take(count).collect();
+        let mut waiter = Waiter::new(source, db, argv, to_waiter_time(wait.until), &keys, awaits);
         waiter.retry_at = to_waiter_time(wait.retry_at);
         waiter.user = user.map(Box::from);
         self.state.add_waiter(waiter);
@@ -79,7 +79,7 @@ impl StateMachine {
     #[inline(never)]
     fn serve_ready_keys(
         &mut self,
-        first: (usize, Box<[u8]>),
+        first: (usize, Arc<[u8]>),
         rng: &mut Rng,
         sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
@@ -87,15 +87,21 @@ impl StateMachine {
         // A retry checks all of a waiter's keys, so a waiter is not retried again unless another
         // waiter has been served in between.
         let mut retried = BTreeSet::new();
-        let mut first = Some(first);
+        let (mut first, mut instructions, mut has_served) = (Some(first), 0, false);
         while let Some((db, key)) = first.take().or_else(|| self.state.next_ready()) {
+            self.state.charge_due_item(LOOKUP_COPIES * key.len());
             let mut from = 0;
             while let Some((waiter_id, kind)) = self.next_to_serve(db, &key, from) {
-                if self.awaits_type(waiter_id, kind)
+                // The next entry starts with the first waiter again, so this one must make progress.
+                if has_served && instructions >= EXCESS_MAX / BYTES_PER_INSTRUCTION {
+                    let now = self.state.stamp.time.0;
+                    self.state.waiters_mut().set_retry_at(waiter_id, now);
+                } else if self.awaits_type(waiter_id, kind)
                     && retried.insert(waiter_id)
-                    && self.serve(waiter_id, rng, sandbox, sink)
+                    && self.serve(waiter_id, &mut instructions, rng, sandbox, sink)
                 {
                     retried.clear();
+                    has_served = true;
                 }
                 let is_last = kind == Some(TypeName::Stream) && is_injected(Canary::OneReaderWoken);
                 from = if is_last { u64::MAX } else { waiter_id + 1 };
@@ -147,7 +153,7 @@ impl StateMachine {
         let since = is_unreachable.then_some(self.state.stamp.time);
         if self.state.gateways_mut().set_unreachable(node, incarnation, since) && !is_unreachable {
             for (db, key) in self.state.waiters.keys_of_node(node) {
-                self.state.signal(db, &key);
+                self.state.signal_all(db, &[key]);
             }
             self.serve_and_deliver(rng, sandbox, sink);
         }
@@ -174,10 +180,12 @@ impl StateMachine {
         }
     }
 
-    /// Retries the command of a waiter. Returns whether the command has finished.
+    /// Retries the command of a waiter, and adds its work to `instructions`. Returns whether the
+    /// command has finished.
     fn serve(
         &mut self,
         waiter_id: u64,
+        instructions: &mut u64,
         rng: &mut Rng,
         sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
@@ -186,7 +194,8 @@ impl StateMachine {
         let Some(spec) = lookup(waiter.name()) else { return false };
         let (source, db, stored_argv) = (waiter.source, waiter.db, waiter.argv.clone());
         let argv: Vec<&[u8]> = stored_argv.iter().map(|arg| &**arg).collect();
-        let user = waiter.user.clone();
+        let (user, start) = (waiter.user.clone(), self.state.work().mark());
+        self.state.work().write(waiter.used_bytes());
         let principal =
             user.as_deref().map(|user| Principal { user, renamed: RenamedCommands::default() });
         let invocation =
@@ -200,12 +209,22 @@ impl StateMachine {
         let (needs_acl_check, revision) =
             (self.state.needs_acl_check(principal), self.state.revision);
         self.save_charge();
-        let outcome = match self.state.authorize(caller, spec, &argv) {
+        let permission = self.state.authorize(caller, spec, &argv);
+        let before = *instructions + self.state.work().instructions_since(start);
+        *instructions = before;
+        let outcome = match permission {
             // the user may have lost the permission while blocked
             Err(error) if needs_acl_check => Err(error),
             _ => self
                 .atomically(None, sink, |machine, sink| {
-                    machine.execute(invocation, &argv, sandbox, sink)
+                    let start = machine.state.work().mark();
+                    let outcome = machine.execute(invocation, &argv, sandbox, sink);
+                    if let Ok(Ok(Blocking::Done(reply))) = &outcome {
+                        machine.state.work().write(reply.bytes());
+                    }
+                    // Only the last attempt is the same on all replicas.
+                    *instructions = before + machine.state.work().instructions_since(start);
+                    outcome
                 })
                 .and_then(|outcome| outcome),
         };
@@ -238,11 +257,12 @@ impl StateMachine {
         true
     }
 
-    /// Sends a timeout reply to each waiter whose deadline has passed.
+    /// Sends a timeout reply to as many of the waiters whose deadline has passed as one entry may.
     pub(super) fn time_out_waiters(&mut self, sink: &mut dyn Sink) {
-        let now = self.state.stamp.time.0;
+        let (now, start) = (self.state.stamp.time.0, self.state.work().mark());
         while let Some((_, waiter_id)) =
             self.state.waiters.first_deadline().filter(|(deadline, _)| *deadline <= now)
+            && self.state.work().is_below(start, DUE_WORK_MAX)
         {
             coverage::reached(Mark::WaiterTimedOut);
             self.end_waiter(waiter_id, UnblockMode::Timeout, sink);
@@ -251,14 +271,16 @@ impl StateMachine {
 
     /// Finds the waiters whose retry time has passed and marks their keys as ready.
     pub(super) fn wake_waiters(&mut self) {
-        let now = self.state.stamp.time.0;
+        let (now, start) = (self.state.stamp.time.0, self.state.work().mark());
         while let Some((_, waiter_id)) =
             self.state.waiters.first_retry().filter(|(retry_at, _)| *retry_at <= now)
+            && self.state.work().is_below(start, DUE_WORK_MAX)
         {
             self.state.waiters_mut().set_retry_at(waiter_id, NEVER);
             let Some(waiter) = self.state.waiters.get(waiter_id) else { continue };
+            self.state.work().write(waiter.used_bytes());
             let (db, keys) = (waiter.db, waiter.keys().to_vec());
-            keys.iter().for_each(|key| self.state.signal(db, key));
+            self.state.signal_all(db, &keys);
         }
     }
 
@@ -304,6 +326,8 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         let Some(waiter) = self.state.waiters_mut().remove(waiter_id) else { return };
+        self.state.work().insert(waiter.keys().len());
+        self.state.work().write(waiter.used_bytes());
         self.state.record_waiter_result(waiter_id, |_| match &outcome {
             Some(Outcome::Reply(reply)) => RequestResult::Replied(reply.clone()),
             _ => RequestResult::Interrupted,
@@ -325,7 +349,7 @@ impl StateMachine {
         send_outcome((waiter.source, waiter.name()), Outcome::Reply(Reply::Error(error)), sink);
         // The waiter may have been skipped while its previous gateway was unreachable.
         let (db, keys) = (waiter.db, waiter.keys().to_vec());
-        keys.iter().for_each(|key| self.state.signal(db, key));
+        self.state.signal_all(db, &keys);
         self.state.waiters_mut().set_source(waiter_id, source);
     }
 

@@ -5,6 +5,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Sink, StateMachine};
+use crate::base::budget::NAME_COPIES;
+use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
@@ -123,17 +125,22 @@ impl StateMachine {
             self.statistics.evicted_lock_like_keys += 1;
         }
         self.statistics.evicted_keys += 1;
+        self.state.charge_due_item(NAME_COPIES * key.len());
         self.state.remove(location);
         self.state.notify(location.db, EventClass::Evicted, "evicted", key);
     }
 
     /// Applies `EVICT`. An empty list means that the leader found nothing to evict. Writes above
-    /// the limit are then rejected until the data shrinks.
+    /// the limit are then rejected until the data shrinks. If the work of one command does not suffice
+    /// for all keys, the leader has to propose the rest again.
     pub(super) fn evict(&mut self, db: usize, pairs: &[&[u8]], sink: &dyn Sink) -> Reply<'static> {
         let now = self.state.stamp.time.0;
         let (pairs, _) = pairs.as_chunks::<2>();
-        let mut evicted = 0;
+        let (mut evicted, start) = (0, self.state.work().mark());
         for [key, revision] in pairs {
+            if !self.state.work().is_below(start, EXCESS_MAX) {
+                break;
+            }
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
             if let Some(location) = self.state.confirm_victim(db, key, revision, now) {
                 self.state.local.lru.record_eviction(self.state.lru_word(location));
@@ -200,8 +207,15 @@ impl StateMachine {
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.state.stamp.seed ^ self.state.revision), 0);
         let mut protection_max = Protection::Evictable;
-        while freed < target.min(evictable) && misses < MISSES_MAX && keys_left > 0 {
-            let Some(location) = self.state.sample_for_request(&mut rng, &spared, protection_max)
+        let (start, work_max) =
+            (self.state.work().mark(), keys_left / EVICTED_KEYS_MAX * EXCESS_MAX);
+        while freed < target.min(evictable)
+            && misses < MISSES_MAX
+            && keys_left > 0
+            && self.state.work().is_below(start, work_max)
+        {
+            let Some(location) =
+                self.state.sample_for_request(&mut rng, &spared, protection_max, self.state.work())
             else {
                 misses += 1;
                 if misses == MISSES_MAX / 2 {

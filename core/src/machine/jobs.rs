@@ -5,13 +5,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Sink, StateMachine};
+use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::{JobDestination, sort_for_return};
 
-/// The maximum number of rows of one table that are handled per entry because they are due.
+/// The maximum number of expired rows of one table that an entry deletes.
 const DUE_ROWS_MAX: usize = 1000;
+/// The maximum number of due jobs that one entry sorts. A connection holds at most one job.
+const DUE_JOBS_MAX: usize = 32_000;
 
 impl StateMachine {
     /// Returns whether a client holds a job that it has not acknowledged. When such a client
@@ -23,7 +26,25 @@ impl StateMachine {
     /// Returns the jobs of a node's clients, or only those of one `client`, to their queues. The
     /// caller must serve the waiters afterwards.
     pub(super) fn return_jobs_of(&mut self, node: u64, client: Option<u64>, sink: &mut dyn Sink) {
-        self.state.jobs_of(node, client).iter().for_each(|job| self.return_job(job, sink));
+        for job in self.return_jobs(&self.state.jobs_of(node, client), sink) {
+            self.state.return_job_later(job);
+            self.state.commit();
+        }
+    }
+
+    /// Puts back as many of `jobs` as one entry may. The result holds the remaining jobs.
+    fn return_jobs<'j>(
+        &mut self,
+        mut jobs: &'j [Arc<[u8]>],
+        sink: &mut dyn Sink,
+    ) -> &'j [Arc<[u8]>] {
+        let start = self.state.work().mark();
+        while self.state.work().is_below(start, DUE_WORK_MAX)
+            && let Some(job) = jobs.split_off_first()
+        {
+            self.return_job(job, sink);
+        }
+        jobs
     }
 
     fn return_job(&mut self, row_key: &[u8], sink: &mut dyn Sink) {
@@ -42,6 +63,7 @@ impl StateMachine {
         self.state.commit();
         self.report_touched(None, sink);
         self.gather_deliveries(sink);
+        self.deliver(sink);
     }
 
     /// Returns the jobs whose timeout has passed, deletes expired sessions and delivery counts, and
@@ -57,8 +79,10 @@ impl StateMachine {
         }
         self.state.commit();
         self.continue_backfills(sink);
-        let mut jobs = due(self, TableId::PendingJobs);
+        // The order of a queue is restored only if the newest of all due jobs goes back first.
+        let jobs = self.state.tables.get(TableId::PendingJobs).due(self.state.stamp.time.0);
+        let mut jobs: Vec<_> = jobs.take(DUE_JOBS_MAX).cloned().collect();
         sort_for_return(&mut jobs);
-        jobs.iter().for_each(|job| self.return_job(job, sink));
+        self.return_jobs(&jobs, sink);
     }
 }

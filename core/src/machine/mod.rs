@@ -58,9 +58,6 @@ use crate::state::settings::Settings;
 use crate::state::waiters::RequestSource;
 use crate::txn::{Handler, ReadHandler, Sandbox, View, temporary_bytes};
 
-/// The maximum number of expired keys deleted per entry. The rest are treated as absent until later
-/// entries delete them.
-const EXPIRED_PER_ENTRY_MAX: usize = 1000;
 /// A read that consists of only a command name and a key, such as GET, does not copy its arguments
 /// and is not charged for them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
@@ -411,12 +408,10 @@ impl StateMachine {
     /// Deletes the keys and hash fields that have expired as of the start of an entry.
     fn expire_keys(&mut self, stamp: Stamp, sink: &mut dyn Sink) {
         let now = self.state.stamp.time.0;
-        let expired_max = self.state.notifiable_keys().clamp(1, EXPIRED_PER_ENTRY_MAX);
         let due = if is_injected(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { now };
-        let expired = self.state.expire_due(due, expired_max);
-        self.statistics.expired_keys += expired as u64;
-        self.statistics.expired_fields +=
-            self.state.expire_due_fields(now, expired_max - expired) as u64;
+        let (keys, fields) = self.state.expire_due(due);
+        self.statistics.expired_keys += keys as u64;
+        self.statistics.expired_fields += fields as u64;
         if self.state.mark() > 0 {
             self.state.commit(); // notifications and feed entries
         }
@@ -447,7 +442,7 @@ impl StateMachine {
     /// An injected bug: expires keys by the caller's local clock.
     #[cfg(feature = "canaries")]
     pub fn expire_by_local_clock(&mut self, now: UnixMillis) {
-        self.state.expire_due(now.0, EXPIRED_PER_ENTRY_MAX);
+        self.state.expire_due(now.0);
     }
 
     /// Initializes the cluster's id, settings and users. Only the first bootstrap with a non-zero

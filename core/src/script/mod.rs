@@ -53,9 +53,10 @@ pub trait ScriptHost {
     /// The request's memory budget is exceeded. The script must end with
     /// [`ScriptFailure::BudgetExceeded`], even inside `pcall`.
     fn call(&mut self, argv: &[&[u8]]) -> Result<CallResult, ReplyError>;
-    /// `redis.acl_check_cmd`: returns whether the script's user may call an existing command.
-    fn may_call(&self, _argv: &[&[u8]]) -> bool {
-        true
+    /// `redis.acl_check_cmd`: returns whether the script's user may call an existing command, and
+    /// the instructions that the check has taken.
+    fn may_call(&self, _argv: &[&[u8]]) -> (bool, u64) {
+        (true, 0)
     }
     /// Called after roughly every half millisecond of script work, so that the node can service its
     /// sockets. Must not change the state.

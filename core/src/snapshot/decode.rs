@@ -398,7 +398,7 @@ fn waiter_section(
     let Some(Handler::Block { awaits, .. }) = handler else {
         return Err(SnapshotError::Damaged("a waiter has a non-blocking command"));
     };
-    let mut waiter = Waiter::new(source, db, argv, deadline, keys, awaits);
+    let mut waiter = Waiter::new(source, db, &argv, deadline, &keys, awaits);
     waiter.user = user.map(Box::from);
     waiter.retry_at = retry_at;
     if state.waiters.restore(number, waiter) {

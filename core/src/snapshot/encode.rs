@@ -317,7 +317,9 @@ fn encode_preamble(state: &Replicated) -> Vec<u8> {
         for (number, waiter) in waiters.iter() {
             coverage::reached(Mark::SnapshotWithWaiters);
             let kind = if waiter.retry_at == NEVER { 10 } else { 16 };
-            section(&mut out, kind, |body| waiter.encode(number, body));
+            section(&mut out, kind, |body| {
+                waiter.encode(number, &mut |part| body.extend_from_slice(part));
+            });
         }
     }
     for (db, database) in state.keyspace.databases().replicated() {

@@ -5,16 +5,30 @@ use alloc::boxed::Box;
 
 use super::State;
 use super::notify::EventClass;
+use crate::base::budget::{EDIT_BYTES, NAME_COPIES};
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::keyspace::{Database, Location};
 use crate::types::HashRepr;
 use crate::types::value::{Item, Value};
 
+/// The maximum number of keys and hash fields that one entry deletes.
+const EXPIRED_PER_ENTRY_MAX: usize = 1000;
+
 impl State {
+    /// Deletes as many expired keys and hash fields as one entry may, and returns both numbers. The
+    /// rest are treated as absent until later entries delete them.
+    #[inline]
+    pub(crate) fn expire_due(&mut self, now: u64) -> (usize, usize) {
+        let start = self.work().mark();
+        let keys = self.expire_due_keys(now, EXPIRED_PER_ENTRY_MAX, start);
+        (keys, self.expire_due_fields(self.stamp.time.0, EXPIRED_PER_ENTRY_MAX - keys, start))
+    }
+
     /// Deletes up to `max` keys that have expired at `now`, and returns how many it deleted. This
-    /// cannot be undone. The notifications are held until `commit`.
-    pub(crate) fn expire_due(&mut self, now: u64, max: usize) -> usize {
+    /// cannot be undone. The notifications are held until `commit`. Work counts from the mark `start`.
+    fn expire_due_keys(&mut self, now: u64, max: usize, start: u64) -> usize {
         let (mut expired, mut next) = (0, 0);
         let is_due = |it: &Database| it.deadlines().first().is_some_and(|due| due.at <= now);
         while let Some(db) = self.keyspace.databases().find_from(next, is_due) {
@@ -22,6 +36,7 @@ impl State {
             while expired < max
                 && let Some(due) =
                     self.keyspace.db(db).deadlines().first().filter(|due| due.at <= now)
+                && self.work().is_below(start, DUE_WORK_MAX)
             {
                 if due.at == now {
                     coverage::reached(Mark::ExpiredAtDeadline);
@@ -34,6 +49,7 @@ impl State {
                 expired += 1;
             }
         }
+        self.replicated.keyspace.shrink_scratch();
         expired
     }
 
@@ -45,6 +61,8 @@ impl State {
         if !is_injected(Canary::IndexMissesExpiry) {
             self.remove_from_indexes(location, &key, false);
         }
+        self.charge_due_item(NAME_COPIES * key.len());
+        self.work().add_bytes(record.as_ref().value.flat_bytes().len()); // hashed for the digest
         if !is_injected(Canary::NoInvalidationOnExpiry) {
             self.track_change(&key);
         }
@@ -65,7 +83,7 @@ impl State {
     /// Deletes hash fields that have expired at `now`, and returns how many it deleted. At most
     /// `max` fields are deleted, except that a fully expired hash is removed as a whole. A hash
     /// that loses only some fields counts as changed. All expired keys must already be deleted.
-    pub(crate) fn expire_due_fields(&mut self, now: u64, max: usize) -> usize {
+    fn expire_due_fields(&mut self, now: u64, max: usize, start: u64) -> usize {
         let (mut expired, mut next) = (0, 0);
         let is_due = |it: &Database| it.deadlines().first_field().is_some_and(|(at, _)| at <= now);
         while let Some(db) = self.keyspace.databases().find_from(next, is_due) {
@@ -73,6 +91,7 @@ impl State {
             while expired < max
                 && let Some((at, key)) = self.keyspace.db(db).deadlines().first_field()
                 && at <= now
+                && self.work().is_below(start, DUE_WORK_MAX)
             {
                 let key = key.to_vec();
                 // count at least one, so that the loop terminates
@@ -105,6 +124,7 @@ impl State {
             (removed, removed > 0)
         });
         self.shrink_indexes();
+        self.charge_due_item(NAME_COPIES * key.len() + expired * 2 * EDIT_BYTES);
         self.notify(db, EventClass::Hash, "hexpired", key);
         expired
     }

@@ -173,6 +173,8 @@ impl State {
             let mut item = state.replicated.keyspace.remove(location);
             state.remove_from_indexes(location, &item.key, true);
             state.track_change(&item.key);
+            // The value was hashed for the digest, and a rollback hashes it again.
+            state.work().add_bytes(item.record.as_ref().value.flat_bytes().len());
             if state.is_intermediate(location.db, item.record.fencing_token, || &item.key) {
                 core::mem::take(&mut item.record.value).defer_free(state.local.lazy_free.queue());
                 state.local.lazy_free.free_inline();
@@ -302,10 +304,5 @@ impl State {
             self.signal_all(db, &self.waiters.keys_of_db(db));
             self.feed_marker(Some(db), "swapdb");
         }
-    }
-
-    fn signal_all(&mut self, db: usize, keys: &[Box<[u8]>]) {
-        self.work().insert(keys.len());
-        keys.iter().for_each(|key| self.signal(db, key));
     }
 }

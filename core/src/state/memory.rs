@@ -99,6 +99,19 @@ impl Replicated {
 }
 
 impl State {
+    /// Counts work between requests that copies `bytes` of one stored item. The size of the item must
+    /// include `reserved_in_advance(bytes)`, so that the copies fit.
+    pub(crate) fn charge_due_item(&mut self, bytes: usize) {
+        self.pending.due_bytes = self.pending.due_bytes.max(bytes);
+        self.work().insert(1);
+        self.work().add_bytes(bytes);
+    }
+
+    /// Returns the largest amount that [`Self::charge_due_item`] has counted since the last call.
+    pub(crate) fn take_due_bytes(&mut self) -> u64 {
+        core::mem::take(&mut self.pending.due_bytes) as u64
+    }
+
     /// Estimated bytes of the state and of the undo list.
     #[inline]
     pub(crate) fn held_bytes(&self) -> u64 {

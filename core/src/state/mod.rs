@@ -100,6 +100,8 @@ struct RequestState {
 
     budget: Rc<Budget>,
     work: Work,
+    /// The most memory that work between requests has needed for one item.
+    due_bytes: usize,
     /// Set if `min-replicas-to-write` prevents the request from writing.
     lacks_replicas: bool,
 

@@ -20,6 +20,8 @@ use crate::types::value::TypeName;
 
 /// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
 const CHANNEL_PREFIX_BYTES: usize = 16;
+/// A notification on a channel of up to this length is matched against any number of patterns.
+const SHORT_CHANNEL_BYTES_MAX: usize = 4096;
 
 /// A class of keyspace events. The discriminant is the index of its letter in `LETTERS`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
@@ -154,17 +156,24 @@ impl State {
         }
     }
 
-    /// Charges the work of matching a channel against all patterns and delivering the message to
-    /// `receivers` clients.
-    pub(super) fn charge_publish(&self, channel: &[u8], receivers: usize) {
+    /// Charges the work of matching a channel against all pattern subscriptions.
+    pub(super) fn charge_matching(&self, channel: &[u8]) {
         self.work().add_bytes(self.matching_work(channel.len(), 0));
-        self.work().visit(receivers);
+    }
+
+    /// Returns whether a notification on `channel` can be matched against all pattern subscriptions in
+    /// time. The patterns may have been added after the key, whose expiry cannot be rejected.
+    pub(super) fn can_match_notification(&self, channel: &[u8]) -> bool {
+        channel.len() <= SHORT_CHANNEL_BYTES_MAX
+            || self.matching_work(channel.len(), FREE_PASSES) as u64 <= cost::DUE_WORK_MAX
     }
 
     /// Returns the work of matching a channel name of length `channel_bytes` against all pattern
     /// subscriptions except the first `skipped`.
     fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
         let patterns = self.subscriptions.subscribed(SubscriptionKind::Pattern).skip(skipped);
+        // The estimate itself visits every pattern, even if nothing is published.
+        let patterns = patterns.inspect(|(pattern, _)| self.work().read(pattern));
         patterns.map(|(pattern, _)| VISIT + glob::work(pattern, channel_bytes)).sum()
     }
 
@@ -188,17 +197,6 @@ impl State {
             return Ok(());
         };
         self.check_matching_work(2 * count, CHANNEL_PREFIX_BYTES + average)
-    }
-
-    /// Returns the maximum number of keys for which one entry can send notifications without
-    /// exceeding the work limit.
-    pub(crate) fn notifiable_keys(&self) -> usize {
-        let patterns = if self.settings().events().is_on() {
-            self.subscriptions.count(SubscriptionKind::Pattern)
-        } else {
-            0
-        };
-        (cost::EXCESS_MAX / (1 + patterns * cost::SEARCH) as u64) as usize
     }
 
     #[cold]

@@ -258,6 +258,7 @@ impl State {
         payload: &[u8],
     ) -> Option<usize> {
         let (named, matched) = self.subscriptions.receivers(is_shard, channel);
+        self.charge_matching(channel);
         if named + matched > 0 {
             let (messages, bytes) = (&mut self.pending.messages, channel.len() + payload.len());
             if !messages.published.is_empty()
@@ -274,16 +275,21 @@ impl State {
             self.feed_message(channel, payload);
         }
         let receivers = named + if is_injected(Canary::PatternsUncounted) { 0 } else { matched };
-        self.charge_publish(channel, receivers);
+        self.work().visit(receivers);
         Some(receivers)
     }
 
     /// Queues a keyspace notification. If it would push the request's notifications over their
     /// limit, this notification and all later ones are dropped, and their receivers are marked as
-    /// having missed a message.
+    /// having missed a message. If matching the channel would take too long, all clients with a pattern
+    /// subscription count as its receivers, and miss it.
     pub(super) fn publish_notification(&mut self, channel: &[u8], payload: &[u8]) {
+        if !self.can_match_notification(channel) {
+            return self.drop_notification(channel, |_| true);
+        }
         let (named, matched) = self.subscriptions.receivers(false, channel);
-        self.charge_publish(channel, named + matched);
+        self.charge_matching(channel);
+        self.work().visit(named + matched);
         if named + matched == 0 {
             return;
         }
@@ -295,13 +301,19 @@ impl State {
             messages.push(false, channel, payload);
             return undo.push(Undo::Message(MessageUndo::Notification(bytes)));
         }
-        let subscriptions = &self.replicated.subscriptions;
-        let named =
-            subscriptions.names[SubscriptionKind::Channel as usize].get(channel).into_iter();
-        for subscriber in named.chain(subscriptions.matching(channel).map(|(_, all)| all)).flatten()
-        {
-            if messages.missed.insert(*subscriber) {
-                undo.push(Undo::Message(MessageUndo::Missed(*subscriber)));
+        self.drop_notification(channel, |pattern| glob::matches(pattern, channel));
+    }
+
+    /// Records a missed message for the subscribers of `channel` and of the patterns that `is_match`
+    /// accepts.
+    fn drop_notification(&mut self, channel: &[u8], is_match: impl Fn(&[u8]) -> bool) {
+        let ([channels, patterns, _], pending) =
+            (&self.replicated.subscriptions.names, &mut self.pending);
+        let matched = patterns.iter().filter(|(pattern, _)| is_match(pattern)).map(|(_, all)| all);
+        for subscriber in channels.get(channel).into_iter().chain(matched).flatten() {
+            pending.work.visit(1);
+            if pending.messages.missed.insert(*subscriber) {
+                pending.undo.push(Undo::Message(MessageUndo::Missed(*subscriber)));
             }
         }
     }

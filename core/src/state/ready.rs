@@ -1,8 +1,8 @@
 //! Blocks requests, and queues the keys whose blocked requests may now be served. `machine` serves
 //! them after the running request.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::sync::Arc;
 
 use super::State;
 use super::undo::Undo;
@@ -11,8 +11,8 @@ use super::waiters::Waiter;
 /// A deduplicated queue of `(database, key)` pairs, in the order in which they became ready.
 #[derive(Debug, Default)]
 pub(super) struct ReadyKeys {
-    queue: VecDeque<(usize, Box<[u8]>)>,
-    queued: BTreeSet<(usize, Box<[u8]>)>,
+    queue: VecDeque<(usize, Arc<[u8]>)>,
+    queued: BTreeSet<(usize, Arc<[u8]>)>,
 }
 
 impl ReadyKeys {
@@ -42,9 +42,18 @@ impl State {
 
     /// Queues a key whose blocked requests are to be retried.
     pub(crate) fn signal(&mut self, db: usize, key: &[u8]) {
-        let ready = &mut self.pending.ready;
-        if ready.queued.insert((db, key.into())) {
-            ready.queue.push_back((db, key.into()));
+        self.signal_all(db, &[key.into()]);
+    }
+
+    /// Like [`Self::signal`] for each key, but shares the keys instead of copying them.
+    pub(crate) fn signal_all(&mut self, db: usize, keys: &[Arc<[u8]>]) {
+        for key in keys {
+            self.work().insert(1);
+            self.work().write(key.len());
+            let ready = &mut self.pending.ready;
+            if ready.queued.insert((db, Arc::clone(key))) {
+                ready.queue.push_back((db, Arc::clone(key)));
+            }
         }
     }
 
@@ -56,7 +65,7 @@ impl State {
     }
 
     /// Takes the next queued key.
-    pub(crate) fn next_ready(&mut self) -> Option<(usize, Box<[u8]>)> {
+    pub(crate) fn next_ready(&mut self) -> Option<(usize, Arc<[u8]>)> {
         let next = self.pending.ready.queue.pop_front()?;
         self.pending.ready.queued.remove(&next);
         Some(next)

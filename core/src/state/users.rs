@@ -10,7 +10,6 @@ use super::undo::Undo;
 use crate::acl::{
     AclCaller, AclContext, AclRequest, DEFAULT, Denial, DenialReason, User, UserChange,
 };
-use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
 use crate::entry::{Principal, Request};
 use crate::spec::{CommandSpec, Flags};
@@ -73,10 +72,9 @@ impl State {
         principal: Option<Principal<'_>>,
         request: &AclRequest<'_>,
     ) -> core::result::Result<(), DenialReason> {
-        let user = self.users.get(principal.map_or(DEFAULT, |principal| principal.user));
-        let user = user.ok_or(DenialReason::Command)?;
-        self.work().add_bytes(user.excess_work_to_check(request).min(EXCESS_MAX as usize));
-        user.check(request)
+        let name = principal.map_or(DEFAULT, |principal| principal.user);
+        self.work().add_bytes(name.len());
+        self.users.get(name).ok_or(DenialReason::Command)?.check_and_charge(request, self.work())
     }
 
     /// Checks whether a user may run a command, and records any denial for the ACL log.

@@ -4,17 +4,18 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::base::stamp::NEVER;
-use crate::base::xxh3::xxh3_128;
+use crate::base::xxh3::xxh3_128_of_parts;
 use crate::spec::AwaitedKeys;
 
 /// The estimated overhead of a waiter, of each argument, and of each key in the indexes.
 const WAITER_BYTES: usize = 512;
 const ARGUMENT_BYTES: usize = 48;
 const KEY_BYTES: usize = 352;
-/// The number of copies of each key in the indexes.
+/// The number of copies of each key: one that the waiter shares with the indexes, and two for lookups.
 const KEY_COPIES: usize = 3;
 
 /// Identifies where a request came from. `position` is the request's index in its batch, and
@@ -35,13 +36,13 @@ pub(crate) struct Waiter {
     pub(crate) source: RequestSource,
     pub(crate) db: usize,
     /// The command, which is run again when one of its keys becomes ready.
-    pub(crate) argv: Vec<Box<[u8]>>,
+    pub(crate) argv: Vec<Arc<[u8]>>,
     /// The log time at which the request times out, or [`NEVER`].
     pub(crate) deadline: u64,
     /// The log time at which the request is retried even if no key has changed, or [`NEVER`].
     pub(crate) retry_at: u64,
     /// The keys that the request is blocked on, without duplicates.
-    keys: Vec<Box<[u8]>>,
+    keys: Vec<Arc<[u8]>>,
     /// Derived from the command, so snapshots do not store it.
     awaits: AwaitedKeys,
     /// The ACL user of the request, unless it is `default`.
@@ -49,7 +50,7 @@ pub(crate) struct Waiter {
 }
 
 /// `(database, key, number)` for each key of some waiters.
-type WaitersByKey = BTreeSet<(usize, Box<[u8]>, u64)>;
+type WaitersByKey = BTreeSet<(usize, Arc<[u8]>, u64)>;
 
 /// Returns the waiters on a key in arrival order, starting at number `from`.
 fn waiters_on<'a>(
@@ -58,7 +59,7 @@ fn waiters_on<'a>(
     key: &[u8],
     from: u64,
 ) -> impl Iterator<Item = u64> + use<'a> {
-    let range = || index.range((db, Box::from(key), from)..=(db, Box::from(key), u64::MAX));
+    let range = || index.range((db, Arc::from(key), from)..=(db, Arc::from(key), u64::MAX));
     (!index.is_empty()).then(range).into_iter().flatten().map(|(.., number)| *number)
 }
 
@@ -66,7 +67,7 @@ fn waiters_on<'a>(
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     all: BTreeMap<u64, Waiter>,
-    by_key: BTreeMap<(usize, Box<[u8]>), BTreeSet<u64>>,
+    by_key: BTreeMap<(usize, Arc<[u8]>), BTreeSet<u64>>,
     /// The waiters that fail when their key is deleted.
     wake_on_delete: WaitersByKey,
     /// The waiters that wait for the deletion of their key.
@@ -87,11 +88,13 @@ impl Waiter {
     pub(crate) fn new(
         source: RequestSource,
         db: usize,
-        argv: Vec<Box<[u8]>>,
+        argv: &[impl AsRef<[u8]>],
         deadline: u64,
-        mut keys: Vec<Box<[u8]>>,
+        keys: &[impl AsRef<[u8]>],
         awaits: AwaitedKeys,
     ) -> Self {
+        let argv = argv.iter().map(|argument| argument.as_ref().into()).collect();
+        let mut keys: Vec<Arc<[u8]>> = keys.iter().map(|key| key.as_ref().into()).collect();
         keys.sort_unstable();
         keys.dedup();
         Self { source, db, argv, deadline, retry_at: NEVER, keys, awaits, user: None }
@@ -105,7 +108,8 @@ impl Waiter {
         WAITER_BYTES + argv.iter().map(bytes).sum::<usize>()
     }
 
-    fn used_bytes(&self) -> usize {
+    /// Estimated bytes of the waiter and of its entries in the indexes.
+    pub(crate) fn used_bytes(&self) -> usize {
         let arguments = self.argv.iter().map(|argument| argument.len() + ARGUMENT_BYTES);
         let keys = self.keys.iter().map(|key| KEY_COPIES * key.len() + KEY_BYTES);
         WAITER_BYTES + arguments.chain(keys).sum::<usize>()
@@ -122,36 +126,34 @@ impl Waiter {
     }
 
     /// Returns the keys that the request is blocked on, without duplicates.
-    pub(crate) fn keys(&self) -> &[Box<[u8]>] {
+    pub(crate) fn keys(&self) -> &[Arc<[u8]>] {
         &self.keys
     }
 
-    /// Appends the waiter in the snapshot format.
-    pub(crate) fn encode(&self, number: u64, out: &mut Vec<u8>) {
+    /// Passes the waiter to `out` in parts, in the snapshot format.
+    pub(crate) fn encode(&self, number: u64, out: &mut dyn FnMut(&[u8])) {
         let source = &self.source;
         if self.retry_at != NEVER {
-            out.extend_from_slice(&self.retry_at.to_le_bytes());
+            out(&self.retry_at.to_le_bytes());
         }
         for value in [number, source.node, source.incarnation, source.sequence, source.client] {
-            out.extend_from_slice(&value.to_le_bytes());
+            out(&value.to_le_bytes());
         }
-        out.extend_from_slice(&source.position.to_le_bytes());
-        out.extend_from_slice(&self.deadline.to_le_bytes());
-        out.extend_from_slice(&(self.db as u16).to_le_bytes());
+        out(&source.position.to_le_bytes());
+        out(&self.deadline.to_le_bytes());
+        out(&(self.db as u16).to_le_bytes());
         for args in [&self.keys, &self.argv] {
-            out.extend_from_slice(&(args.len() as u32).to_le_bytes());
+            out(&(args.len() as u32).to_le_bytes());
             for arg in args {
-                out.extend_from_slice(&(arg.len() as u32).to_le_bytes());
-                out.extend_from_slice(arg);
+                out(&(arg.len() as u32).to_le_bytes());
+                out(arg);
             }
         }
-        out.extend_from_slice(self.user.as_deref().unwrap_or_default());
+        out(self.user.as_deref().unwrap_or_default());
     }
 
     fn digest_term(&self, number: u64) -> u128 {
-        let mut bytes = Vec::new();
-        self.encode(number, &mut bytes);
-        xxh3_128(&bytes)
+        xxh3_128_of_parts(|out| self.encode(number, out))
     }
 }
 
@@ -230,9 +232,9 @@ impl Waiters {
         self.digest = self.digest.wrapping_add(waiter.digest_term(number));
 
         for key in &waiter.keys {
-            self.by_key.entry((waiter.db, key.clone())).or_default().insert(number);
+            self.by_key.entry((waiter.db, Arc::clone(key))).or_default().insert(number);
             if let Some(index) = self.deletion_index(waiter.awaits) {
-                index.insert((waiter.db, key.clone(), number));
+                index.insert((waiter.db, Arc::clone(key), number));
             }
         }
         if waiter.deadline != NEVER {
@@ -266,7 +268,7 @@ impl Waiters {
         self.bytes -= waiter.used_bytes();
         self.digest = self.digest.wrapping_sub(waiter.digest_term(number));
         for key in &waiter.keys {
-            let db_key = (waiter.db, key.clone());
+            let db_key = (waiter.db, Arc::clone(key));
             if let Some(queue) = self.by_key.get_mut(&db_key) {
                 queue.remove(&number);
                 if queue.is_empty() {
@@ -274,7 +276,7 @@ impl Waiters {
                 }
             }
             if let Some(index) = self.deletion_index(waiter.awaits) {
-                index.remove(&(waiter.db, key.clone(), number));
+                index.remove(&(waiter.db, Arc::clone(key), number));
             }
         }
         self.deadlines.remove(&(waiter.deadline, number));
@@ -330,21 +332,22 @@ impl Waiters {
     }
 
     /// Returns the keys in a database that would wake a waiter if they were deleted.
-    pub(crate) fn wake_on_delete_keys(&self, db: usize) -> Vec<Box<[u8]>> {
+    pub(crate) fn wake_on_delete_keys(&self, db: usize) -> Vec<Arc<[u8]>> {
         let entries = [&self.wake_on_delete, &self.awaiting_absence]
             .into_iter()
-            .flat_map(|index| index.range((db, Box::default(), 0)..(db + 1, Box::default(), 0)));
-        entries.map(|(_, key, _)| key.clone()).collect()
+            .flat_map(|index| index.range((db, Arc::default(), 0)..(db + 1, Arc::default(), 0)));
+        entries.map(|(_, key, _)| Arc::clone(key)).collect()
     }
 
     /// Returns the keys of a database that have waiters.
-    pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Box<[u8]>> {
-        self.keys_in(db).map(Box::from).collect()
+    pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Arc<[u8]>> {
+        let entries = self.by_key.range((db, Arc::default())..(db + 1, Arc::default()));
+        entries.map(|((_, key), _)| Arc::clone(key)).collect()
     }
 
     /// Iterates over the keys of a database that have waiters, in ascending order.
     pub(crate) fn keys_in(&self, db: usize) -> impl Iterator<Item = &[u8]> {
-        let entries = self.by_key.range((db, Box::default())..(db + 1, Box::default()));
+        let entries = self.by_key.range((db, Arc::default())..(db + 1, Arc::default()));
         entries.map(|((_, key), _)| &**key)
     }
 
@@ -354,10 +357,10 @@ impl Waiters {
     }
 
     /// Returns the keys that a node's clients are blocked on, in arrival order.
-    pub(crate) fn keys_of_node(&self, node: u64) -> Vec<(usize, Box<[u8]>)> {
+    pub(crate) fn keys_of_node(&self, node: u64) -> Vec<(usize, Arc<[u8]>)> {
         let local_waiters = self.all.values().filter(|waiter| waiter.source.node == node);
         local_waiters
-            .flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, key.clone())))
+            .flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, Arc::clone(key))))
             .collect()
     }
 

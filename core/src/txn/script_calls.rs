@@ -23,7 +23,9 @@ impl Txn<'_> {
     /// not a renamed one.
     #[inline]
     pub(super) fn call_command(&mut self, argv: &[&[u8]]) -> Result<Reply<'static>> {
-        let spec = match self.commands.table.resolve(argv) {
+        let resolved = self.commands.table.resolve(argv);
+        self.charge_call(resolved.as_ref().ok().copied(), argv)?;
+        let spec = match resolved {
             Ok(spec) if !spec.flags.contains(Flags::NO_SCRIPT) => spec,
             resolved => return self.call_unresolved(argv, resolved.ok()),
         };

@@ -200,16 +200,18 @@ impl ScriptHost for Txn<'_> {
         if self.is_local() { polled } else { Ok(()) }
     }
 
-    fn may_call(&self, argv: &[&[u8]]) -> bool {
+    fn may_call(&self, argv: &[&[u8]]) -> (bool, u64) {
         if !self.state.needs_acl_check(self.principal) {
-            return true;
+            return (true, 0);
         }
         let request = match (self.commands.table.identify(argv), self.script_only_command(argv)) {
             (Some(spec), _) => AclRequest::new(spec, argv),
             (None, Some(spec)) => AclRequest::new(spec, argv),
             (None, None) => AclRequest::new(&ANY, argv),
         };
-        self.state.check_permission(self.principal, &request).is_ok()
+        let work = self.state.work().mark();
+        let is_allowed = self.state.check_permission(self.principal, &request).is_ok();
+        (is_allowed, self.state.work().instructions_since(work))
     }
 
     fn available_bytes(&self) -> usize {
@@ -267,20 +269,17 @@ impl<'a> Txn<'a> {
 
     /// Runs a script's call after a renamed command has been mapped to its real name.
     fn call_by_real_name(&mut self, argv: &[&[u8]]) -> Result<CallResult> {
-        if let Some(selected) = self.selected_database(argv) {
+        let work = self.state.work().mark();
+        let outcome = if let Some(selected) = self.selected_database(argv) {
             let selected = self.authorize_select(argv).and(selected);
             self.state.local.script_report.count_call(SELECT.name, selected.is_err());
-            let reply = match selected {
-                Ok(db) => {
-                    self.db = db;
-                    Reply::Ok
-                }
-                Err(error) => self.failed_call(error),
-            };
-            return Ok(CallResult { reply, instructions: 0 });
-        }
-        let work = self.state.work().mark();
-        let outcome = self.call_command(argv);
+            selected.map(|db| {
+                self.db = db;
+                Reply::Ok
+            })
+        } else {
+            self.call_command(argv)
+        };
         self.state.budget().reserve(0)?; // a script cannot catch this error
         let reply = outcome.unwrap_or_else(|error| self.failed_call(error));
         Ok(CallResult { reply, instructions: self.state.work().instructions_since(work) })

@@ -1,6 +1,7 @@
 //! String operations for command handlers.
 
 use super::{Expiry, Txn};
+use crate::base::budget::{Budget, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
@@ -90,6 +91,9 @@ impl Txn<'_> {
         // undo list keeps.
         if !is_injected(Canary::GrowthUncharged) {
             self.state.budget().reserve(KEY_BYTES + end - offset.min(length))?;
+        }
+        if end > length && !self.state.budget().try_reserve_temporary(spare_bytes(length)) {
+            return Err(Budget::EXCEEDED);
         }
         if let Some(existing) = location {
             return Ok(self.state.overwrite(existing, offset, bytes));

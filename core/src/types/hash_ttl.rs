@@ -13,6 +13,9 @@ use super::sorted::{SortedTree, key_prefix, key_prefix_with_capacity, split_entr
 use super::{SMALL_HASH_FIELDS_MAX, is_small_element};
 use crate::base::stamp::NEVER;
 
+/// The size of the fields and values after which [`TtlHash::remove_expired`] stops.
+const EXPIRED_BYTES_MAX: usize = 4 << 20;
+
 /// A hash whose fields can have deadlines.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TtlHash {
@@ -256,18 +259,22 @@ impl TtlHash {
             && self.fields.remove_member(field)
     }
 
-    /// Removes up to `max` fields that have expired by `now`, earliest first. Returns the number
-    /// removed.
+    /// Removes up to `max` fields that have expired by `now`, earliest first, but stops early if they
+    /// are large. Returns the number removed.
     pub(crate) fn remove_expired(&mut self, now: u64, max: usize) -> usize {
-        let count = self.expired_count(now).min(max);
-        let mut names: Vec<Vec<u8>> = Vec::with_capacity(count);
-        self.remove_from_index(0, count, &mut |entry| {
-            names.push(entry[size_of::<u64>()..].to_vec());
-        });
-        for field in names {
-            let existed = self.deadlines.remove_member(&field) && self.fields.remove_member(&field);
-            assert!(existed, "every deadline belongs to a field");
+        let (mut count, bytes) = (0, self.fields.entries().bytes());
+        for entry in self.by_deadline.iter().take(self.expired_count(now).min(max)) {
+            let field = &entry[size_of::<u64>()..];
+            for tree in [&mut self.deadlines, &mut self.fields] {
+                let existed = tree.remove_member_without_copy(field);
+                assert!(existed, "every deadline belongs to a field");
+            }
+            count += 1;
+            if bytes - self.fields.entries().bytes() > EXPIRED_BYTES_MAX {
+                break;
+            }
         }
+        self.remove_from_index(0, count, &mut |_| {});
         count
     }
 

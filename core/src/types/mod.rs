@@ -50,7 +50,7 @@ pub(crate) use zset::{Zset, ZsetRef};
 /// `zset-max-listpack-entries`).
 const SMALL_ENTRIES_MAX: usize = 128;
 /// The maximum number of fields in a small hash (`hash-max-listpack-entries`).
-const SMALL_HASH_FIELDS_MAX: usize = 512;
+pub(crate) const SMALL_HASH_FIELDS_MAX: usize = 512;
 /// The maximum length of a field, value or member in a small collection (`hash-max-listpack-value`
 /// and its set and sorted set equivalents).
 const SMALL_ELEMENT_BYTES_MAX: usize = 64;

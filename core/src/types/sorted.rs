@@ -14,6 +14,8 @@ use super::packed::{put_length, split_length};
 use crate::base::xxh3::{xxh3_64, xxh3_128};
 
 const HASH_BYTES: usize = 4;
+/// The length up to which a copy of a member needs no memory budget.
+const COPIED_BYTES_MAX: usize = 256 << 10;
 
 /// A tree of entries in byte order, with the sum of their digest terms.
 #[derive(Clone, Debug, Default)]
@@ -162,6 +164,19 @@ impl SortedTree {
     pub(super) fn remove_member(&mut self, member: &[u8]) -> bool {
         let rank = self.find(&key_prefix(member)).map(|(rank, _)| rank);
         rank.inspect(|rank| self.remove(*rank)).is_some()
+    }
+
+    /// Like [`Self::remove_member`], but does not copy a long member.
+    pub(super) fn remove_member_without_copy(&mut self, member: &[u8]) -> bool {
+        if member.len() <= COPIED_BYTES_MAX {
+            return self.remove_member(member);
+        }
+        let mut prefix = hash_of(member).to_be_bytes().to_vec();
+        put_length(&mut prefix, member.len());
+        let (first, _) = self.entries.seek(&prefix);
+        let mut candidates = self.entries.iter_from(first).take_while(|it| it.starts_with(&prefix));
+        let found = candidates.position(|entry| entry[prefix.len()..].starts_with(member));
+        found.inspect(|offset| self.remove(first + offset)).is_some()
     }
 
     /// Returns whether `entry` sorts after all existing entries.

@@ -14,6 +14,7 @@ use super::{
     FreeQueue, Hash, HashRef, HashRepr, IntSet, IntSetRef, List, Packed, Set, SetRef, SortedTree,
     Stream, Tree, TtlHash, Zset, ZsetRef,
 };
+use crate::base::budget::{NAME_COPIES, reserved_in_advance};
 use crate::base::number::parse_int;
 use crate::base::stamp::NEVER;
 
@@ -680,7 +681,8 @@ impl ItemRef<'_> {
     #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
         let deadline = if self.record.expires_at == NEVER { 0 } else { DEADLINE_OVERHEAD_BYTES };
-        KEY_OVERHEAD_BYTES + deadline + (self.key.len() + self.record.value.used_bytes()) as u64
+        let name = self.key.len() + reserved_in_advance(NAME_COPIES * self.key.len());
+        KEY_OVERHEAD_BYTES + deadline + (name + self.record.value.used_bytes()) as u64
     }
 
     pub(crate) fn to_item(self) -> Item {

@@ -158,7 +158,7 @@ fn a_message_that_is_larger_than_the_feed_leaves_a_marker() {
     assert_eq!(world.query("SET key value"), "Ok");
 }
 
-/// The events of one entry need twice the memory of the buffer.
+/// The events of one entry need more memory than the buffer has.
 #[test]
 fn keys_that_expire_together_do_not_overflow_the_buffer() {
     let mut world = configured_world("room-bytes 100000000");
@@ -166,6 +166,8 @@ fn keys_that_expire_together_do_not_overflow_the_buffer() {
     let name = "k".repeat(8000);
     (0..1000).for_each(|key| drop(world.query(&format!("SET {name}{key} value PX 1"))));
     world.now += 1;
+    world.entry(&[encode_tick()]);
+    assert!(world.machine.statistics().expired_keys > 600);
     world.entry(&[encode_tick()]);
     assert_eq!(column(&world, "event"), ["expired"; 1000].join(","));
 }

@@ -6,11 +6,13 @@
 mod acl;
 mod allocations;
 mod budgets;
+mod charges;
 mod checker;
 mod command_stream;
 mod coverage;
 mod databases;
 mod differential;
+mod due_work;
 mod engine;
 mod events;
 mod eviction;

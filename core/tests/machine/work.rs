@@ -17,13 +17,13 @@ const TOO_LONG: &str = "-ERR the command would take too long because ";
 const TOO_COMPLEX: &str = "-ERR the pattern is too complex";
 const BUDGET_EXCEEDED: &str = "-ERR the transaction exceeded its budget";
 
-fn lua_world() -> World {
+pub fn lua_world() -> World {
     World::with(TestSandbox::new(|| Box::new(LuaEngine::new())))
 }
 
 /// Returns `count` numbered arguments, each preceded by a space: `{prefix}0`, `{prefix}1` and so
 /// on.
-fn numbered(prefix: &str, count: usize) -> String {
+pub fn numbered(prefix: &str, count: usize) -> String {
     (0..count).map(|number| format!(" {prefix}{number}")).collect::<Vec<_>>().concat()
 }
 
@@ -34,7 +34,7 @@ fn run_each(world: &mut World, count: usize, command: impl Fn(usize) -> String) 
 }
 
 /// Returns the reply to a command and the instructions that it cost.
-fn measure(world: &mut World, line: &str) -> (String, u64) {
+pub fn measure(world: &mut World, line: &str) -> (String, u64) {
     let before = world.machine.work_instructions();
     let reply = world.query(line);
     (reply, world.machine.work_instructions() - before)
@@ -99,16 +99,13 @@ fn long_patterns_match_in_linear_time() {
     let (key, run) = ("a".repeat(1_000_000), "a".repeat(200_000));
     world.query(&format!("SET {key} 1"));
     let wildcards = format!("*{}b*", "a?".repeat(63));
-    for pattern in [
-        format!("*{run}b"),
-        format!("*{run}b*"),
-        format!("*{run}?b"),
-        "*?".repeat(200_000) + "b",
-        wildcards,
-    ] {
+    for pattern in [format!("*{run}b"), format!("*{run}b*"), format!("*{run}?b"), wildcards] {
         let (reply, work) = measure(&mut world, &format!("KEYS {pattern}"));
         assert!(reply == "[]" && work < 1_000_000, "{pattern:.20}: {reply} after {work}");
     }
+    // Each segment with a wildcard is charged for the table that its search builds.
+    let (reply, work) = measure(&mut world, &format!("KEYS {}b", "*?".repeat(200_000)));
+    assert!(reply == "[]" && work < 30_000_000, "{reply} after {work}");
     world.run_as(9, &format!("PSUBSCRIBE *{run}b* *{run}*"));
     assert_eq!(world.query(&format!("PUBLISH {key} message")), ":1");
 }
@@ -373,7 +370,13 @@ fn hidden_loops_are_counted() {
     let mut world = World::new();
     world.query(&format!("RPUSH l x x{}", numbered("e", 20_000)));
     world.query(&format!("RPUSH long {}", "e".repeat(2_000_000)));
+    world.query(&format!("RPUSH renumbered a b c d {}", "e".repeat(2_000_000)));
+    world.query(&format!("SADD members {}", "m".repeat(2_000_000)));
     for line in [
+        "LINSERT renumbered AFTER d x",
+        "LREM renumbered 1 x",
+        "SINTERCARD 2 members members",
+        "ZINTERCARD 2 members members",
         "LREM l 2 x",
         "LINSERT long AFTER nosuch x",
         "INCRBYFLOAT a 1e4900",
@@ -411,7 +414,7 @@ fn repeat_in_transaction(world: &mut World, commands: &[Argv], times: usize) -> 
     (reply, rounds)
 }
 
-fn eval(body: &str) -> Argv {
+pub fn eval(body: &str) -> Argv {
     vec![b"EVAL".to_vec(), body.into(), b"0".to_vec()]
 }
 

@@ -132,7 +132,9 @@ fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
     if !is_known(&command) {
         return Err(reply_error("ERR Invalid command passed to redis.acl_check_cmd()"));
     }
-    return_one(Value::Boolean(meter.with_host(|host| host.may_call(&command))))
+    let (is_allowed, instructions) = meter.with_host(|host| host.may_call(&command));
+    meter.charge(instructions);
+    return_one(Value::Boolean(is_allowed))
 }
 
 /// Returns whether the command exists, even if scripts cannot call it.

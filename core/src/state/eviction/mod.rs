@@ -21,6 +21,7 @@ pub(crate) use victims::VictimSearch;
 use super::settings::InvalidSettingValue;
 use super::{Replicated, State};
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::rng::Rng;
@@ -325,11 +326,14 @@ impl Replicated {
         rng: &mut Rng,
         spared: &BTreeSet<&[u8]>,
         protection_max: Protection,
+        work: &Work,
     ) -> Option<Location> {
         let keys = self.keyspace.key_count() as u64;
         let samples =
             (0..SAMPLES_FOR_REQUEST).filter_map(|_| self.location(rng.below(keys.max(1))));
+        let passes = 1 + self.settings().protected_keys().count();
         let samples: Vec<Location> = samples
+            .inspect(|location| work.add_bytes(passes * self.keyspace.item(*location).key.len()))
             .filter(|location| self.protection(*location) <= protection_max)
             .filter(|sample| !spared.contains(self.keyspace.item(*sample).key))
             .collect();

@@ -38,6 +38,11 @@ impl KeyPatterns {
         self.0.split_ascii_whitespace().any(|pattern| glob::matches(pattern.as_bytes(), key))
     }
 
+    /// The number of patterns.
+    pub(crate) fn count(&self) -> usize {
+        self.0.split_ascii_whitespace().count()
+    }
+
     /// The patterns as `CONFIG GET` shows them.
     pub(crate) const fn text(&self) -> &str {
         self.0.as_str()

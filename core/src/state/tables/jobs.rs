@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::codec::{FieldReader, FieldWriter, key_in_db};
 use super::queue_rules::default_dead_letter_key;
 use super::{Row, TableId};
+use crate::base::budget::NAME_COPIES;
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -23,7 +24,7 @@ const DELIVERY_COUNTS_MAX: usize = 10_000;
 const DELIVERY_COUNT_MS: u64 = 24 * 60 * 60 * 1000;
 /// The interval between attempts to return a job that no list can take, in milliseconds.
 const RETURN_INTERVAL_MS: u64 = 10_000;
-/// The owner of a job that no list can take. No node has this id.
+/// The owner of a job that waits to be returned. No node has this id.
 const NO_OWNER: Subscriber = Subscriber { node: 0, client: 0 };
 
 /// A job that a client has popped.
@@ -61,6 +62,11 @@ fn row_key(numbers: &[u64]) -> Vec<u8> {
 /// order that they had in their queue.
 pub(crate) fn sort_for_return(row_keys: &mut [Arc<[u8]>]) {
     row_keys.sort_by_key(|key| core::cmp::Reverse(key.last_chunk::<8>().copied()));
+}
+
+/// Returns the temporary memory that returning the job in `row` needs, in bytes.
+pub(super) fn bytes_to_return(row: &Row) -> usize {
+    PendingJob::decode(row).map_or(0, |job| NAME_COPIES * job.key.len() + job.element.len())
 }
 
 impl<'a> PendingJob<'a> {
@@ -150,6 +156,15 @@ impl State {
         Some(job.row_key())
     }
 
+    /// Takes a job away from its owner and makes it due, so that a later entry returns it.
+    pub(crate) fn return_job_later(&mut self, row_key: &[u8]) {
+        let Some(row) = self.delete_row(TableId::PendingJobs, row_key) else { return };
+        self.charge_due_item(bytes_to_return(&row));
+        if let Some(job) = PendingJob::decode(&row) {
+            self.put_job(&PendingJob { owner: NO_OWNER, ..job }, self.stamp.time.0);
+        }
+    }
+
     /// Drops the pending jobs and delivery counts of one database, or of all if `db` is `None`.
     pub(in crate::state) fn drop_jobs(&mut self, db: Option<usize>) {
         self.delete_rows(TableId::Deliveries, &db.map_or_else(Vec::new, |db| key_in_db(db, b"")));
@@ -166,6 +181,7 @@ impl State {
     pub(crate) fn return_job(&mut self, row_key: &[u8]) -> Option<JobDestination> {
         let row = self.delete_row(TableId::PendingJobs, row_key)?;
         let job = PendingJob::decode(&row)?;
+        self.charge_due_item(bytes_to_return(&row));
         let rule = self.queue_rule(job.db, job.key);
         let dead_letter =
             rule.map_or_else(|| default_dead_letter_key(job.key), |it| it.dead_letter_key(job.key));

@@ -19,6 +19,7 @@ use core::ops::Bound;
 
 use super::State;
 use super::undo::Undo;
+use crate::base::budget::reserved_in_advance;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_128, xxh3_128_with_seed};
 use crate::types::collection::Collection;
@@ -75,12 +76,13 @@ pub(super) struct RowUndo {
 impl RowUndo {
     /// Returns the bytes that the inverse retains.
     pub(super) fn bytes(&self) -> usize {
-        self.old.as_ref().map_or(self.key.len(), |old| row_bytes(&self.key, old))
+        self.old.as_ref().map_or(self.key.len(), |old| row_bytes(self.table, &self.key, old))
     }
 }
 
-fn row_bytes(key: &[u8], row: &Row) -> usize {
-    ROW_BYTES + key.len() + row.value.len()
+fn row_bytes(table: TableId, key: &[u8], row: &Row) -> usize {
+    let copied = if table == TableId::PendingJobs { jobs::bytes_to_return(row) } else { 0 };
+    ROW_BYTES + key.len() + row.value.len() + reserved_in_advance(copied)
 }
 
 fn digest_term(table: TableId, key: &[u8], row: &Row) -> u128 {
@@ -167,14 +169,14 @@ impl SystemTables {
         let old = table.rows.remove(&key);
         if let Some(old) = &old {
             table.deadlines.remove(&(old.deadline, Arc::clone(&key)));
-            table.bytes -= row_bytes(&key, old);
+            table.bytes -= row_bytes(id, &key, old);
             self.digest = self.digest.wrapping_sub(digest_term(id, &key, old));
         }
         if let Some(row) = row {
             if row.deadline != NEVER {
                 table.deadlines.insert((row.deadline, Arc::clone(&key)));
             }
-            table.bytes += row_bytes(&key, &row);
+            table.bytes += row_bytes(id, &key, &row);
             self.digest = self.digest.wrapping_add(digest_term(id, &key, &row));
             table.rows.insert(key, row);
         }
@@ -211,7 +213,10 @@ impl State {
         self.work().insert(1);
         self.mutate(|Self { replicated, pending, .. }| {
             let key: Arc<[u8]> = key.into();
+            let hashed = |row: Option<&Row>| row.map_or(0, |row| key.len() + row.value.len());
+            pending.work.add_bytes(hashed(row.as_ref()));
             let old = replicated.tables.put(table, Arc::clone(&key), row);
+            pending.work.add_bytes(hashed(old.as_ref()));
             pending.undo.push(Undo::Row(RowUndo { table, key, old: old.clone() }));
             old
         })
