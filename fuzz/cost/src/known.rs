@@ -1,5 +1,6 @@
 //! The known problems. Each has a row `cost/RESOURCE/NAME` in `docs/known-problems.md`, and an input
-//! `known/RESOURCE/NAME`. The lines `// in: FUNCTION` of the input name the code at fault.
+//! `known/RESOURCE/NAME`. The lines `// in: FUNCTION` of the input name the code at fault. After the
+//! fix, the input moves to `regressions/NAME`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -50,10 +51,22 @@ pub(crate) fn load() -> Vec<KnownProblem> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn every_listed_problem_has_an_input_that_names_a_function() {
-        for problem in super::load() {
+        for problem in load() {
             assert!(!problem.paths.is_empty() && !problem.steps.is_empty(), "{}", problem.name);
+        }
+    }
+
+    #[test]
+    fn inputs_of_fixed_problems_are_valid() {
+        let files =
+            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions")).unwrap();
+        for path in files.map(|file| file.unwrap().path()).filter(|it| !it.ends_with(".DS_Store")) {
+            let steps = parse(&fs::read_to_string(&path).unwrap());
+            assert!(steps.is_some_and(|steps| !steps.is_empty()), "{}", path.display());
         }
     }
 }

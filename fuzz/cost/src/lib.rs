@@ -63,7 +63,7 @@ impl Checker {
             checker.check(&show(steps));
             let Some(finding) = checker.find(steps, &Execution::of(steps), Some(name), 100) else {
                 panic!(
-                    "cost/{name} passes; remove it from docs/known-problems.md and fuzz/cost/known"
+                    "cost/{name} passes; remove its row from docs/known-problems.md, and move its input to fuzz/cost/regressions"
                 );
             };
             eprintln!("known: cost/{name} {}", finding.measurement.cost);
