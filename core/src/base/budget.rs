@@ -39,8 +39,9 @@ pub(crate) const fn reserved_in_advance(bytes: usize) -> usize {
 
 const _: () = assert!(size_of::<Reply<'_>>() <= REPLY_BYTES);
 
-/// Tracks the memory usage of the running request against a limit. The default budget is unlimited.
-#[derive(Clone, Debug)]
+/// Tracks the memory usage of the running request against a limit. Nothing fits into the
+/// default budget until [`Self::start`] gives it a limit.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Budget {
     /// The limit on the sum of `held` and `reserved`.
     limit: Cell<u64>,
@@ -65,28 +66,20 @@ pub(crate) struct Budget {
 #[must_use]
 pub(crate) struct OuterReservations(u64);
 
-impl Default for Budget {
-    fn default() -> Self {
-        let zero = || Cell::new(0);
-        let (limit, shared_limit) = (Cell::new(u64::MAX), Cell::new(u64::MAX));
-        Self {
-            limit,
-            shared_limit,
-            held: zero(),
-            reserved: zero(),
-            needed: zero(),
-            is_out_of_time: Cell::new(false),
-            peak: zero(),
-        }
-    }
-}
-
 impl Budget {
     /// The error for a failed reservation. The state machine replaces it with a message that
     /// includes the amounts.
     pub(crate) const EXCEEDED: ReplyError = ReplyError::from_static(
         "OOM the command needs more memory than is available; it was not applied",
     );
+
+    /// Creates a budget for loading a snapshot or converting a file. Code that applies log entries must
+    /// not use this. A test in `sim/tests/sim/tidy.rs` lists the callers.
+    pub(crate) fn unlimited() -> Self {
+        let budget = Self::default();
+        budget.start(0, u64::MAX);
+        budget
+    }
 
     /// Starts a request. `held` is the current size of the state in bytes, and total usage may grow
     /// to `limit`.

@@ -57,13 +57,13 @@ mod tests {
         let long = vec![7; 20_000];
         let sources = [&b"#!lua name=a\n"[..], b"17", &long];
         let payload = dump(sources.into_iter());
-        let restored: Result<Vec<_>, _> = restore(&payload, &Budget::default(), &Work::default())
+        let restored: Result<Vec<_>, _> = restore(&payload, &Budget::unlimited(), &Work::default())
             .expect("the payload is valid")
             .collect();
         assert_eq!(restored.expect("the libraries are valid"), sources);
         for cut in 0..payload.len() {
             assert!(
-                restore(&payload[..cut], &Budget::default(), &Work::default()).is_err(),
+                restore(&payload[..cut], &Budget::unlimited(), &Work::default()).is_err(),
                 "{cut}"
             );
         }

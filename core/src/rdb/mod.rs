@@ -131,7 +131,7 @@ pub fn shift_field_deadlines(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     if !matches!(payload.first()?, &rdb_type::HASH_METADATA | &rdb_type::HASH_LISTPACK_EX) {
         return None;
     }
-    let value = restore(payload, WallOffset(0), &Budget::default(), &Work::default()).ok()?;
+    let value = restore(payload, WallOffset(0), &Budget::unlimited(), &Work::default()).ok()?;
     let Value::Hash(mut hash) = value else { return None };
     let deadline =
         |(field, _): (&[u8], &[u8])| Some((field.to_vec(), hash.as_ref().deadline(field)?));
@@ -180,7 +180,7 @@ fn body(payload: &[u8]) -> Result<&[u8], PayloadError> {
 /// Decodes an RDB string, which may be integer-encoded or compressed. Returns `None` if it is
 /// malformed.
 pub fn decode_string(packed: &[u8]) -> Option<Vec<u8>> {
-    RdbDecoder::new(packed, &Budget::default(), &Work::default()).string().map(Cow::into_owned)
+    RdbDecoder::new(packed, &Budget::unlimited(), &Work::default()).string().map(Cow::into_owned)
 }
 
 /// Appends a length in RDB encoding.
@@ -198,7 +198,7 @@ mod tests {
     use crate::types::{Hash, List, ListEnd, Set, Stream, StreamId, Zset};
 
     fn restore(payload: &[u8]) -> Result<Value, PayloadError> {
-        super::restore(payload, WallOffset(0), &Budget::default(), &Work::default())
+        super::restore(payload, WallOffset(0), &Budget::unlimited(), &Work::default())
     }
 
     /// Returns sample values that cover every type, every encoding and every size class of element.

@@ -416,7 +416,7 @@ fn row_section(state: &mut Replicated, body: &mut SectionReader<'_>) -> Result<(
     let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
     if table == TableId::Indexes {
         state
-            .restore_index(key, &row, &Budget::default())
+            .restore_index(key, &row, &Budget::unlimited())
             .ok_or(SnapshotError::Damaged("invalid index definition"))?;
     }
     match state.tables.put(table, key.into(), Some(row)) {
@@ -506,7 +506,7 @@ impl ItemSink<'_> {
             let lru_word = self.state.initial_lru().initial_word();
             let is_new = self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
             if self.state.keyspace.has_changed_keys() {
-                self.state.index_restored_keys(&Budget::default());
+                self.state.index_restored_keys(&Budget::unlimited());
             }
             return is_new;
         };

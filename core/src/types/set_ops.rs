@@ -149,7 +149,7 @@ mod tests {
 
     fn set_of(members: impl IntoIterator<Item = Vec<u8>>) -> Set {
         let mut set = Set::for_members(b"1", 1);
-        set.add_all(members.into_iter().map(Cow::Owned), &Budget::default());
+        set.add_all(members.into_iter().map(Cow::Owned), &Budget::unlimited());
         set
     }
 
@@ -189,13 +189,13 @@ mod tests {
                 .filter(|member| !models[1..].iter().any(|model| model.contains(*member)))
                 .cloned()
                 .collect();
-            assert_eq!(sorted(&Set::union(&borrowed, &Budget::default())), union);
-            assert_eq!(sorted(&Set::intersection(&borrowed, &Budget::default())), common);
+            assert_eq!(sorted(&Set::union(&borrowed, &Budget::unlimited())), union);
+            assert_eq!(sorted(&Set::intersection(&borrowed, &Budget::unlimited())), common);
             assert_eq!(
-                sorted(&Set::difference(borrowed[0], &borrowed[1..], &Budget::default())),
+                sorted(&Set::difference(borrowed[0], &borrowed[1..], &Budget::unlimited())),
                 difference
             );
-            assert_eq!(Set::difference(borrowed[0], &[borrowed[0]], &Budget::default()).len(), 0);
+            assert_eq!(Set::difference(borrowed[0], &[borrowed[0]], &Budget::unlimited()).len(), 0);
         }
     }
 
@@ -216,7 +216,7 @@ mod tests {
             (&[&some], "listpack"),
             (&[&more], "hashtable"),
         ] {
-            assert_eq!(encoding(&Set::union(&refs(sets), &Budget::default())), expected);
+            assert_eq!(encoding(&Set::union(&refs(sets), &Budget::unlimited())), expected);
         }
         let both = set_of(non_integers(20).chain(numbers(0..20)));
         for (sets, expected) in [
@@ -227,7 +227,7 @@ mod tests {
             (&[&more], "hashtable"),
             (&[&more, &some], "listpack"),
         ] {
-            assert_eq!(encoding(&Set::intersection(&refs(sets), &Budget::default())), expected);
+            assert_eq!(encoding(&Set::intersection(&refs(sets), &Budget::unlimited())), expected);
         }
         for (first, others, expected) in [
             (&many, &[&few][..], "hashtable"),
@@ -238,7 +238,7 @@ mod tests {
             (&both, &[&some], "intset"),
         ] {
             assert_eq!(
-                encoding(&Set::difference(first.as_ref(), &refs(others), &Budget::default())),
+                encoding(&Set::difference(first.as_ref(), &refs(others), &Budget::unlimited())),
                 expected
             );
         }

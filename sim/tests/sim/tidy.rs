@@ -81,6 +81,18 @@ fn dependencies_point_one_way() {
     }
 }
 
+/// An entry that exhausts a node's memory does so on every replica, and again after each restart.
+#[test]
+fn only_code_outside_apply_has_an_unlimited_budget() {
+    let mut callers = Vec::new();
+    for (path, text) in rust_files() {
+        let Ok(path) = path.strip_prefix(root().join("core/src")) else { continue };
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        callers.extend(code.matches("Budget::unlimited").map(|_| path.display().to_string()));
+    }
+    assert_eq!(callers, ["rdb/mod.rs", "rdb/mod.rs", "snapshot/decode.rs", "snapshot/decode.rs"]);
+}
+
 #[test]
 fn files_have_a_module_comment_and_stay_short() {
     for (path, text) in rust_files() {

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     fn chosen(seed: u64, count: i64, length: usize) -> Vec<usize> {
-        choose((seed, &Budget::default()), count, length, 0..length, Some)
+        choose((seed, &Budget::unlimited()), count, length, 0..length, Some)
             .expect("count is within the limit")
     }
 
@@ -120,7 +120,7 @@ mod tests {
                 assert!(choice.len() as i64 == count && choice.iter().all(|rank| *rank < length));
             }
         }
-        assert!(choose((1, &Budget::default()), -(1 << 21), 3, 0..3, Some).is_err());
+        assert!(choose((1, &Budget::unlimited()), -(1 << 21), 3, 0..3, Some).is_err());
         assert!(chosen(1, i64::MIN + 1, 0).is_empty());
     }
 

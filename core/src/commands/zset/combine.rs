@@ -394,7 +394,7 @@ mod tests {
             strings.add(&number_bytes(2 * number));
             zset.set(&number_bytes(3 * number), f64::from(number));
         }
-        let (work, budget) = (Work::default(), Budget::default());
+        let (work, budget) = (Work::default(), Budget::unlimited());
         let source =
             |content, weight| WeightedSource { content, weight, work: &work, budget: &budget };
         let sources = [
