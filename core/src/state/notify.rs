@@ -15,7 +15,6 @@ use crate::base::cost::{self, FREE_PASSES, VISIT};
 use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::number::int_bytes;
-use crate::spec::Keys;
 use crate::types::value::TypeName;
 
 /// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
@@ -187,11 +186,14 @@ impl State {
     /// Checks, before a command runs, that the notifications for its keys stay within the work
     /// limit.
     #[cold]
-    pub(crate) fn check_notification_work(&self, keys: Keys, argv: &[&[u8]]) -> Result<()> {
+    pub(crate) fn check_notification_work<'k, K: ExactSizeIterator<Item = &'k [u8]>>(
+        &self,
+        keys: impl FnOnce() -> K,
+    ) -> Result<()> {
         if self.subscriptions.count(SubscriptionKind::Pattern) <= FREE_PASSES {
             return Ok(());
         }
-        let keys = keys.extract(argv);
+        let keys = keys();
         let count = keys.len();
         let Some(average) = keys.map(<[u8]>::len).sum::<usize>().checked_div(count) else {
             return Ok(());

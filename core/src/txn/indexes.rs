@@ -100,12 +100,19 @@ impl Txn<'_> {
     }
 
     /// Drops an index, and deletes `keys` from its database.
-    pub(crate) fn drop_index(&mut self, name: &[u8], keys: &[impl AsRef<[u8]>]) {
+    ///
+    /// # Errors
+    /// The notifications for the keys would exceed the work limit.
+    pub(crate) fn drop_index(&mut self, name: &[u8], keys: &[impl AsRef<[u8]>]) -> Result<()> {
+        if self.settings().events().is_on() {
+            self.state.check_notification_work(|| keys.iter().map(AsRef::as_ref))?;
+        }
         self.state.drop_index(name);
         let selected = core::mem::replace(&mut self.db, INDEXED_DB);
         self.state.work().insert(keys.len());
         self.state.work().add_bytes(keys.iter().map(|key| 8 * key.as_ref().len()).sum());
         keys.iter().for_each(|key| _ = self.delete(key.as_ref()));
         self.db = selected;
+        Ok(())
     }
 }

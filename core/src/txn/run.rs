@@ -122,7 +122,7 @@ impl Txn<'_> {
         if !spec.handler.is_write() && !self.settings().notifies_misses() {
             return Ok(());
         }
-        self.state.check_notification_work(spec.keys, argv)
+        self.state.check_notification_work(|| spec.keys.extract(argv))
     }
 
     /// Sends a `keymiss` event for each missing key that a command is about to read. No events are

@@ -334,7 +334,10 @@ fn many_pattern_subscriptions_limit_one_command() {
     );
     let many_keys = format!("MSET{}", numbered("key ", 2000));
     assert_eq!(world.query(&many_keys), "Ok");
+    world.query("FT.CREATE index SCHEMA n NUMERIC");
+    run_each(&mut world, 2000, |number| format!("HSET hash{number} n 1"));
     world.query("CONFIG SET notify-keyspace-events KEA");
+    assert_too_long(&mut world, "FT.DROPINDEX index DD", "pattern subscriptions");
     assert_too_long(&mut world, &many_keys, "pattern subscriptions");
     assert_eq!(world.run_as(8, "SET x1 v").messages.len(), 1);
 }

@@ -160,7 +160,7 @@ fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             }
         }
     }
-    tx.drop_index(name, &keys);
+    tx.drop_index(name, &keys)?;
     Ok(Reply::Ok)
 }
 
