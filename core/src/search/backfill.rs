@@ -113,8 +113,11 @@ impl Index {
                 _ if progress.unfinished.is_some() => keys_left,
                 Some(position) => position,
                 None => {
-                    work.scan_slots(1);
-                    self.set_backfill(Backfill::at_slot(slot + 1));
+                    let slots = keyspace.db(INDEXED_DB).slots();
+                    let empty =
+                        (slot + 1..SLOTS as u16).take_while(|it| slots.at(*it).len() == 0).count();
+                    work.scan_slots(1 + empty);
+                    self.set_backfill(Backfill::at_slot(slot + 1 + empty as u16));
                     continue;
                 }
             };

@@ -24,7 +24,7 @@ const DOCUMENT_BYTES: usize = 296;
 /// The estimated memory of a posting without its term, including its share of the tree.
 const POSTING_BYTES: usize = 18;
 /// The estimated memory of a [`DocumentUndo`], without its key and its values.
-const UNDO_BYTES: usize = 128;
+const UNDO_BYTES: usize = 192;
 
 /// The inverse of a change to a document. Applying it costs as much as the change did.
 #[derive(Debug)]
@@ -129,6 +129,10 @@ impl Index {
     /// Returns the estimated memory of the index, in bytes.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.schema.used_bytes as u64 + self.totals.used_bytes
+    }
+
+    pub(super) fn posting_bytes(&self) -> usize {
+        self.postings.bytes()
     }
 
     /// Returns the totals over the documents whose keys `includes` accepts.

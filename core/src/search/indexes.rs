@@ -147,15 +147,24 @@ impl Indexes {
     }
 
     /// Makes every index agree with an item that has lost hash fields, or has become a type that no
-    /// index covers. This needs no memory, and cannot be undone.
-    pub(crate) fn shrink(&mut self, (location, item): (Location, &ItemRef<'_>), work: &Work) {
+    /// index covers. This cannot be undone. Returns the bytes of the postings of documents that have
+    /// become valid, which were charged in advance.
+    pub(crate) fn shrink(
+        &mut self,
+        (location, item): (Location, &ItemRef<'_>),
+        work: &Work,
+    ) -> usize {
+        let mut added_bytes = 0;
         self.change_each(item.key, work, |_, index| {
+            let before = index.posting_bytes();
             if index.covers(item, location) {
                 index.remove_missing_fields(item, work);
             } else {
                 index.remove(item.key, work);
             }
+            added_bytes += index.posting_bytes().saturating_sub(before);
         });
+        added_bytes
     }
 
     /// Adds an item of a snapshot. It may have taken many entries to index, so only the limits of

@@ -89,8 +89,12 @@ impl State {
         let work = self.work().mark();
         self.mutate(|state| {
             while state.mark() > mark {
-                let undo = state.pending.undo.pop();
-                state.undo(undo);
+                if let Some((index, undo)) = state.pending.undo.pop_document() {
+                    state.undo_document(&index, undo);
+                } else {
+                    let undo = state.pending.undo.pop();
+                    state.undo(undo);
+                }
             }
         });
         self.replicated.keyspace.take_changed_keys(); // the indexes have their own inverses
@@ -155,7 +159,6 @@ impl State {
             Undo::Message(queued) => pending.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),
             Undo::Index(change) => self.undo_index(*change),
-            Undo::Document(index, change) => self.undo_document(&index, *change),
             Undo::FeedEntry => pending.feeds.undo(),
             Undo::User(change) => {
                 replicated.users.undo(change);

@@ -2,6 +2,7 @@
 //! estimate of the memory that the inverses retain.
 
 use alloc::boxed::Box;
+use alloc::collections::LinkedList;
 use alloc::rc::Rc;
 use alloc::vec::{Drain, Vec};
 
@@ -104,8 +105,6 @@ pub(super) enum Undo {
     User(acl::UserUndo),
     Row(RowUndo),
     Index(Box<IndexUndo>),
-    /// A document of the index with this name was changed.
-    Document(Rc<[u8]>, Box<DocumentUndo>),
     /// An entry was buffered for a feed.
     FeedEntry,
 }
@@ -151,7 +150,6 @@ impl Undo {
             Self::User(change) => (change.bytes() as u64, 0),
             Self::Row(change) => (change.bytes() as u64, 0),
             Self::Index(change) => (change.old.as_ref().map_or(0, Index::used_bytes), 0),
-            Self::Document(_, change) => (change.bytes() as u64, 0),
             _ => (0, 0),
         };
         (UNDO_BYTES + kept, shared)
@@ -163,6 +161,11 @@ impl Undo {
 pub(super) struct UndoList {
     list: Vec<Undo>,
     removals: Removals,
+    /// The inverses of changes to search indexes, each with its position among all inverses and the
+    /// name of its index. A linked list has no spare capacity, so an element takes less memory than the
+    /// removal of its document releases.
+    #[allow(clippy::linkedlist)]
+    documents: LinkedList<(usize, Rc<[u8]>, DocumentUndo)>,
     /// The number of inverses, counting each deleted key as one.
     len: usize,
     kept: u64,
@@ -210,7 +213,30 @@ impl UndoList {
         self.removals.drain(visit);
     }
 
-    /// Takes the newest inverse. The list must not be empty.
+    /// Records the inverse of a change to a document, if a rollback to `first_revision` needs it.
+    pub(super) fn push_document(
+        &mut self,
+        index: &Rc<[u8]>,
+        undo: DocumentUndo,
+        first_revision: u64,
+    ) {
+        if undo.is_needed(first_revision) {
+            self.kept += undo.bytes() as u64;
+            self.documents.push_back((self.len, Rc::clone(index), undo));
+            self.len += 1;
+        }
+    }
+
+    /// Takes the newest inverse if it belongs to a document, with the name of its index.
+    pub(super) fn pop_document(&mut self) -> Option<(Rc<[u8]>, DocumentUndo)> {
+        self.documents.back().filter(|(position, ..)| position + 1 == self.len)?;
+        let (_, index, undo) = self.documents.pop_back()?;
+        self.kept -= undo.bytes() as u64;
+        self.len -= 1;
+        Some((index, undo))
+    }
+
+    /// Takes the newest inverse, which must exist. Call [`Self::pop_document`] first.
     pub(super) fn pop(&mut self) -> Undo {
         self.len -= 1;
         if let Some(Undo::Removed(count @ 2..)) = self.list.last_mut() {
@@ -247,6 +273,9 @@ impl UndoList {
     /// Removes all inverses, oldest first.
     pub(super) fn drain(&mut self) -> Drain<'_, Undo> {
         (self.len, self.kept, self.shared, self.copied) = (0, 0, 0, 0);
+        if !self.documents.is_empty() {
+            self.documents.clear();
+        }
         self.list.drain(..)
     }
 

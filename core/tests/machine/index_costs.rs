@@ -140,6 +140,20 @@ fn deletion_copies_no_other_key_and_needs_no_memory_for_the_index() {
 }
 
 #[test]
+fn expiry_of_large_documents_resumes_in_the_next_entry() {
+    let (mut world, text) = (world_after(&["FT.CREATE i SCHEMA t TEXT"]), distinct_words(10_000));
+    for key in 0..6 {
+        world.query(&format!("HSET {key} t {text}"));
+        world.query(&format!("PEXPIRE {key} 1"));
+    }
+    world.now += 1;
+    assert_eq!(world.query("FT.SEARCH i w1"), "[:0]");
+    assert!((1..6).contains(&world.machine.key_count(0)));
+    (0..5).for_each(|_| drop(world.entry(&[encode_tick()])));
+    assert_eq!(world.machine.key_count(0), 0);
+}
+
+#[test]
 fn backfill_resumes_within_a_key_that_changes_and_moves() {
     let text = distinct_words(3000);
     let values: Vec<_> = (0..8).map(|field| format!("f{field} {text}")).collect();

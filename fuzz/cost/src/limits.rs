@@ -49,10 +49,11 @@ impl Charge {
                     FIXED_BYTES + 2 * self.entry_bytes + self.buffer_bytes,
                 )
             }
-            // A tick cannot stop in the middle of a key, and one key may hold all the data.
+            // A tick cannot stop in the middle of a key, and one key may hold all the data. A backfill
+            // also passes over the memory that it has reserved for one field, such as a parsed document.
             Resource::Work if self.is_tick => (
                 self.instructions.min(TICK_INSTRUCTIONS_MAX),
-                FIXED_INSTRUCTIONS + self.stored_before,
+                FIXED_INSTRUCTIONS + self.stored_before + self.peak_bytes,
             ),
             Resource::Work => {
                 // Data can be deleted only once, so its writer has paid for that.

@@ -5,13 +5,14 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{NO_KEY, key_and_path, no_match};
+use crate::base::cost::VISIT;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword, unsupported};
 use crate::spec::wrong_arity;
 use crate::txn::Txn;
-use crate::types::json::{Json, JsonPath, Match, Node};
+use crate::types::json::{Json, JsonPath, Node};
 
 const NOT_AT_ROOT: ReplyError =
     ReplyError::from_static("ERR new objects must be created at the root");
@@ -69,7 +70,7 @@ pub(super) fn edit_matches<T>(
     let path = JsonPath::parse(path_text, meter)?;
     let mut root = tx.get::<Json>(key)?.ok_or(NO_KEY)?.parse(meter)?;
     let mut positions = BTreeMap::new();
-    for Match { location, .. } in path.select(&root, meter)? {
+    for location in locations(&path, &root, meter)? {
         let next = positions.len();
         positions.entry(location).or_insert(next);
     }
@@ -97,10 +98,16 @@ fn store(tx: &mut Txn<'_>, key: &[u8], event: &str, document: Json) -> Result<()
     tx.edit::<Json, _>(key, event, |stored| (*stored = document, true))
 }
 
+/// Returns the locations of the matches of a path, and charges for sorting them.
+fn locations(path: &JsonPath, root: &Node, meter: &Meter<'_>) -> Result<Vec<Vec<usize>>> {
+    let matches = path.select(root, meter)?;
+    meter.spend(matches.iter().map(|it| VISIT + 32 * it.location.len()).sum())?;
+    Ok(matches.into_iter().map(|it| it.location).collect())
+}
+
 /// Returns the sorted locations of the matches that are not inside another match.
 fn outermost(path: &JsonPath, root: &Node, meter: &Meter<'_>) -> Result<Vec<Vec<usize>>> {
-    let mut locations: Vec<_> =
-        path.select(root, meter)?.into_iter().map(|it| it.location).collect();
+    let mut locations = locations(path, root, meter)?;
     locations.sort_unstable();
     locations.dedup_by(|later, earlier| later.starts_with(earlier));
     Ok(locations)

@@ -24,7 +24,7 @@ use crate::search::index::{DocumentUndo, Index};
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
 use crate::spec::Categories;
-use crate::state::undo::{Undo, UndoList};
+use crate::state::undo::Undo;
 use crate::state::{Replicated, State};
 
 /// The inverse of creating, dropping or replacing an index.
@@ -85,15 +85,6 @@ impl<'a> IndexRow<'a> {
             };
         }
         arguments.fold(&mut fields, FieldWriter::bytes).finish()
-    }
-}
-
-impl UndoList {
-    /// Records the inverse of a change to a document, if a rollback to `first_revision` needs it.
-    fn push_document(&mut self, index: &Rc<[u8]>, undo: DocumentUndo, first_revision: u64) {
-        if undo.is_needed(first_revision) {
-            self.push(Undo::Document(Rc::clone(index), Box::new(undo)));
-        }
     }
 }
 
@@ -233,10 +224,12 @@ impl State {
     /// indexed data: hash fields expire, or a feed or a queue replaces an expired key.
     #[inline(never)]
     pub(in crate::state) fn shrink_indexes(&mut self) {
-        let Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. } = self;
-        for location in keyspace.take_changed_keys().into_keys() {
+        for location in self.replicated.keyspace.take_changed_keys().into_keys() {
             if !is_injected(Canary::IndexMissesExpiry) {
-                indexes.shrink((location, &keyspace.item(location)), &pending.work);
+                let Replicated { keyspace, indexes, .. } = &mut self.replicated;
+                let bytes =
+                    indexes.shrink((location, &keyspace.item(location)), &self.pending.work);
+                self.charge_due_item(bytes);
             }
         }
     }

@@ -13,7 +13,6 @@ use alloc::vec::Vec;
 
 pub(crate) use node::{Indentation, Node};
 pub(crate) use path::JsonPath;
-pub(crate) use select::Match;
 
 use super::collection::{Collection, Encoding, Layout};
 use super::value::{Content, tag};

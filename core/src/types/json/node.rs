@@ -184,7 +184,7 @@ impl Node {
         (0..).map_while(|position| self.child(position))
     }
 
-    /// Returns the descendant at a [`super::Match::location`], which must exist.
+    /// Returns the descendant at a [`super::select::Match::location`], which must exist.
     pub(crate) fn at_mut(&mut self, location: &[usize]) -> &mut Self {
         location.iter().fold(self, |node, position| match node {
             Self::Array(elements) => &mut elements[*position],
