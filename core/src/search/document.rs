@@ -153,7 +153,7 @@ impl Content {
             EXCESS_MAX.min((PATH_WORK / schema.fields.len() + PATH_WORK_PER_BYTE * bytes) as u64)
         });
         let (mut parts, mut has_changed) =
-            (Vec::from_iter(self.fields(schema)), self.entries.is_empty());
+            (self.fields(schema).collect::<Vec<_>>(), self.entries.is_empty());
         for (number, (field, part)) in schema.fields.iter().zip(&mut parts).enumerate() {
             if reads(number, !part.terms.is_empty())? {
                 has_changed |= part.update((schema, field), (source, read_work_max), limits)?;
