@@ -80,7 +80,7 @@ bitflags::bitflags! {
         const EVICTED = 1 << 9;
         /// The connection was abandoned because of `client-output-buffer-limit`.
         const OVER_OUTPUT_LIMIT = 1 << 10;
-        /// The connection's task has run since the last idle check.
+        /// The connection was accepted, or its task has run, since the last idle check.
         const ACTIVE = 1 << 11;
         /// The task was woken and has not run since. This avoids an atomic operation for each reply
         /// of a pipeline.
@@ -130,7 +130,8 @@ pub(crate) struct ReplyQueue {
 
 impl ReplyQueue {
     pub(super) fn new(account: Rc<Account>) -> Self {
-        Self { account, ..Self::default() }
+        // An idle check can run before the connection's task does. That check sets `active_at`.
+        Self { account, state: QueueFlags::ACTIVE, ..Self::default() }
     }
 
     #[inline]

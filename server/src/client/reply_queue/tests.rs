@@ -321,3 +321,13 @@ fn read_waiting_for_memory_is_retried_only_when_reply_fits() {
     assert!(poll());
     assert_eq!(runs.get(), 2);
 }
+
+#[test]
+fn idle_time_starts_when_the_connection_is_accepted() {
+    let (mut queue, seconds) = (ReplyQueue::new(Rc::default()), Duration::from_secs);
+    assert_eq!(queue.usage(seconds(100)).idle, Duration::ZERO);
+    for (now, is_closing) in [(100, false), (108, false), (109, true)] {
+        queue.check_idle(seconds(now), Some(seconds(8)));
+        assert_eq!(queue.is_closing(), is_closing, "at {now} s");
+    }
+}
