@@ -20,6 +20,7 @@ class Browser(Repeater):
     def __init__(self, port):
         super().__init__()
         self._url, self._opener = f"http://127.0.0.1:{port}", urllib.request.build_opener(urllib.request.HTTPCookieProcessor)
+        self._opener.open(urllib.request.Request(f"{self._url}/session", b"", {"Origin": self._url})).read()
 
     def step(self):
         for page in PAGES:

@@ -42,7 +42,7 @@ function refresh() {
     const next = request.response?.querySelector("#content");
     if (next && account(request.response) === account(document)) {
       update(content, next);
-    } else if (!isLeaving && (next || request.responseURL.endsWith("/login"))) {
+    } else if (!isLeaving && (next || request.response?.querySelector("form.login"))) {
       return location.reload(); // the session has ended
     }
     offline.hidden = Boolean(next) || isLeaving;

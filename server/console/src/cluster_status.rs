@@ -60,6 +60,22 @@ pub(crate) struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// Describes the cluster's health with a CSS class, a label and a sentence.
+    pub(crate) fn summary(&self) -> (&'static str, &'static str, String) {
+        let is_healthy = self.members.iter().all(|member| member.health == Health::Healthy);
+        match self.leader {
+            _ if !self.has_quorum() => {
+                ("bad", "No quorum", "Reads and writes fail until a majority is back.".to_owned())
+            }
+            None => ("warn", "Electing a leader", "Commands wait for the election.".to_owned()),
+            Some((id, term)) => {
+                let (tone, status) =
+                    if is_healthy { ("good", "Healthy") } else { ("warn", "Degraded") };
+                (tone, status, format!("Node {id} is the leader in term {term}."))
+            }
+        }
+    }
+
     /// Fails if the node does not reply. In a development cluster, the supervisor still knows the
     /// nodes, so this fails only if the user has no access.
     pub(crate) async fn take(request: &PageRequest) -> Result<Self> {

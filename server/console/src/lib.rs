@@ -58,6 +58,7 @@ pub fn router(connector: impl Connector, hosts: &str) -> Router {
         .route("/logout", post(login::log_out))
         .route_layer(from_fn_with_state(Arc::clone(&console), login::require_session))
         .route("/login", get(login::show).post(login::log_in))
+        .route("/session", post(login::begin_without_password))
         .route("/console.css", asset("text/css", include_str!("../assets/console.css")))
         .route("/console.js", asset("text/javascript", include_str!("../assets/console.js")))
         .route("/icon.svg", asset("image/svg+xml", include_str!("../assets/icon.svg")))

@@ -46,6 +46,12 @@ pub(crate) struct SessionState {
 }
 
 impl Session {
+    /// Creates a session that no cookie refers to until [`Sessions`] stores it.
+    pub(crate) fn new(credentials: Option<Credentials>, ip: IpAddr, now: Instant) -> Arc<Self> {
+        let (id, form_token, state) = (random_secret(), random_secret(), Mutex::default());
+        Arc::new(Self { id, form_token, credentials, ip, created: now, state })
+    }
+
     pub(crate) fn user(&self) -> &str {
         self.credentials.as_ref().map_or("default", |credentials| &credentials.user)
     }
@@ -72,8 +78,7 @@ impl Sessions {
         ip: IpAddr,
         now: Instant,
     ) -> Arc<Session> {
-        let (id, form_token, state) = (random_secret(), random_secret(), Mutex::default());
-        let session = Arc::new(Session { id, form_token, credentials, ip, created: now, state });
+        let session = Session::new(credentials, ip, now);
         let mut all = self.live(now);
         if all.len() == SESSIONS_MAX {
             let count = |user: &str| all.iter().filter(|(_, it)| it.user() == user).count();

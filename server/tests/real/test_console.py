@@ -101,6 +101,23 @@ def request(port, path, form=None, headers=None, host="127.0.0.1", tls=None):
     return response
 
 
+def request_in_session(port, path, headers=None, host="127.0.0.1", tls=None):
+    """Begins a session without a password and requests `path`. If the node refuses the session, returns that response."""
+    headers = {"Host": f"{host}:{port}", **(headers or {})}
+    begun = request(port, "/session", {"": ""}, {**headers, "Origin": f"http://{headers['Host']}"}, host, tls)
+    if not (cookie := begun.getheader("Set-Cookie")):
+        return begun
+    assert ("Secure" in cookie) == bool(tls)
+    return request(port, path, None, {**headers, "Cookie": cookie.split(";")[0]}, host, tls)
+
+
+def open_console(page, url):
+    """Begins a session without a password, and waits for the page at `url`."""
+    page.goto(url)
+    with page.expect_navigation():
+        page.get_by_role("button", name="Open the console").click()
+
+
 def log_in(page, url, user, password):
     page.goto(f"{url}/login")
     page.get_by_label("User").fill(user)
@@ -124,7 +141,7 @@ def test_every_page_works_on_an_empty_node_in_a_narrow_window(page, console):
     requested = []
     page.on("request", lambda sent: requested.append(sent.url))
     page.set_viewport_size({"width": 360, "height": 700})
-    page.goto(console.url)
+    open_console(page, console.url)
     for tab, text in [("Keys", "This database is empty"), ("Locks and queues", "No locks"), ("Clients", "steadfast-console"),
                       ("History", "No recent flushes"), ("Cluster", "Node 1 is the leader")]:
         page.get_by_role("link", name=tab, exact=True).press("Enter")
@@ -134,7 +151,7 @@ def test_every_page_works_on_an_empty_node_in_a_narrow_window(page, console):
 
 
 def test_charts_and_events_follow_the_node_and_keep_the_focus(page, console):
-    page.goto(console.url)
+    open_console(page, console.url)
     page.get_by_role("link", name="Keys").focus()
     console.client.set("k", "v" * 3_000_000)
     console.client.get("k")
@@ -156,6 +173,7 @@ def test_keys_of_every_type_are_listed_and_shown(page, console):
     client.sadd("t:set", "apple")
     client.zadd("t:zset", {"ada": 1.5})
     client.xadd("t:stream", {"sensor": "warm"})
+    open_console(page, console.url)
     for kind, text in [("string", "hello"), ("hash", "colorgreen"), ("set", "apple"), ("zset", "ada1.5"), ("stream", "sensor warm"),
                        ("list", "element-99")]:
         page.goto(f"{console.url}/keys")
@@ -171,7 +189,7 @@ def test_keys_of_every_type_are_listed_and_shown(page, console):
 
 def test_paging_finds_each_match_once(page, console):
     console.client.mset({f"{prefix}:{number}": 1 for prefix in ("user", "other") for number in range(130)})
-    page.goto(f"{console.url}/keys")
+    open_console(page, f"{console.url}/keys")
     page.get_by_label("Key pattern").fill("user:*")
     with page.expect_navigation():
         page.keyboard.press("Enter")
@@ -193,7 +211,7 @@ def test_pages_read_a_bounded_part_of_large_data(console):
     for path, text in [("/keys?pattern=absent*", "Examined 50,"), ("/locks", "Examined 20,"), ("/key?name=string", "20,000,000"),
                        ("/key?name=huge", "Too large to show"), ("/key?name=large", "(195.3 KB)")]:
         client.config_resetstat()
-        response = request(console.http_port, path)
+        response = request_in_session(console.http_port, path)
         assert text in response.text and len(response.text) < 50_000, path
         assert client.info("stats")["total_net_output_bytes"] < 300_000, path
 
@@ -207,6 +225,7 @@ def test_hostile_names_and_values_are_shown_as_text(page, console):
     client.xgroup_create("stream", SCRIPT, mkstream=True)
     client.set("n" * 100_000, 1)
     visits = [("/locks", None), ("/clients", None), ("/keys", "onerror"), ("/keys", r"\xff\x00\x41&name=%2e#\xe2\x80\xae")]
+    open_console(page, console.url)
     for path, link in visits:
         page.goto(console.url + path)
         if link:
@@ -235,7 +254,7 @@ def test_locks_queues_and_consumer_groups(page, console):
     for _ in range(5):
         client.xadd("orders", {"n": 1})
     client.xreadgroup("billing", "one", {"orders": ">"}, count=2)
-    page.goto(f"{console.url}/locks")
+    open_console(page, f"{console.url}/locks")
     expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1"])
     expect(cells(page, "jobs:mail")).to_have_text(["3", "0", "1", "2"])
     expect(cells(page, "jobs:empty")).to_have_text(["0", "1", "0", "0"])
@@ -256,11 +275,36 @@ def test_the_shown_command_undoes_a_flush(page, console, binary, command):
     client = redis.Redis(port=console.port, db=2)
     client.mset({"a": 1, "b": 2})
     client.execute_command(command)
-    page.goto(f"{console.url}/history")
+    open_console(page, f"{console.url}/history")
     flush = page.locator(".flush")
     expect(flush).to_contain_text(f"{command} removed 2 keys")
     subprocess.run([binary, *flush.locator("code").inner_text().split()[1:]], check=True)
     assert client.mget("a", "b") == [b"1", b"2"]
+
+
+def test_only_a_form_from_the_console_begins_a_session(console):
+    port = console.http_port
+    console.client.config_set("slowlog-log-slower-than", 0)
+    console.client.client_setname("private-client")
+    console.client.set("private-key", "private-value", nx=True, ex=600)
+    for path in [*PAGES, "/key?name=private-key", "/session", "/login?user=default&password=x"]:
+        response = request(port, path, headers={"Origin": console.url, "Sec-Fetch-Site": "same-origin"})
+        assert "private" not in response.text and 'id="content"' not in response.text and not response.getheader("Set-Cookie"), path
+    assert "Healthy" in request(port, "/").text
+    for headers in ({}, {"Origin": "null"}, {"Origin": "http://evil.example"}):
+        assert request(port, "/session", {"": ""}, headers).status == 403
+    elsewhere = {"Origin": console.url, "Referer": f"{console.url}@evil.example/"}
+    assert request(port, "/session", {"": ""}, elsewhere).getheader("Location") == "/"
+    assert "private-value" in request_in_session(port, "/key?name=private-key").text
+    console.client.config_set("requirepass", "pw")
+    assert request_in_session(port, "/").getheader("Location") == "/login"
+
+
+def test_an_open_page_offers_a_new_session_when_its_own_has_ended(page, console):
+    open_console(page, f"{console.url}/locks")
+    page.context.clear_cookies()
+    page.get_by_role("button", name="Open the console").click()
+    expect(page.locator("#content")).to_contain_text("No locks")
 
 
 def test_login_logout_and_a_revoked_password(page, console):
@@ -322,14 +366,14 @@ def test_the_documented_viewer_sees_every_page(page, console, pytestconfig):
 def test_a_renamed_command_is_not_available(start_console):
     node = start_console("--rename-command", "SCAN", "hidden-scan")
     node.client.set("a-key", 1)
-    text = request(node.http_port, "/keys").text
+    text = request_in_session(node.http_port, "/keys").text
     assert "renamed or disabled" in text and "a-key" not in text and "hidden-scan" not in text
 
 
 def test_a_forbidden_command_is_not_shown_as_missing_data(page, console):
     console.client.xgroup_create("stream", "group", mkstream=True)
     console.client.execute_command("ACL SETUSER", "default", "-xinfo")
-    page.goto(f"{console.url}/locks")
+    open_console(page, f"{console.url}/locks")
     expect(cells(page, "stream")).to_have_text(["No permission"])
 
 
@@ -348,12 +392,12 @@ def test_login_is_required_without_the_client_command(start_console):
 
 def test_an_escaped_wildcard_matches_only_itself(console):
     console.client.mset({"a*b": 1, "a-wildcard-b": 1})
-    text = request(console.http_port, "/keys?" + urlencode({"pattern": r"a\x2a?"})).text
+    text = request_in_session(console.http_port, "/keys?" + urlencode({"pattern": r"a\x2a?"})).text
     assert "a*b" in text and "a-wildcard-b" not in text
 
 
 def test_other_sites_cannot_use_a_session(page, console):
-    page.goto(console.url)
+    open_console(page, console.url)
     token = page.locator("[name=token]").first.input_value()
     (cookie,) = page.context.cookies()
     attack = f'<form method="post" action="{console.url}/logout"><input name="token" value="{token}"><button>Go</button></form>'
@@ -377,7 +421,7 @@ def test_other_sites_cannot_use_a_session(page, console):
         form = {"token": "guessed", "node": 1, "action": "kill"}
         assert request(console.http_port, path, form, {**session, "Origin": console.url}).status == 403
         assert request(console.http_port, path, {**form, "token": token}, session).status == 403
-    assert request(console.http_port, "/keys", headers={"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "image"}).status == 403
+    assert request(console.http_port, "/keys", headers={**session, "Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "image"}).status == 403
     assert token in request(console.http_port, "/", headers=session).text, "the session has survived"
 
 
@@ -395,7 +439,7 @@ def test_another_machine_gets_no_more_than_from_the_redis_port(private_host, sta
     subprocess.run(["ip", "address", "add", REMOTE, "dev", "lo"], check=True)
     node = start_console("--metrics-bind", "*", *flags)
     node.client.set("a-key", 1)
-    response = request(node.http_port, "/keys", host=REMOTE)
+    response = request_in_session(node.http_port, "/keys", host=REMOTE)
     assert response.status == status and text in response.text
     assert request(node.http_port, "/metrics", host=REMOTE).status == 200
 
@@ -403,9 +447,9 @@ def test_another_machine_gets_no_more_than_from_the_redis_port(private_host, sta
 def test_a_local_proxy_does_not_bypass_protected_mode(start_console):
     node = start_console("--console", "yes", "--console-hosts", "cache.example")
     for headers in ({"X-Forwarded-For": REMOTE}, {"Host": "cache.example"}):
-        assert "DENIED" in request(node.http_port, "/keys", headers=headers).text
+        assert "DENIED" in request_in_session(node.http_port, "/keys", headers=headers).text
     node.client.config_set("protected-mode", "no")
-    assert request(node.http_port, "/keys", headers={"Host": "cache.example"}).status == 200
+    assert request_in_session(node.http_port, "/keys", headers={"Host": "cache.example"}).status == 200
 
 
 def test_a_tls_only_node_requires_tls_and_a_client_certificate(start_console, tmp_path):
@@ -419,10 +463,10 @@ def test_a_tls_only_node_requires_tls_and_a_client_certificate(start_console, tm
     assert request(node.http_port, "/readyz").status == 200
     tls = ssl.create_default_context(cafile=authority.ca.certificate)
     with pytest.raises(OSError):
-        request(node.http_port, "/keys", tls=tls)
+        request_in_session(node.http_port, "/keys", tls=tls)
     tls.load_cert_chain(*authority.client)
-    response = request(node.http_port, "/keys", tls=tls)
-    assert response.status == 200 and "Secure" in response.getheader("Set-Cookie")
+    response = request_in_session(node.http_port, "/keys", tls=tls)
+    assert response.status == 200
 
 
 def test_unfinished_forms_do_not_keep_health_checks_out(console):
@@ -443,11 +487,11 @@ def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(pa
     first, (second, watched) = three_consoles.leader(), three_consoles.followers()
     second_id = three_consoles.nodes.index(second) + 1
     redis.Redis(port=watched.port).set("a-key", 1)
-    page.goto(first.url)
+    open_console(page, first.url)
     page.get_by_role("button", name=f"Make leader: node {second_id}").click()
     wait_until("leadership has moved", lambda: is_leader(second.port))
 
-    page.goto(watched.url)
+    open_console(page, watched.url)
     expect(cells(page, f"Node {second_id}")).to_have_text(["Leader", "Healthy", re.compile(r"\d"), "0", "Make leader"])
     second.kill()
     leader = shown_leader(page, other_than=second_id)
@@ -466,7 +510,7 @@ def test_killing_the_leader_from_the_page_loses_no_write(page, dev):
     def acknowledged():
         return int(page.locator("#acknowledged").inner_text().replace(",", ""))
 
-    page.goto(dev.url)
+    open_console(page, dev.url)
     expect(page.locator("#status")).to_have_text("Healthy")
     expect(page.locator("#acknowledged")).not_to_have_text("0")
     killed = shown_leader(page)
@@ -513,6 +557,6 @@ def test_a_deleted_user_cannot_control_processes_by_using_up_connections(page, d
 
 def test_one_hung_node_does_not_hide_the_others(page, dev):
     os.kill(redis.Redis(port=dev.port).info()["process_id"], signal.SIGSTOP)
-    page.goto(dev.url)
+    open_console(page, dev.url)
     expect(page.locator("#status")).to_have_text("Degraded")
     assert page.goto(f"{dev.url}/keys").ok

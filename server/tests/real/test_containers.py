@@ -170,7 +170,8 @@ def test_documented_connection_and_troubleshooting_commands():
 
 
 def console_page(port):
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/") as response:
+    url, browser = f"http://127.0.0.1:{port}", urllib.request.build_opener(urllib.request.HTTPCookieProcessor)
+    with browser.open(urllib.request.Request(f"{url}/session", b"", {"Origin": url})) as response:
         return response.read().decode()
 
 

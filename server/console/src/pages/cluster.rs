@@ -139,18 +139,7 @@ fn content(request: &PageRequest, mut cluster: ClusterStatus, may_control: bool)
 fn overview(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
     let total = cluster.members.len();
     let up = cluster.members.iter().filter(|member| member.health.is_up()).count();
-    let is_healthy = cluster.members.iter().all(|member| member.health == Health::Healthy);
-    let (tone, status, detail) = match cluster.leader {
-        _ if !cluster.has_quorum() => {
-            ("bad", "No quorum", "Reads and writes fail until a majority is back.".to_owned())
-        }
-        None => ("warn", "Electing a leader", "Commands wait for the election.".to_owned()),
-        Some((id, term)) => {
-            let (tone, status) =
-                if is_healthy { ("good", "Healthy") } else { ("warn", "Degraded") };
-            (tone, status, format!("Node {id} is the leader in term {term}."))
-        }
-    };
+    let (tone, status, detail) = cluster.summary();
     let keys = cluster.infos().first().map(|info| count(info.key_counts().values().sum()));
     html! {
         dl.card.summary {

@@ -12,12 +12,13 @@ use axum::{Extension, Form};
 use maud::html;
 use serde::Deserialize;
 
+use crate::cluster_status::ClusterStatus;
 use crate::failure::Failure;
 use crate::guard::{authority, header};
 use crate::layout::{dialog, failure_dialog};
 use crate::page_request::{Console, NodeAccess, PageRequest};
 use crate::ports::Browser;
-use crate::sessions::Credentials;
+use crate::sessions::{Credentials, Session};
 
 /// The name and the attributes of the session cookie.
 struct Cookie {
@@ -47,8 +48,8 @@ impl Cookie {
     }
 }
 
-/// Adds a [`PageRequest`] to a request that has a session. Like a Redis client, a browser needs no login
-/// if the user `default` has no password.
+/// Adds a [`PageRequest`] to a request that has a session. A GET never begins a session, even without
+/// a password, because any service that fetches URLs for its users could then read the data.
 pub(crate) async fn require_session(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
@@ -66,11 +67,45 @@ pub(crate) async fn require_session(
         return Redirect::to("/login").into_response();
     }
     match access.check_login(None).await {
-        Ok(()) => {
-            let session = console.sessions.create(None, ip, Instant::now());
-            request.extensions_mut().insert(PageRequest { access, session: Arc::clone(&session) });
-            cookie.attach(&session.id, next.run(request).await)
+        Ok(()) if request.uri().path() == "/" => {
+            let request = PageRequest { access, session: Session::new(None, ip, Instant::now()) };
+            start_page(StatusCode::OK, ClusterStatus::take(&request).await.ok().as_ref())
         }
+        Ok(()) => start_page(StatusCode::FORBIDDEN, None),
+        Err(Failure::Credentials) => Redirect::to("/login").into_response(),
+        Err(failure) => failure_dialog(&failure),
+    }
+}
+
+/// The page for a browser that has no session and needs no password.
+fn start_page(status: StatusCode, cluster: Option<&ClusterStatus>) -> Response {
+    let content = html! {
+        @if let Some((tone, label, detail)) = cluster.map(ClusterStatus::summary) {
+            p role="status" { strong class={ "state " (tone) } { (label) } br; (detail) }
+        }
+        p.muted { "No password is needed. You can also " a href="/login" { "log in as an ACL user" } "." }
+        form.login method="post" action="/session" {
+            button.primary autofocus { "Open the console" }
+        }
+    };
+    dialog(status, "Web console", &content)
+}
+
+/// Begins a session as the user `default`, and returns to the page that showed the form.
+pub(crate) async fn begin_without_password(
+    State(console): State<Arc<Console>>,
+    Extension(browser): Extension<Browser>,
+    headers: HeaderMap,
+) -> Response {
+    // `guard` has checked that the origin is the console's own.
+    let is_own_page = |url: &&str| {
+        let path = header(&headers, "origin").and_then(|origin| url.strip_prefix(origin));
+        path.is_some_and(|path| path.starts_with('/'))
+    };
+    let page = header(&headers, "referer").filter(is_own_page).unwrap_or("/");
+    let access = NodeAccess::new(console, browser);
+    match access.check_login(None).await {
+        Ok(()) => begin_session(&access, &headers, None, page),
         Err(Failure::Credentials) => Redirect::to("/login").into_response(),
         Err(failure) => failure_dialog(&failure),
     }
@@ -101,16 +136,26 @@ pub(crate) async fn log_in(
     Form(LoginForm { user, password }): Form<LoginForm>,
 ) -> Response {
     let credentials = Credentials { user, password };
-    let access = NodeAccess::new(Arc::clone(&console), browser);
+    let access = NodeAccess::new(console, browser);
     if let Err(failure) = access.check_login(Some(&credentials)).await {
         return form(&credentials.user, Some(&failure));
     }
-    let cookie = Cookie::new(&headers, browser);
-    if let Some(previous) = cookie.read(&headers) {
-        console.sessions.remove(previous);
+    begin_session(&access, &headers, Some(credentials), "/")
+}
+
+/// Replaces the browser's session with a new one, and redirects to `page`.
+fn begin_session(
+    access: &NodeAccess,
+    headers: &HeaderMap,
+    credentials: Option<Credentials>,
+    page: &str,
+) -> Response {
+    let (cookie, sessions) = (Cookie::new(headers, access.browser), &access.console.sessions);
+    if let Some(previous) = cookie.read(headers) {
+        sessions.remove(previous);
     }
-    let session = console.sessions.create(Some(credentials), browser.address.ip(), Instant::now());
-    cookie.attach(&session.id, Redirect::to("/"))
+    let session = sessions.create(credentials, access.browser.address.ip(), Instant::now());
+    cookie.attach(&session.id, Redirect::to(page))
 }
 
 #[derive(Deserialize)]
