@@ -54,10 +54,17 @@ pub trait Net: Send {
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>>;
 }
 
+/// The most connections of a peer port or an HTTP port, if there are enough file descriptors.
+pub const LISTENER_CONNECTIONS_MAX: usize = 128;
+
 /// A port that [`Net::bind`] has bound.
 pub trait Listener {
     /// Accepts one connection.
     fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>>;
+    /// Returns how many accepted connections may be open at once.
+    fn connections_max(&self) -> usize {
+        LISTENER_CONNECTIONS_MAX
+    }
 }
 
 /// An accepted connection and its remote address.

@@ -12,7 +12,7 @@ use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrap
 use crate::membership::voters::VoterSet;
 use crate::secret::ClusterSecret;
 use crate::storage::RejoinState;
-use crate::transport::{Links, PeerEvent};
+use crate::transport::{Links, LogLimit, PeerEvent};
 
 impl Driver {
     /// Waits for the cluster to form. Returns `false` if the node is shut down first.
@@ -28,6 +28,7 @@ impl Driver {
         let mut bootstrapper = Bootstrapper::new(node_id, self.meta.storage_id, members, joins);
         let mut ticker = interval(PEER_REPORT_TTL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut log_limit = LogLimit::default();
         let mut listens_until = Some(Instant::now() + self.config.listen_time);
         loop {
             if self.has_secret() {
@@ -38,7 +39,7 @@ impl Driver {
             }
             match bootstrapper.decision() {
                 BootstrapDecision::Wait(text) => {
-                    if status.set_wait_reason(&text) {
+                    if status.set_wait_reason(&text) && log_limit.admit(&text) {
                         tracing::info!("{text}");
                     }
                 }

@@ -24,15 +24,18 @@ use prost::Message;
 use ring::hmac;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{self, HANDSHAKE_BYTES_MAX, invalid, with_timeout};
+use super::frame::{self, invalid, with_timeout};
 use super::initial_list::InitialList;
 use crate::membership::bootstrap::PeerClaim;
+use crate::ports::LISTENER_CONNECTIONS_MAX;
 use crate::secret::{ClusterSecret, VALUES_MAX};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for the whole exchange. It prevents an unknown peer from holding a stream open by
 /// sending one byte at a time.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest message that an unauthenticated peer can send.
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
 const DIALER: &[u8] = b"steadfast peer authentication: dialer\0";
 const LISTENER: &[u8] = b"steadfast peer authentication: listener\0";
 
@@ -196,6 +199,14 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> io::Result<AuthOutcome> {
     with_timeout(TIMEOUT, async {
         let (peer, received): (Challenge, _) = receive(stream).await?;
+        // An empty member takes 20 times as much memory as its encoding.
+        if peer
+            .bootstrap
+            .as_ref()
+            .is_some_and(|it| it.list.ids().count() > LISTENER_CONNECTIONS_MAX)
+        {
+            return Err(invalid("the peer lists more members than can connect to a node"));
+        }
         let (local, secret) = respond(&peer);
         let sent = send(stream, &local).await?;
         if peer.to != local.from {
@@ -250,7 +261,7 @@ async fn send<S: AsyncWrite + Unpin>(
 async fn receive<M: Message + Default, S: AsyncRead + Unpin>(
     stream: &mut S,
 ) -> io::Result<(M, Bytes)> {
-    let bytes = frame::read(stream, HANDSHAKE_BYTES_MAX, STEP_TIMEOUT).await?;
+    let bytes = frame::read(stream, MESSAGE_BYTES_MAX, STEP_TIMEOUT).await?;
     let message = M::decode(bytes.clone());
     Ok((message.map_err(|_| invalid("a malformed authentication message"))?, bytes))
 }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// Maximum size of a frame body. Raft messages, forwarded ops and snapshot chunks are limited to
 /// about 256 KiB, which leaves headroom for later releases.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Maximum size of a frame body during the handshake, which limits what an unknown peer can send.
+/// Maximum size of a frame body during the handshake.
 pub const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 const HEADER_BYTES: usize = 8;
 /// Maximum size of one read. The buffer grows in steps of this size, so a forged length cannot

@@ -59,7 +59,7 @@ impl InitialList {
         })
     }
 
-    fn ids(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         self.members.iter().map(|member| member.id)
     }
 }

@@ -4,12 +4,16 @@
 //! never detect a dead peer.
 
 pub mod auth;
+mod connection_tasks;
 pub mod frame;
 pub mod handshake;
 mod initial_list;
 mod link;
+mod log_limit;
 mod queue;
 
+pub use connection_tasks::{ConnectionTasks, KeepOpen};
 pub use handshake::{Hello, NodeIdentity, StreamPurpose, Welcome};
 pub use initial_list::InitialList;
 pub use link::{Admission, Links, PeerEvent};
+pub(crate) use log_limit::LogLimit;

@@ -468,24 +468,26 @@ async fn claim_membership(net: &MemoryNet) {
     assert!(matches!(outcome, Ok(AuthOutcome::Unproven { .. })), "{outcome:?}");
 }
 
-/// The dialer may be a member of an existing cluster that lacks the configured secret, so the node
-/// keeps waiting even after the dialer gives up.
+/// A node without a configured secret may have lost a generated one, so it keeps waiting even after
+/// the dialer gives up.
 #[test]
-fn unproven_claim_prevents_single_node_bootstrap() {
-    run(async {
-        let net = MemoryNet::new();
-        let config = with_secret(1, &[1], "configured");
-        let one = RunningNode::start(&net, config, MemoryDisk::default())
-            .await
-            .expect("open should succeed");
-        wait_for("the node is listening for an existing cluster", || {
-            one.status.wait_reason().contains("listens")
-        })
-        .await;
-        claim_membership(&net).await;
-        sleep(TIMEOUT * 4).await;
-        assert!(stored_meta(&one).formation.is_empty());
-    });
+fn unproven_claim_prevents_bootstrap_unless_secret_is_configured() {
+    for values in ["", "configured"] {
+        run(async {
+            let net = MemoryNet::new();
+            let config = with_secret(1, &[1], values);
+            let one = RunningNode::start(&net, config, MemoryDisk::default())
+                .await
+                .expect("open should succeed");
+            wait_for("the node is listening for an existing cluster", || {
+                one.status.wait_reason().contains("listens")
+            })
+            .await;
+            claim_membership(&net).await;
+            sleep(TIMEOUT * 4).await;
+            assert_eq!(stored_meta(&one).formation.is_empty(), values.is_empty());
+        });
+    }
 }
 
 /// A member of an earlier cluster may dial at any time. A node with a configured secret can treat

@@ -317,20 +317,21 @@ fn silent_stream_is_closed() {
     });
 }
 
-/// A flood of idle connections cannot lock a member out for longer than the silence timeout.
+/// A flood of idle connections neither locks a member out nor closes its stream.
 #[test]
 fn idle_connections_do_not_lock_out_members() {
     run(async {
         let net = MemoryNet::new();
         let (_links, mut events) = links(&net, 1, 2).await;
+        let (mut earlier, _) =
+            handshake(&net, &identity(2).hello(1, StreamPurpose::Messages)).await;
         let mut idle_streams = Vec::new();
         for _ in 0..1000 {
             idle_streams
                 .push(net.for_node(2).connect("", 1).await.expect("connect should succeed"));
         }
-        sleep(TIMEOUT).await;
-        let (mut stream, _) = handshake(&net, &identity(2).hello(1, StreamPurpose::Messages)).await;
-        frame::write(&mut stream, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        authenticated(&net).await;
+        frame::write(&mut earlier, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 1);
     });
 }

@@ -113,7 +113,7 @@ impl LinkContext {
             let local = self.identity.borrow().node_id;
             let text =
                 format!("it tried to reach node {to}, but this is node {local}: check --cluster");
-            self.log_rejection(from, &text);
+            self.log_dialer(&format!("no link with node {from}: {text}"));
         }
         self.require_proof(outcome, false).await
     }
@@ -166,7 +166,7 @@ impl LinkContext {
         }
     }
 
-    /// Succeeds only for an authenticated peer. Reports the claims of any other peer to the driver.
+    /// Succeeds only for an authenticated peer. May report the claim of another peer to the driver.
     async fn require_proof(&self, outcome: AuthOutcome, was_dialled: bool) -> io::Result<()> {
         match outcome {
             AuthOutcome::Proven => return Ok(()),
@@ -195,9 +195,17 @@ impl LinkContext {
                          its disk, is an impostor, or has not been given the secret. To provide \
                          it, {HOW_TO_PROVIDE}"
                     );
-                    self.log_rejection(peer, &text);
+                    if was_dialled {
+                        self.log_rejection(peer, &text);
+                    } else {
+                        self.log_dialer(&format!("no link with node {peer}: {text}"));
+                    }
                 }
-                self.emit(PeerEvent::Claimed { peer, claim, was_dialled }).await?;
+                // Anyone can dial this node. Only a node that may have lost a generated secret with
+                // its disk has no other way to recognize the members of its cluster.
+                if was_dialled || !self.admission.is_configured {
+                    self.emit(PeerEvent::Claimed { peer, claim, was_dialled }).await?;
+                }
             }
         }
         Err(invalid("the peer is not authenticated"))

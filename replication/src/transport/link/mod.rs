@@ -4,9 +4,8 @@ mod admission;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadHalf};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use admission::Admission;
@@ -31,6 +30,7 @@ use super::handshake::{
     HandshakeError, Hello, NodeIdentity, PartialSnapshot, StreamPurpose, Welcome,
 };
 use super::queue::{PeerQueue, PeerQueueReceiver};
+use super::{ConnectionTasks, KeepOpen, LogLimit};
 use crate::membership::bootstrap::{PeerClaim, PeerStatus};
 use crate::membership::{Member, MemberList};
 use crate::ports::{Clock, Listener, Net, Stream};
@@ -42,11 +42,7 @@ use crate::wire::{PeerFrame, RaftMessage};
 /// Target size of a batched write. A Raft message is delayed by at most one such write and one
 /// frame.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of accepted streams. Each member needs only a few.
-const STREAMS_MAX: usize = 256;
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
-/// Number of distinct warnings remembered to suppress repeats.
-const LOGGED_WARNINGS_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a whole handshake message. It prevents a peer from holding a stream open by
 /// sending one byte at a time.
@@ -160,8 +156,9 @@ struct LinkContext {
     /// Peers to which a snapshot transfer has failed.
     snapshot_retries: RefCell<BTreeMap<u64, RetryState>>,
     events: mpsc::Sender<PeerEvent>,
-    /// Warnings that have already been logged.
-    logged: RefCell<BTreeSet<String>>,
+    warnings: RefCell<LogLimit>,
+    /// A separate limit, so that unauthenticated dialers cannot suppress warnings about members.
+    dialer_warnings: RefCell<LogLimit>,
     clock: Arc<dyn Clock>,
 }
 
@@ -207,7 +204,8 @@ impl Links {
             incoming_snapshot: RefCell::default(),
             snapshot_retries: RefCell::default(),
             events,
-            logged: RefCell::default(),
+            warnings: RefCell::default(),
+            dialer_warnings: RefCell::default(),
             clock,
         });
         let accept_task =
@@ -288,22 +286,20 @@ impl Drop for Links {
 
 /// Accepts streams from peers. Aborting this task closes them all.
 async fn accept(shared: Rc<LinkContext>, mut listener: Box<dyn Listener>) {
-    let mut streams = JoinSet::new();
+    let mut streams = ConnectionTasks::new(listener.connections_max());
     loop {
-        let accepted = listener.accept().await;
-        while streams.try_join_next().is_some() {}
-        match accepted {
-            Ok(_) if streams.len() >= STREAMS_MAX => {}
+        match listener.accept().await {
             Ok((stream, address)) => {
-                let shared = Rc::clone(&shared);
-                streams.spawn_local(async move {
-                    if let Err(error) = receive(&shared, stream).await {
+                let (shared, ip) = (Rc::clone(&shared), address.ip());
+                let serve = move |keep_open| async move {
+                    if let Err(error) = receive(&shared, stream, keep_open).await {
                         tracing::debug!("stream from the peer at {address} closed: {error}");
                         if error.kind() == io::ErrorKind::PermissionDenied {
-                            shared.log_untrusted_peer(address, &error);
+                            shared.log_dialer(&format!("no link with the peer at {ip}: {error}"));
                         }
                     }
-                });
+                };
+                streams.spawn(ip, serve).await;
             }
             Err(error) => {
                 tracing::warn!("failed to accept a peer connection, retrying: {error}");
@@ -314,9 +310,14 @@ async fn accept(shared: Rc<LinkContext>, mut listener: Box<dyn Listener>) {
 }
 
 /// Serves an accepted stream until it closes.
-async fn receive(shared: &LinkContext, stream: Box<dyn Stream>) -> io::Result<()> {
-    let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
+async fn receive(
+    shared: &LinkContext,
+    mut stream: Box<dyn Stream>,
+    keep_open: KeepOpen,
+) -> io::Result<()> {
     shared.authenticate_dialer(&mut stream).await?;
+    keep_open.set(true);
+    let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
     let hello = Hello::from_bytes(read_handshake(&mut stream).await?);
     let hello = hello.ok_or_else(|| invalid("malformed hello"))?;
     let peer = hello.from;
@@ -644,22 +645,16 @@ impl LinkContext {
 
     /// Logs a rejected link once.
     fn log_rejection(&self, peer: u64, text: &str) {
-        self.log_once(format!("no link with node {peer}: {text}"));
-    }
-
-    /// Logs once that a connection from this address is not trusted.
-    fn log_untrusted_peer(&self, address: SocketAddr, error: &io::Error) {
-        self.log_once(format!("no link with the peer at {}: {error}", address.ip()));
-    }
-
-    fn log_once(&self, text: String) {
-        let mut logged = self.logged.borrow_mut();
-        if logged.len() >= LOGGED_WARNINGS_MAX {
-            logged.clear();
+        let line = format!("no link with node {peer}: {text}");
+        if self.warnings.borrow_mut().admit(&line) {
+            tracing::warn!("{line}");
         }
-        if !logged.contains(&text) {
-            tracing::warn!("{text}");
-            logged.insert(text);
+    }
+
+    /// Logs a warning about an unauthenticated dialer once.
+    fn log_dialer(&self, line: &str) {
+        if self.dialer_warnings.borrow_mut().admit(line) {
+            tracing::warn!("{line}");
         }
     }
 }
