@@ -60,6 +60,10 @@ pub enum ValueError {
     NotOneOf(&'static [&'static str]),
     #[error("argument must be between {min} and {max} inclusive")]
     OutOfRange { min: String, max: String },
+    #[error(
+        "The operating system is not able to handle the specified number of clients, try with {0}"
+    )]
+    OpenFiles(usize),
     #[error("can't set immutable config")]
     Immutable,
     #[error("`{0}` is not of the form id=host:port, with an id from 1 to 4294967295")]

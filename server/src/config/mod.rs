@@ -140,6 +140,8 @@ pub struct Config {
     pub proto_max_bulk_len: usize,
     /// The maximum number of connected clients.
     pub maxclients: usize,
+    /// The highest `maxclients` that the open file limit allows. There is no flag for it.
+    pub maxclients_max: usize,
     /// How long a connection may be idle before it is closed; zero to disable. Subscribers are
     /// exempt.
     pub timeout: Duration,
@@ -262,6 +264,7 @@ impl Default for Config {
             max_request: 1 << 30,
             proto_max_bulk_len: 512 << 20,
             maxclients: 10_000,
+            maxclients_max: usize::MAX,
             timeout: Duration::ZERO,
             tcp_keepalive: TCP_KEEPALIVE,
             busy_reply_threshold: Duration::from_secs(5),

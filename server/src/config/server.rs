@@ -69,7 +69,12 @@ pub(super) const NETWORK: &[Directive] = &[
         "maximum number of connected clients",
         Effect::Runtime(accessors(
             |c| c.maxclients.to_string(),
-            |c, text| set_parsed(&mut c.maxclients, text),
+            |c, text| match text.parse::<usize>() {
+                Ok(count) if count > c.maxclients_max => {
+                    Err(ValueError::OpenFiles(c.maxclients_max))
+                }
+                _ => set_parsed(&mut c.maxclients, text),
+            },
         )),
     ),
     directive(

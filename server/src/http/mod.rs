@@ -18,13 +18,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use steadfast_replication::api::Status;
+use steadfast_replication::ports::LISTENER_CONNECTIONS_MAX;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
 
 pub use connections::spawn_server;
 
-use connections::CONNECTIONS_MAX;
 use console::{ConnectionRequest, LocalConnector};
 use metrics::exposition::{ExpositionFormat, MetricFamilies};
 use metrics::{NodeReport, ReportRequest};
@@ -92,7 +92,7 @@ pub fn open(config: &Config, credentials: &Credentials) -> Result<Option<HttpReq
     );
     let listeners = runtime.block_on(listeners)?;
     let (monitoring, reports) = Monitoring::new();
-    let (connection_requests, connections) = mpsc::channel(CONNECTIONS_MAX);
+    let (connection_requests, connections) = mpsc::channel(LISTENER_CONNECTIONS_MAX);
     let monitoring = Arc::new(monitoring);
     let router = Router::new()
         .route("/metrics", get(scrape))
@@ -126,7 +126,7 @@ pub struct Monitoring {
 
 impl Monitoring {
     fn new() -> (Self, mpsc::Receiver<ReportRequest>) {
-        let (report_requests, reports) = mpsc::channel(CONNECTIONS_MAX);
+        let (report_requests, reports) = mpsc::channel(LISTENER_CONNECTIONS_MAX);
         (Self { report_requests, node_status: OnceLock::new() }, reports)
     }
 

@@ -17,9 +17,11 @@ use tokio::task::unconstrained;
 use tokio_rustls::server::TlsStream;
 
 use super::direct::{self, RawSocket};
+use super::limits::has_reserved_descriptor;
 use super::net;
 use super::tls::acceptor::{HANDSHAKE_TIMEOUT, HandshakeJob};
 use super::tls::certificates::Credentials;
+use super::tls::socket::TlsSocket;
 use super::unix_socket::SocketFile;
 use crate::config::{TlsError, TlsSettings};
 use crate::ports::{Acceptor, Listeners, TlsActivation};
@@ -41,7 +43,12 @@ impl ClientNet {
     }
 
     fn wrap_tls(&self, stream: TcpStream, address: SocketAddr) -> ClientStream {
-        let state = TlsState::New(Box::new((stream, address, self.credentials.clone())));
+        // A busy handshake thread still holds sockets that no longer count toward `maxclients`.
+        let state = if has_reserved_descriptor(&stream) {
+            TlsState::Failed
+        } else {
+            TlsState::New(Box::new((stream, address, self.credentials.clone())))
+        };
         ClientStream::Tls(ClientTlsStream { state, buffered: 0 })
     }
 }
@@ -180,7 +187,7 @@ impl ClientStream {
             Self::Tls(stream) => match &stream.state {
                 TlsState::New(new) => Some(&new.0),
                 TlsState::Handshaking(_) | TlsState::Failed => None,
-                TlsState::Open(stream) => Some(stream.get_ref().0),
+                TlsState::Open(stream) => Some(stream.get_ref().0.tcp()),
             },
         }
     }
@@ -244,14 +251,14 @@ pub struct ClientTlsStream {
 
 enum TlsState {
     New(Box<(TcpStream, SocketAddr, Credentials)>),
-    Handshaking(oneshot::Receiver<io::Result<TlsStream<TcpStream>>>),
-    Open(Box<TlsStream<TcpStream>>),
+    Handshaking(oneshot::Receiver<io::Result<TlsStream<TlsSocket>>>),
+    Open(Box<TlsStream<TlsSocket>>),
     Failed,
 }
 
 impl ClientTlsStream {
     /// Drives the handshake, and returns the stream once it is complete.
-    fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TcpStream>>> {
+    fn ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TlsSocket>>> {
         if let TlsState::New(_) = &self.state
             && let TlsState::New(new) = std::mem::replace(&mut self.state, TlsState::Failed)
         {
@@ -274,7 +281,8 @@ impl ClientTlsStream {
             // of the TLS stream, so replace it with a duplicate that is registered with this
             // runtime.
             let socket = stream.get_mut().0;
-            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+            let duplicate = socket.tcp().as_fd().try_clone_to_owned()?;
+            *socket = TlsSocket::unlimited(TcpStream::from_std(duplicate.into())?);
             self.state = TlsState::Open(Box::new(stream));
         }
         Poll::Ready(match &mut self.state {
@@ -285,7 +293,7 @@ impl ClientTlsStream {
 
     /// Returns the stream, or `WouldBlock` during the handshake. This polls with a no-op waker, so
     /// the stream's task will not be woken when the handshake completes.
-    fn ready_now(&mut self) -> io::Result<&mut TlsStream<TcpStream>> {
+    fn ready_now(&mut self) -> io::Result<&mut TlsStream<TlsSocket>> {
         let context = &mut Context::from_waker(Waker::noop());
         // The task that runs the script may have exhausted tokio's cooperative budget, and it never
         // yields to reset the budget.
@@ -349,6 +357,6 @@ impl Drop for ClientTlsStream {
                 return;
             }
         }
-        let _ = socket.try_write(&records); // the client may have disconnected
+        let _ = socket.tcp().try_write(&records); // the client may have disconnected
     }
 }

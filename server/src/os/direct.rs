@@ -10,6 +10,8 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::server::TlsStream;
 
+use super::tls::socket::TlsSocket;
+
 /// A socket that is read and written with plain system calls.
 pub(super) struct RawSocket<'a>(pub(super) BorrowedFd<'a>);
 
@@ -47,10 +49,10 @@ pub(super) fn accept_unix(listener: &UnixListener) -> io::Result<UnixStream> {
 }
 
 /// Reads decrypted bytes. Returns 0 at the end of the stream.
-pub(super) fn read_tls(stream: &mut TlsStream<TcpStream>, buffer: &mut [u8]) -> io::Result<usize> {
+pub(super) fn read_tls(stream: &mut TlsStream<TlsSocket>, buffer: &mut [u8]) -> io::Result<usize> {
     let (socket, session) = stream.get_mut();
     if session.wants_read() {
-        session.read_tls(&mut RawSocket(socket.as_fd()))?;
+        session.read_tls(&mut RawSocket(socket.tcp().as_fd()))?;
         session.process_new_packets().map_err(io::Error::other)?;
     }
     match session.reader().read(buffer) {
@@ -60,10 +62,10 @@ pub(super) fn read_tls(stream: &mut TlsStream<TcpStream>, buffer: &mut [u8]) -> 
 }
 
 /// Sends all records that the TLS session has buffered.
-pub(super) fn flush_tls(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
+pub(super) fn flush_tls(stream: &mut TlsStream<TlsSocket>) -> io::Result<()> {
     let (socket, session) = stream.get_mut();
     while session.wants_write() {
-        session.write_tls(&mut RawSocket(socket.as_fd()))?;
+        session.write_tls(&mut RawSocket(socket.tcp().as_fd()))?;
     }
     Ok(())
 }

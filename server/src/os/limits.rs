@@ -1,26 +1,48 @@
 //! Resource limits of the process.
 
 use std::fs;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use steadfast_replication::ports::LISTENER_CONNECTIONS_MAX;
 
 use super::SystemProcess;
 use crate::config::Config;
 use crate::ports::Process;
 
-/// File descriptors reserved for the log, peers, snapshots and the runtime.
+/// File descriptors reserved for the log, snapshots, dialled peers, the runtime, and connections
+/// that are being closed.
 const FILES_RESERVED: u64 = 64;
-/// Additional file descriptors to request if possible. Each lagging member that reads the log opens
-/// the segments separately.
-const FILES_SPARE: u64 = 512;
+/// Additional file descriptors to request if possible. They allow `CONFIG SET` to raise
+/// `maxclients`, and each lagging member that reads the log opens the segments separately.
+const FILES_SPARE: u64 = 1 << 20;
+const LISTENER_CONNECTIONS_MIN: usize = 16;
 
-/// Raises the open file limit to accommodate `maxclients`, as far as the OS allows. Lowers
-/// `maxclients` if the limit is still too low. Otherwise idle clients could exhaust the descriptors
-/// that the log needs, which would stop the node.
+fn open_files_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Returns how many connections the peer port may have. The HTTP port may have as many.
+pub(crate) fn listener_connections_max() -> usize {
+    ((open_files_limit() / 16) as usize).clamp(LISTENER_CONNECTIONS_MIN, LISTENER_CONNECTIONS_MAX)
+}
+
+/// Returns whether a new socket has one of the last file descriptors. The OS always assigns the
+/// lowest free number, so closing such sockets keeps those descriptors available for the log.
+pub(super) fn has_reserved_descriptor(socket: &impl AsRawFd) -> bool {
+    u64::from(socket.as_raw_fd().unsigned_abs()) + FILES_RESERVED / 4 >= open_files_limit()
+}
+
+/// Raises the open file limit as far as the OS allows, and limits `maxclients` to the descriptors
+/// that the log and the other listeners leave. Otherwise idle connections could exhaust the
+/// descriptors that the log needs, which would stop the node.
 pub fn adjust_open_files_limit(config: &mut Config) {
-    let limit = raise_open_files_limit(config.maxclients as u64 + FILES_RESERVED + FILES_SPARE);
-    let max_clients = limit.saturating_sub(FILES_RESERVED).max(1);
+    let limit = raise_open_files_limit(config.maxclients as u64 + FILES_SPARE);
+    let listeners = u64::from(config.metrics_port > 0) + u64::from(!config.members.is_empty());
+    let reserved = FILES_RESERVED + listeners * listener_connections_max() as u64;
+    let max_clients = limit.saturating_sub(reserved).max(1);
+    config.maxclients_max = max_clients as usize;
     if max_clients < config.maxclients as u64 {
         tracing::warn!(
             "the open file limit is {limit}, so maxclients is {max_clients} instead of {}; raise \

@@ -42,6 +42,7 @@ pub use clock::SystemClock;
 pub use disk::{FileDisk, LOCK_FILE};
 pub use entropy::{fill_entropy, random_seed};
 pub use error::{DaemonError, DirectoryError, LoggingError};
+pub(crate) use limits::listener_connections_max;
 pub use limits::{adjust_open_files_limit, detect_memory_limit, raise_open_files_limit};
 pub use net::check_no_listener;
 pub(crate) use net::listen_tcp;

@@ -81,11 +81,11 @@ fn transaction_preserves_selected_database() {
     assert_eq!(replies[6], Reply::Nil);
 }
 
-/// Clients beyond the open file limit are rejected, so the log can still open new segments.
+/// All listeners together stay within the open file limit, so the log can still open new segments.
 #[test]
-fn clients_cannot_exhaust_file_descriptors() {
+fn connections_cannot_exhaust_file_descriptors() {
     let dir = TempDir::new();
-    let port = free_port();
+    let [port, http_port, peer_port] = [(); 3].map(|()| free_port());
     let (port_text, path) = (port.to_string(), dir.path().display().to_string());
     let mut child = Command::new("sh")
         .args([
@@ -96,6 +96,8 @@ fn clients_cannot_exhaust_file_descriptors() {
             "server",
         ])
         .args(["--port", &port_text, "--dir", &path, "--segment-bytes", "65536"])
+        .args(["--metrics-port", &http_port.to_string(), "--node-id", "1"])
+        .args(["--cluster", &format!("1=127.0.0.1:{peer_port}")])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .spawn()
@@ -104,9 +106,14 @@ fn clients_cannot_exhaust_file_descriptors() {
         let mut client = Client::connect(port).ok()?;
         (client.call(&["PING"]).ok()? == Reply::status("PONG")).then_some(client)
     });
+    assert!(client.call_error(&["CONFIG", "SET", "maxclients", "200"]).contains("try with 32"));
     let mut clients: Vec<Client> = (0..150).filter_map(|_| Client::connect(port).ok()).collect();
     let replies = clients.iter_mut().skip(100).filter_map(|client| client.call(&["PING"]).ok());
     assert!(replies.into_iter().any(|reply| matches!(reply, Reply::Error(_))));
+    for port in [http_port, peer_port] {
+        clients.extend((0..100).map(|_| Client::connect(port).expect("the node is listening")));
+    }
+    assert_eq!(crate::metrics::status_and_body(http_port, "/metrics").0, 200);
     let value = "x".repeat(20_000);
     for _ in 0..30 {
         assert_eq!(client.call(&["SET", "k", &value]).expect("the node is running"), Reply::Ok);

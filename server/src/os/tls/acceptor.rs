@@ -15,9 +15,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use tokio_rustls::server::TlsStream;
 
+use super::socket::TlsSocket;
 use crate::os::clock::SystemClock;
 
-/// Time limit for a handshake. The connection counts against `maxclients` during the handshake.
+/// Time limit for a handshake. The connection counts as unauthenticated during the handshake.
 pub(in crate::os) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const WARNINGS_PER_MINUTE: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ pub(in crate::os) struct HandshakeJob {
     pub(in crate::os) address: SocketAddr,
     pub(in crate::os) time_limit: Duration,
     /// Returns the result to the connection's task.
-    pub(in crate::os) result_sender: oneshot::Sender<io::Result<TlsStream<TcpStream>>>,
+    pub(in crate::os) result_sender: oneshot::Sender<io::Result<TlsStream<TlsSocket>>>,
 }
 
 impl HandshakeJob {
@@ -39,7 +40,9 @@ impl HandshakeJob {
         let handshake = async {
             // Move the socket to this thread's runtime, so that a client can connect while a script
             // blocks the event loop.
-            acceptor.accept(TcpStream::from_std(stream.into_std()?)?).await
+            acceptor
+                .accept(TlsSocket::for_handshake(TcpStream::from_std(stream.into_std()?)?))
+                .await
         };
         let result = tokio::select! {
             biased; // the order does not matter
@@ -65,6 +68,9 @@ fn describe_error(error: &io::Error) -> Option<String> {
     let text = match tls_error {
         None if error.kind() == io::ErrorKind::TimedOut => {
             "it did not finish the handshake in time"
+        }
+        None if error.kind() == io::ErrorKind::QuotaExceeded => {
+            "its handshake is larger than 16 KiB: use a shorter certificate chain"
         }
         None => return None,
         Some(Error::InvalidMessage(_)) => {

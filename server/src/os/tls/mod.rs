@@ -3,4 +3,5 @@
 pub(super) mod acceptor;
 pub(super) mod certificates;
 pub(super) mod peer;
+pub(super) mod socket;
 mod verifier;

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConnection, ServerConne
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificates::Credentials;
-use crate::os::net;
+use crate::os::{listener_connections_max, net};
 
 /// The TLS send buffer limit. It is small because the link's timeout applies to flushing the whole
 /// buffer.
@@ -116,6 +116,10 @@ struct PeerListener {
 }
 
 impl Listener for PeerListener {
+    fn connections_max(&self) -> usize {
+        listener_connections_max()
+    }
+
     fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
         Box::pin(async move {
             let (stream, address) = net::accept(&self.listener).await?;
