@@ -228,6 +228,14 @@ pub(crate) const NO_MEMORY_FOR_REQUEST: ReplyError = ReplyError::from_static(
     "OOM this node does not have enough free memory for the request; it was not applied. Split it \
      into smaller requests, or give the node more memory",
 );
+/// A partially received request has stalled while other clients were waiting for memory.
+pub(crate) const REQUEST_STALLED: ReplyError = ReplyError::from_static(
+    "OOM the request arrived too slowly while other clients needed its memory; it was not \
+     applied. Try again",
+);
+/// The node has no room for this connection.
+pub(crate) const TOO_MANY_CLIENTS: ReplyError =
+    ReplyError::from_static("ERR max number of clients reached");
 /// The reply to a read does not fit into the memory budget for clients.
 pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::from_static(
     "OOM this node does not have enough free memory for the reply; nothing was changed. Request \

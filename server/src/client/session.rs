@@ -274,6 +274,14 @@ pub struct Multi {
     pub failed: bool,
 }
 
+impl Multi {
+    /// Returns the memory that the transaction needs, including the copy that EXEC makes.
+    pub fn memory_bytes(&self) -> usize {
+        let planned = if self.local_bytes > 0 { self.calls.count() } else { 0 };
+        2 * self.calls.bytes() + self.local_bytes + planned * PLANNED_CALL_BYTES
+    }
+}
+
 impl Session {
     /// Creates the session of a new connection.
     pub fn new(id: u64, endpoints: Endpoints, authenticated: bool, created_ms: u64) -> Self {
@@ -367,10 +375,7 @@ impl Session {
         let more: usize = more_keys.iter().map(|key| key.len() + ARG_OVERHEAD_BYTES).sum();
         let watched =
             2 * (self.watched.bytes + more) + WATCH_BYTES * (self.watched.len() + more_keys.len());
-        let multi = self.multi.as_ref().map_or(0, |multi| {
-            let planned = if multi.local_bytes > 0 { multi.calls.count() } else { 0 };
-            2 * multi.calls.bytes() + multi.local_bytes + planned * PLANNED_CALL_BYTES
-        });
+        let multi = self.multi.as_ref().map_or(0, Multi::memory_bytes);
         let names = self.name.len() + self.library.len() + self.library_version.len();
         let prefixes = self.tracking.as_ref().map_or(0, |mode| mode.prefix_bytes);
         watched + multi + 4 * names + self.events.memory_bytes() + prefixes

@@ -103,6 +103,7 @@ impl EventLoop {
                 log_out(client);
             } else {
                 client.session.borrow_mut().authenticated = true;
+                client.account.record_login();
             }
         }
     }

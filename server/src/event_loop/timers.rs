@@ -75,6 +75,8 @@ impl EventLoop {
             replica.time_out_tick_waits(front, now);
         }
         self.backpressure.unpark(replica, front);
+        self.budget().check_uploads(waited, self.config().request_timeout() / 10);
+        self.budget().limit_unauthenticated();
         self.update_budget();
         self.expire_memory_waits(waited);
         self.replica.check_session(&self.front, now);
@@ -143,6 +145,7 @@ impl EventLoop {
             && !front.lifecycle.is_closing()
             && replica.status().leader_id() != 0;
         let is_busy = replica.has_pending_requests()
+            || self.budget().has_waiters()
             || !self.deferred_commands.is_empty()
             || front.clients.pause_mode().is_some()
             || self.rdb_saves.started_at().is_some();

@@ -22,6 +22,8 @@ use crate::stats::Counter;
 const CONNECTION_BYTES: usize = 2 << 10;
 /// The memory used by a TLS connection. It is higher because the TLS library has its own buffers.
 const TLS_CONNECTION_BYTES: usize = 16 << 10;
+/// How many reserved file descriptors displaced connections may use while they are closing.
+const CLOSING_MAX: usize = 8;
 
 /// Decides whether a new connection is accepted.
 pub(crate) struct Admission<'a> {
@@ -44,32 +46,45 @@ impl Admission<'_> {
     /// # Errors
     /// Returns the error reply to send before closing the connection.
     pub(crate) fn admit(self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
-        if self.is_closing || self.clients.count() + self.unregistered >= self.config.maxclients {
-            let full = ReplyError::from_static("ERR max number of clients reached");
-            return Err(if self.is_closing { errors::shutting_down() } else { full });
-        }
-        let bytes = if endpoints.is_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
-        if !self.clients.budget().can_accept_connection(bytes) {
-            return Err(errors::NO_MEMORY_FOR_CONNECTION);
+        if self.is_closing {
+            return Err(errors::shutting_down());
         }
         let is_refused = self.config.protected_mode && !endpoints.client.is_local() && self.is_open;
         // Until the ACL users are known, a password may be required.
         let open = self.loading.is_none() && self.is_open;
-        let rejection = is_refused.then(|| self.loading.unwrap_or(errors::PROTECTED));
+        let rejection = is_refused.then(|| self.loading.clone().unwrap_or(errors::PROTECTED));
         // A rejected TLS connection gets the error after the handshake, and counts as a client
         // until then. Otherwise an attacker could open an unlimited number of pending handshakes.
         if let Some(error) = rejection.as_ref().filter(|_| !endpoints.is_tls) {
             return Err(error.clone());
         }
+        let bytes = if endpoints.is_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
+        self.claim_connection(bytes)?;
+        // Even without a password, a TLS client may have to present a certificate.
+        let (must_log_in, ip) = (!open || endpoints.is_tls, endpoints.client.ip());
         let id = self.clients.allocate_id();
         let client = self.clients.create(Session::new(id, endpoints, open, self.wall_ms), bytes);
         client.session.borrow_mut().credential = Credential::anonymous(self.log_time);
+        if must_log_in {
+            client.account.await_login(ip);
+        }
         if let Some(error) = rejection {
             let mut replies = client.replies.borrow_mut();
             replies.reply(Protocol::Resp2, &Reply::Error(error));
             replies.close_after_replies();
         }
         Ok(client)
+    }
+
+    /// Checks that another connection fits, if necessary in place of unauthenticated ones.
+    fn claim_connection(&self, bytes: usize) -> Result<(), ReplyError> {
+        let (count, budget) = (self.clients.count() + self.unregistered, self.clients.budget());
+        let has_descriptor = count.saturating_sub(self.config.maxclients_max) < CLOSING_MAX;
+        if count >= self.config.maxclients && !(has_descriptor && budget.displace_unauthenticated())
+        {
+            return Err(errors::TOO_MANY_CLIENTS);
+        }
+        if budget.claim_connection(bytes) { Ok(()) } else { Err(errors::NO_MEMORY_FOR_CONNECTION) }
     }
 
     /// Whether a result of [`Self::admit`] counts as a rejected connection.
@@ -117,6 +132,9 @@ impl Frontend {
             Counter::OutputLimitDisconnections,
             u64::from(client.replies.borrow().is_over_output_limit()),
         );
+        self.stats
+            .counters
+            .add(Counter::ConnectionsRejected, u64::from(client.account.is_displaced()));
         if client.replies.borrow().is_evicted() {
             self.stats.counters.add(Counter::EvictedClients, 1);
             let (address, limit) =

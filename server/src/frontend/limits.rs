@@ -65,7 +65,12 @@ impl Frontend {
                 !session.no_evict && !is_abandoned && !self.lifecycle.is_importer(client.id);
             (bytes, is_evictable, Rc::clone(client))
         };
-        let all = self.clients.iter().map(measure).collect();
+        let all = self
+            .clients
+            .iter()
+            .filter(|it| !it.account.is_unauthenticated())
+            .map(measure)
+            .collect();
         for client in select_for_eviction(all, limit) {
             self.stats.counters.add(Counter::EvictedClients, 1);
             let description = self.describe_client(machine, &client.session.borrow());

@@ -110,6 +110,23 @@ impl Decoder {
         self.resume.map_or(0, |_| self.needed.saturating_sub(filled))
     }
 
+    /// Estimates the size of the incomplete command, given that the buffer holds `filled` bytes.
+    /// Assumes that the remaining arguments are as large as the known ones.
+    pub(crate) fn expected_bytes(&self, filled: usize) -> usize {
+        let (known, done) = (filled + self.missing_bytes(filled), self.args.len());
+        self.resume
+            .map_or(known, |resume| known.saturating_mul(done + resume.remaining) / (done + 1))
+    }
+
+    /// Frees all memory that the incomplete command, if there is one, does not need.
+    pub(crate) fn shrink(&mut self) {
+        if self.resume.is_none() {
+            self.args.clear();
+        }
+        self.args.shrink_to_fit();
+        self.unquoted = Vec::new();
+    }
+
     /// Releases the extra capacity that a huge command left behind. Call this between commands.
     pub(crate) fn trim(&mut self) {
         self.args.clear();

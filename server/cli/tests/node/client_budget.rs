@@ -136,24 +136,63 @@ fn clients_wait_for_memory() {
     assert_eq!(evicted_clients(&node), "0");
 }
 
-/// A client that stalls in the middle of a large request is disconnected when another client is
-/// waiting for its memory.
+/// Sends the first `sent` bytes of an argument of `announced` bytes, and waits until the node has
+/// read them.
+fn begin_upload(node: &Node, announced: usize, sent: usize) -> Client {
+    let received = || node.info("total_net_input_bytes")?.parse::<usize>().ok();
+    let (mut client, before) = (node.client(), received().expect("INFO has the field"));
+    let start = format!("*2\r\n$6\r\nEXISTS\r\n${announced}\r\n{}", "s".repeat(sent));
+    client.send_raw(start.as_bytes()).expect("send request");
+    wait_for("the upload has begun", || (received()? > before + sent).then_some(()));
+    client
+}
+
+fn finish_upload(client: &mut Client, missing: usize) -> String {
+    client.send_raw(format!("{}\r\n", "s".repeat(missing)).as_bytes()).expect("send request");
+    next_reply(client)
+}
+
+/// A stalled request is rejected when another client is waiting for its memory.
 #[test]
-fn a_stuck_upload_is_disconnected() {
+fn a_stalled_upload_gives_up_its_memory() {
     let dir = TempDir::new();
-    let node = start(&dir, &["--request-timeout", "2s"]);
-    let (mut stuck, mut other) = (node.client(), node.client());
-    stuck
-        .send_raw(
-            format!("*2\r\n$4\r\nECHO\r\n${}\r\n{}", 12 * MIB, "s".repeat(8 * MIB)).as_bytes(),
-        )
-        .expect("send request");
-    wait_for("the upload has begun", || {
-        let read: usize = node.info("total_net_input_bytes")?.parse().ok()?;
-        (read > 8 * MIB).then_some(())
-    });
-    assert_eq!(query(&mut other, &format!("EXISTS {}", "k".repeat(6 * MIB))), "0");
-    assert!(stuck.receive().is_err());
+    let node = start(&dir, &["--request-timeout", "5s"]);
+    let mut stalled = begin_upload(&node, 12 * MIB, 11 * MIB);
+    assert_eq!(query(&mut node.client(), &format!("EXISTS {}", "k".repeat(11 * MIB))), "0");
+    assert!(finish_upload(&mut stalled, MIB).starts_with("-OOM the request arrived too slowly"));
+    assert_eq!(query(&mut stalled, "EXISTS k"), "0");
+}
+
+#[test]
+fn a_stalled_transaction_gives_up_its_memory() {
+    let dir = TempDir::new();
+    let node = start(&dir, &["--request-timeout", "5s"]);
+    let (mut stalled, text) = (node.client(), "t".repeat(9 * MIB));
+    assert_eq!(query(&mut stalled, "MULTI"), "OK");
+    for _ in 0..9 {
+        assert_eq!(query(&mut stalled, &format!("SET k {}", &text[..MIB])), "QUEUED");
+    }
+    assert_eq!(query(&mut node.client(), &format!("EXISTS {text}")), "0");
+    assert_eq!(query(&mut stalled, "SET k v"), "QUEUED");
+    assert!(query(&mut stalled, "EXEC").starts_with("-EXECABORT"));
+    assert_eq!(query(&mut stalled, "EXISTS k"), "0");
+}
+
+/// Data that has not arrived neither delays other clients nor evicts keys. The slow requests still
+/// succeed.
+#[test]
+fn announced_data_takes_no_memory() {
+    let dir = TempDir::new();
+    let node = start(&dir, &["--request-timeout", "60m", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = node.client();
+    fill(&mut client);
+    let sizes = [3, 3, 3, 3, 7].map(|size| size * MIB);
+    let mut uploads = sizes.map(|size| begin_upload(&node, size, 100_000));
+    assert_eq!(query(&mut client, &format!("SET 0 {}", "v".repeat(MIB))), "OK");
+    assert_eq!(query(&mut client, "DBSIZE"), "20");
+    for (upload, size) in uploads.iter_mut().zip(sizes) {
+        assert_eq!(finish_upload(upload, size - 100_000), "0");
+    }
 }
 
 /// The client-side caching table invalidates keys to stay within the budget.

@@ -40,12 +40,12 @@ fn unauthenticated_output_buffer_is_small() {
     let id = last.and_then(|line| line.split(' ').next()).expect("the client is listed").to_owned();
     unauthenticated.set_nonblocking(true);
     let requests = b"PING\r\n".repeat(1000);
-    wait_for("the node stops running the client's commands", || {
+    let unsent = wait_for("the node stops running the client's commands", || {
         while unauthenticated.send_raw(&requests).is_ok() {}
         // Complete commands stay in the input buffer only when the output limit is reached.
-        (client_list_field(&mut admin, &id, "qbuf")? > 100).then_some(())
+        (client_list_field(&mut admin, &id, "qbuf")? > 0).then_some(())?;
+        client_list_field(&mut admin, &id, "obl").filter(|unsent| *unsent >= 1024)
     });
-    let unsent = client_list_field(&mut admin, &id, "obl").expect("the client is listed");
     assert!((1024..2048).contains(&unsent), "{unsent}");
 }
 

@@ -67,5 +67,6 @@ mod tls;
 mod tls_clients;
 mod tool_replies;
 mod tracking;
+mod unauthenticated;
 mod unix_socket;
 mod wait_and_save;

@@ -281,10 +281,10 @@ fn certificates_are_renewed() {
     );
 }
 
-/// A client that never starts the handshake occupies a client slot, but does not delay other
-/// clients.
+/// A client that never starts the handshake occupies a client slot only until another client
+/// needs it.
 #[test]
-fn pending_handshakes_count_against_maxclients() {
+fn pending_handshakes_do_not_keep_clients_out() {
     let authority = authority();
     let identity = Identity::new(HOST, &authority, &authority);
     let node = TlsNode::start(&[&identity.flags()[..], &["--maxclients", "3"]].concat());
@@ -300,9 +300,13 @@ fn pending_handshakes_count_against_maxclients() {
             .contains(connected)
             .then_some(())
     });
+    let _admitted = [(); 2].map(|()| {
+        let mut client = TlsClient::connect(node.port, &options).expect("a handshake is displaced");
+        client.call("PING").expect("the connection is open");
+        client
+    });
     assert!(TlsClient::connect(node.port, &options).is_err(), "maxclients is reached");
     drop(idle);
-    node.client(&options);
 }
 
 /// Discovery commands return TLS ports to TLS clients. Without a plaintext port, the Sentinel port

@@ -1,15 +1,19 @@
 //! Per-client accounting against the memory budget.
 
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
-use super::Budget;
+use super::uploads::UploadProgress;
+use super::{Budget, InputClass, Pool};
+use crate::client::READ_BYTES;
 
 /// An allocation that a client is waiting for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MemoryRequest {
     /// Grow the input by `extra` bytes, to a size of `total` bytes.
-    Input { total: usize, extra: usize },
+    Input { total: usize, extra: usize, class: InputClass },
     /// The reply to a read needs this many more bytes.
     Output(usize),
 }
@@ -45,6 +49,12 @@ pub(crate) enum MemoryDecision {
 pub(crate) struct Account {
     budget: Rc<Budget>,
     id: u64,
+    pool: Cell<Pool>,
+    /// The address under which an unauthenticated client is listed.
+    ip: Cell<Option<IpAddr>>,
+    is_displaced: Cell<bool>,
+    upload: Cell<Option<UploadProgress>>,
+    transaction: Cell<Option<UploadProgress>>,
     connection: Cell<usize>,
     /// The query buffer, the parsed arguments, and the copy of the request that goes into the log.
     input: Cell<usize>,
@@ -79,6 +89,11 @@ impl Account {
         let account = Self {
             budget: Rc::clone(budget),
             id,
+            pool: Cell::new(Pool::Budget),
+            ip: Cell::new(None),
+            is_displaced: Cell::new(false),
+            upload: Cell::new(None),
+            transaction: Cell::new(None),
             connection: Cell::new(0),
             input: Cell::new(0),
             output: Cell::new(0),
@@ -90,7 +105,7 @@ impl Account {
             has_sent: Cell::new(false),
             has_backlog: Cell::new(false),
         };
-        budget.recharge(&account.connection, connection_bytes);
+        account.recharge(&account.connection, connection_bytes);
         budget.connection_bytes.set(budget.connection_bytes.get() + connection_bytes);
         account
     }
@@ -100,8 +115,44 @@ impl Account {
         &self.budget
     }
 
+    /// Charges a new client at `ip` to the allowance for unauthenticated connections.
+    pub(crate) fn await_login(&self, ip: Option<IpAddr>) {
+        self.ip.set(ip);
+        self.budget.unauthenticated.insert(ip, self.id);
+        self.move_charges(Pool::Unauthenticated);
+    }
+
+    /// Charges the client to the budget from now on, even if it logs out again.
+    #[cold]
+    pub(crate) fn record_login(&self) {
+        self.budget.unauthenticated.remove(self.ip.get(), self.id);
+        self.move_charges(Pool::Budget);
+    }
+
+    /// Returns true if the client has never logged in.
+    #[inline]
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        self.pool.get() == Pool::Unauthenticated
+    }
+
+    /// Returns true if the connection must close because too many have not logged in.
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.is_displaced.get()
+    }
+
+    /// Releases the charges of an unauthenticated connection that is about to close.
+    pub(super) fn displace(&self) {
+        self.is_displaced.set(true);
+        self.release_all();
+    }
+
     /// Releases all charges when the connection closes.
     pub(crate) fn close(&self) {
+        self.release_all();
+        self.budget.clients.borrow_mut().remove(&self.id);
+    }
+
+    fn release_all(&self) {
         let budget = &self.budget;
         self.release_input(0);
         let others = budget.connection_bytes.get().checked_sub(self.connection.get());
@@ -109,9 +160,9 @@ impl Account {
             .connection_bytes
             .set(others.expect("the cost of each open connection is part of the total"));
         for part in [&self.connection, &self.output, &self.session, &self.granted] {
-            budget.recharge(part, 0);
+            self.recharge(part, 0);
         }
-        budget.clients.borrow_mut().remove(&self.id);
+        budget.unauthenticated.remove(self.ip.get(), self.id);
     }
 
     /// Returns the bytes charged for input.
@@ -122,12 +173,12 @@ impl Account {
 
     /// Raises the input charge to `total` if that is possible without waiting. Returns true on
     /// success.
-    pub(crate) fn try_reserve_input(&self, total: usize) -> bool {
+    pub(crate) fn try_reserve_input(&self, total: usize, class: InputClass) -> bool {
         let extra = total.saturating_sub(self.input());
-        let is_next = self.budget.waiters.borrow().is_empty();
+        let is_next = !self.budget.has_waiters();
         let is_allowed = extra == 0
             || self.decision.get() == Some(MemoryDecision::Granted) && self.fits_read(extra)
-            || self.budget.allows(self.id, MemoryRequest::Input { total, extra }, is_next);
+            || self.budget.allows(self.id, MemoryRequest::Input { total, extra, class }, is_next);
         if is_allowed {
             self.charge_input(total);
             self.decision.set(self.decision.get().filter(|_| extra == 0));
@@ -136,18 +187,18 @@ impl Account {
     }
 
     /// Raises the input charge to `total`, or queues the client until the memory is available.
-    pub(crate) fn reserve_input(&self, total: usize) -> MemoryDecision {
-        if self.try_reserve_input(total) {
+    pub(crate) fn reserve_input(&self, total: usize, class: InputClass) -> MemoryDecision {
+        if self.try_reserve_input(total, class) {
             return MemoryDecision::Granted;
         }
-        self.wait(MemoryRequest::Input { total, extra: total - self.input() })
+        self.wait(MemoryRequest::Input { total, extra: total - self.input(), class })
     }
 
     /// Raises the input charge to `total` unconditionally. Use this for memory that is already
     /// allocated.
     pub(crate) fn charge_input(&self, total: usize) {
         let total = total.max(self.input());
-        self.budget.recharge(&self.input, total);
+        self.recharge(&self.input, total);
         if self.is_uploader() {
             self.budget.uploader.set(Some((self.id, total)));
         }
@@ -155,16 +206,57 @@ impl Account {
 
     /// Lowers the input charge to `total` after a request has been consumed.
     pub(crate) fn release_input(&self, total: usize) {
-        self.budget.recharge(&self.input, total);
+        self.upload.set(None);
+        self.recharge(&self.input, total);
         if self.is_uploader() {
             self.budget.uploader.set(None);
         }
     }
 
+    /// Lowers the input charge to the `held` bytes, because the socket is empty after `received`
+    /// bytes of a request. Returns false if the request has stalled and must give up its buffer.
+    pub(crate) fn pause_upload(&self, received: usize, held: usize) -> bool {
+        let budget = &self.budget;
+        self.recharge(&self.input, held);
+        if self.is_uploader() {
+            let stays_uploader = !budget.is_half_free() || held > budget.limit() / 8;
+            budget.uploader.set(stays_uploader.then_some((self.id, held)));
+        }
+        let progress = self.or_new(self.upload.get()).paused(received, budget.clock.get());
+        self.upload.set(Some(progress));
+        !progress.is_expired()
+    }
+
+    /// Records that the connection tries to read more of a request.
+    pub(crate) fn resume_upload(&self) {
+        self.upload.set(Some(self.or_new(self.upload.get()).resumed(self.budget.clock.get())));
+    }
+
+    /// Records the size of the open transaction, or `None` if none is waiting for the client.
+    pub(super) fn sample_transaction(&self, bytes: Option<usize>) {
+        let (progress, now) = (self.or_new(self.transaction.get()), self.budget.clock.get());
+        self.transaction.set(bytes.map(|bytes| progress.resumed(now).paused(bytes, now)));
+    }
+
+    /// Returns how long the open transaction, or else the partially received request, has waited
+    /// for the client without progress. Returns `None` if it began within the full stall timeout.
+    pub(super) fn stall(&self) -> Option<Duration> {
+        let started_at = self.transaction.get().or_else(|| self.upload.get())?.started_at();
+        if self.budget.clock.get() < started_at + self.budget.stall_timeout.get() {
+            return None;
+        }
+        let transaction = self.transaction.get().map(UploadProgress::sampled_stall);
+        transaction.or_else(|| self.upload.get()?.stall(self.budget.clock.get()))
+    }
+
+    pub(super) fn expire_upload(&self) {
+        self.upload.set(self.upload.get().map(UploadProgress::expired));
+    }
+
     /// Sets the charge for output.
     #[inline]
     pub(crate) fn set_output(&self, bytes: usize) {
-        self.budget.recharge(&self.output, bytes);
+        self.recharge(&self.output, bytes);
     }
 
     /// Returns true if a read reply may allocate `extra` more bytes without waiting.
@@ -175,7 +267,7 @@ impl Account {
     /// Returns true if there is space for an allocation of `extra` bytes that cannot wait. To make
     /// space, this may disconnect clients that have more output than this one.
     pub(crate) fn claim(&self, extra: usize) -> bool {
-        self.budget.try_reclaim(extra, self.output() + extra)
+        self.try_reclaim(extra, self.output() + extra)
     }
 
     /// Returns true if a client with a backlog of push messages may allocate `extra` more bytes of
@@ -187,9 +279,12 @@ impl Account {
 
     /// Sets the session charge to `bytes`. Returns false if the increase does not fit.
     pub(crate) fn set_session(&self, bytes: usize) -> bool {
+        if bytes < self.session.get() {
+            self.transaction.set(None);
+        }
         let fits = self.fits_session(bytes);
         if fits {
-            self.budget.recharge(&self.session, bytes);
+            self.recharge(&self.session, bytes);
         }
         fits
     }
@@ -198,7 +293,7 @@ impl Account {
     /// clients with large output buffers.
     pub(crate) fn fits_session(&self, bytes: usize) -> bool {
         let extra = bytes.saturating_sub(self.session.get());
-        extra == 0 || bytes <= self.budget.usable() && self.budget.try_reclaim(extra, extra)
+        extra == 0 || bytes <= self.budget.usable() && self.try_reclaim(extra, extra)
     }
 
     /// Adds the client to the wait queue, unless its previous memory request was refused.
@@ -210,8 +305,10 @@ impl Account {
         if !self.is_queued.replace(true) {
             self.has_sent.set(false);
             let mut waiters = self.budget.waiters.borrow_mut();
-            // The other waiters cannot proceed until the uploader finishes.
-            if self.is_uploader() {
+            // The other waiters cannot proceed until the uploader finishes, and may need the
+            // buffers of other partially received requests.
+            let is_upload = matches!(need, MemoryRequest::Input { .. });
+            if self.is_uploader() || is_upload && self.input() > 2 * READ_BYTES {
                 waiters.push_front(self.id);
             } else {
                 waiters.push_back(self.id);
@@ -232,7 +329,7 @@ impl Account {
     pub(crate) fn begin_poll(&self) {
         self.need.set(None);
         if self.granted.get() > 0 {
-            self.budget.recharge(&self.granted, 0);
+            self.recharge(&self.granted, 0);
         }
     }
 
@@ -282,7 +379,7 @@ impl Account {
 
     pub(super) fn decide(&self, decision: MemoryDecision) {
         let need = self.need.take().filter(|_| decision == MemoryDecision::Granted);
-        self.budget.recharge(&self.granted, need.map_or(0, MemoryRequest::extra));
+        self.recharge(&self.granted, need.map_or(0, MemoryRequest::extra));
         self.decision.set(Some(decision));
     }
 
@@ -290,7 +387,29 @@ impl Account {
         self.is_queued.set(false);
     }
 
-    fn is_uploader(&self) -> bool {
+    fn or_new(&self, progress: Option<UploadProgress>) -> UploadProgress {
+        progress.unwrap_or_else(|| UploadProgress::new(self.budget.clock.get()))
+    }
+
+    fn try_reclaim(&self, extra: usize, size: usize) -> bool {
+        match self.pool.get() {
+            Pool::Budget => self.budget.try_reclaim(extra, size),
+            Pool::Unauthenticated => size <= self.budget.unauthenticated_bytes_max(),
+        }
+    }
+
+    #[inline]
+    fn recharge(&self, part: &Cell<usize>, bytes: usize) {
+        self.budget.recharge(self.pool.get(), part, bytes);
+    }
+
+    fn move_charges(&self, pool: Pool) {
+        let (from, to) = (self.budget.pool(self.pool.replace(pool)), self.budget.pool(pool));
+        from.set(from.get() - self.charged());
+        to.set(to.get() + self.charged());
+    }
+
+    pub(super) fn is_uploader(&self) -> bool {
         self.budget.uploader.get().is_some_and(|(id, _)| id == self.id)
     }
 }

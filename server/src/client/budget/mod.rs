@@ -8,6 +8,8 @@
 //! output is closed instead. The budget never changes the outcome of a logged write.
 
 mod account;
+mod unauthenticated;
+mod uploads;
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -16,6 +18,9 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 pub(crate) use account::{Account, MemoryDecision, MemoryRequest};
+pub(crate) use uploads::InputClass;
+
+use unauthenticated::UnauthenticatedClients;
 
 use super::Client;
 
@@ -27,6 +32,13 @@ const SKIPPED_MAX: usize = 16;
 const HEADROOM_DIVISOR: usize = 16;
 /// The guaranteed share of a node whose memory is not limited.
 const UNLIMITED_BYTES: usize = usize::MAX / 4;
+
+/// The total to which a charge is added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pool {
+    Budget,
+    Unauthenticated,
+}
 
 /// The memory budget of all clients of a node.
 #[derive(Debug, Default)]
@@ -41,7 +53,9 @@ pub(crate) struct Budget {
     limit: Cell<usize>,
     /// The limit for allocations that can wait.
     usable: Cell<usize>,
-    used: Cell<usize>,
+    /// The sum of the charges in each [`Pool`].
+    used: [Cell<usize>; 2],
+    unauthenticated: UnauthenticatedClients,
     /// The parts of `used` that are not charged to a specific client.
     queue_bytes: Cell<usize>,
     tracking_bytes: Cell<usize>,
@@ -56,6 +70,13 @@ pub(crate) struct Budget {
     waiters: RefCell<VecDeque<u64>>,
     /// Time since a waiting client last got memory.
     waited: Cell<Duration>,
+    /// The time by which stalled requests are measured.
+    clock: Cell<Duration>,
+    stall_timeout: Cell<Duration>,
+    /// How often the stall timeout has been halved, and when a stalled request last expired.
+    last_expiry: Cell<(u32, Duration)>,
+    /// If `usable` is below this size, partially received requests are waiting for each other.
+    deadlock_bytes: Cell<usize>,
 }
 
 impl Budget {
@@ -90,7 +111,9 @@ impl Budget {
     pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
         let waiters = self.waiters.borrow();
         let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
-        let total = needs.map(|(_, need)| need.total()).find(|total| *total > self.usable())?;
+        let totals = needs.map(|(_, need)| need.total());
+        let total =
+            totals.chain([self.deadlock_bytes.get()]).find(|total| *total > self.usable())?;
         // The margin ensures that `shrink_data` takes effect, and absorbs writes that arrive in the
         // meantime.
         Some((total - self.usable() + self.guaranteed / 2) as u64)
@@ -99,7 +122,7 @@ impl Budget {
     /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
     /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
-        (self.used.get() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
+        (self.used() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
     }
 
     /// Returns the maximum size of one request or read reply without evicting keys.
@@ -110,7 +133,7 @@ impl Budget {
 
     /// Returns the bytes that are not yet charged.
     pub(crate) fn available(&self) -> usize {
-        self.limit().saturating_sub(self.used.get())
+        self.limit().saturating_sub(self.used())
     }
 
     /// Returns how many bytes a read or node-local command may allocate temporarily. The command
@@ -131,20 +154,31 @@ impl Budget {
     /// buffers.
     #[inline]
     pub(crate) fn is_half_free(&self) -> bool {
-        self.used.get() <= self.limit() / 2
+        self.used() <= self.limit() / 2
     }
 
     /// Returns true if the budget is used up, except for the headroom reserved for allocations that
     /// cannot wait.
     #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.used.get() > self.usable()
+        self.used() > self.usable()
     }
 
     /// Returns true if there is space for another connection with a fixed cost of `bytes`. The
-    /// fixed costs of all connections may use at most half of the budget.
-    pub(crate) fn can_accept_connection(&self, bytes: usize) -> bool {
-        self.connection_bytes.get() + bytes <= self.limit() / 2
+    /// fixed costs of all connections may use at most half of the budget. To make space, this may
+    /// close unauthenticated connections.
+    pub(crate) fn claim_connection(&self, bytes: usize) -> bool {
+        while self.connection_bytes.get() + bytes > self.limit() / 2 {
+            if !self.displace_unauthenticated() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns true if a client is queued for memory.
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.waiters.borrow().is_empty()
     }
 
     /// Registers a client so that it can be woken or disconnected.
@@ -155,12 +189,12 @@ impl Budget {
     /// Sets the charge for in-flight proposals.
     #[inline]
     pub(crate) fn set_queue_bytes(&self, bytes: usize) {
-        self.recharge(&self.queue_bytes, bytes);
+        self.recharge(Pool::Budget, &self.queue_bytes, bytes);
     }
 
     /// Sets the charge for the tracking table.
     pub(crate) fn set_tracking_bytes(&self, bytes: usize) {
-        self.recharge(&self.tracking_bytes, bytes);
+        self.recharge(Pool::Budget, &self.tracking_bytes, bytes);
     }
 
     /// Records that the data set uses `bytes`. If it has grown into memory that clients borrowed,
@@ -169,7 +203,7 @@ impl Budget {
     pub(crate) fn grow_data(&self, bytes: u64) {
         if bytes as usize > self.data_peak.get() {
             self.set_data_peak(bytes as usize);
-            let excess = (self.used.get() - self.queue_bytes.get()).saturating_sub(self.limit());
+            let excess = (self.used() - self.queue_bytes.get()).saturating_sub(self.limit());
             if excess > 0 {
                 evict(self.largest(|client| client.account.total()), excess);
             }
@@ -190,8 +224,13 @@ impl Budget {
     /// Gives free memory to waiting clients, oldest first, and wakes them.
     #[inline]
     pub(crate) fn serve_waiters(&self) {
+        self.serve_waiters_skipping(SKIPPED_MAX);
+    }
+
+    #[inline]
+    fn serve_waiters_skipping(&self, skipped_max: usize) {
         let mut skipped = 0;
-        while skipped < SKIPPED_MAX {
+        while skipped < skipped_max {
             let Some(id) = self.waiters.borrow().get(skipped).copied() else { return };
             if let Some((client, need)) = self.waiter(id) {
                 if !self.allows(id, need, true) {
@@ -226,8 +265,7 @@ impl Budget {
         if waited < timeout || waited.is_zero() {
             return;
         }
-        let waiters: Vec<_> =
-            self.waiters.borrow().iter().filter_map(|id| self.waiter(*id)).collect();
+        let waiters = self.waiting_clients();
         let (backlogged, waiters): (Vec<_>, Vec<_>) =
             waiters.into_iter().partition(|(client, _)| client.replies.borrow().unsent() > 0);
         for (client, _) in backlogged.iter().filter(|(client, _)| !client.account.take_has_sent()) {
@@ -242,8 +280,7 @@ impl Budget {
         let evictable: usize = largest_users.iter().map(|(bytes, _)| bytes).sum();
         let mut missing = 0;
         for (client, need) in waiters {
-            let with_this =
-                missing + (self.used.get() + need.extra()).saturating_sub(self.usable());
+            let with_this = missing + (self.used() + need.extra()).saturating_sub(self.usable());
             if with_this == 0 {
                 decide(&client, MemoryDecision::Granted);
             } else if with_this <= evictable {
@@ -262,20 +299,26 @@ impl Budget {
         let clients = self.clients.borrow();
         let charged: usize =
             clients.values().filter_map(Weak::upgrade).map(|client| client.account.charged()).sum();
-        self.used.get() == charged + self.queue_bytes.get() + self.tracking_bytes.get()
+        self.used() + self.unauthenticated_bytes()
+            == charged + self.queue_bytes.get() + self.tracking_bytes.get()
     }
 
     /// Returns true if a request that can wait may be granted now. `is_next` is true if no other
     /// client is queued ahead of it.
     fn allows(&self, id: u64, need: MemoryRequest, is_next: bool) -> bool {
-        let used = self.used.get() + need.extra();
+        let used = self.used() + need.extra();
         if used > self.usable() {
             return false;
         }
-        let MemoryRequest::Input { total, .. } = need else { return true };
+        let MemoryRequest::Input { total, class, .. } = need else { return true };
+        let shared = match class {
+            InputClass::Small => self.limit() / 4 * 3,
+            InputClass::Ordinary => self.limit() / 2,
+            InputClass::Oversized => 0,
+        };
         match self.uploader.get() {
-            Some((uploader, bytes)) => uploader == id || used - bytes <= self.limit() / 2,
-            None if used <= self.limit() / 2 => true,
+            Some((uploader, bytes)) => uploader == id || used - bytes <= shared,
+            None if used <= shared => true,
             None if is_next => {
                 self.uploader.set(Some((id, total - need.extra())));
                 true
@@ -284,16 +327,19 @@ impl Budget {
         }
     }
 
-    /// Returns true if there is space for `extra` more bytes. If necessary, first disconnects
-    /// clients whose output is larger than `size`.
+    /// Returns true if there is space for `extra` more bytes. If necessary, first rejects stalled
+    /// requests, or disconnects clients whose output is larger than `size`.
     fn try_reclaim(&self, extra: usize, size: usize) -> bool {
-        let missing = (self.used.get() + extra).saturating_sub(self.limit());
+        let missing = (self.used() + extra).saturating_sub(self.limit());
         if missing > 0 {
+            if self.reclaim_stalled(missing) {
+                return true;
+            }
             let larger =
                 |client: &Client| Some(client.account.output()).filter(|bytes| *bytes > size);
             evict(self.largest(|client| larger(client).unwrap_or(0)), missing);
         }
-        self.used.get() + extra <= self.limit()
+        self.used() + extra <= self.limit()
     }
 
     /// Returns true if a client may allocate `extra` more bytes when it has a message backlog and
@@ -310,7 +356,7 @@ impl Budget {
                 .sum()
         };
         let missing = |total: usize| (total + extra).saturating_sub(self.limit() / 2);
-        if missing(self.used.get()) == 0 {
+        if missing(self.used()) == 0 {
             return true;
         }
         let larger =
@@ -325,6 +371,7 @@ impl Budget {
         let sized =
             clients.values().filter_map(Weak::upgrade).map(|client| (size(&client), client));
         let mut all: Vec<_> = sized
+            .filter(|(_, client)| !client.account.is_unauthenticated())
             .filter(|(bytes, client)| *bytes >= EVICTABLE_BYTES_MIN && client.is_evictable())
             .collect();
         all.sort_by_key(|(bytes, _)| Reverse(*bytes));
@@ -342,6 +389,10 @@ impl Budget {
         Some((client, need))
     }
 
+    fn waiting_clients(&self) -> Vec<(Rc<Client>, MemoryRequest)> {
+        self.waiters.borrow().iter().filter_map(|id| self.waiter(*id)).collect()
+    }
+
     fn dequeue(&self, position: usize) {
         let id = self.waiters.borrow_mut().remove(position);
         if let Some(client) = id.and_then(|id| self.client(id)) {
@@ -355,11 +406,22 @@ impl Budget {
         self.usable.set(self.limit() - self.guaranteed / HEADROOM_DIVISOR);
     }
 
-    /// Sets one part of `used` to a new size.
     #[inline]
-    fn recharge(&self, part: &Cell<usize>, bytes: usize) {
-        debug_assert!(part.get() <= self.used.get(), "each charge is part of the used memory");
-        self.used.set(self.used.get() - part.replace(bytes) + bytes);
+    fn pool(&self, pool: Pool) -> &Cell<usize> {
+        &self.used[pool as usize]
+    }
+
+    #[inline]
+    fn used(&self) -> usize {
+        self.pool(Pool::Budget).get()
+    }
+
+    /// Sets one charge in `pool` to a new size.
+    #[inline]
+    fn recharge(&self, pool: Pool, part: &Cell<usize>, bytes: usize) {
+        let used = self.pool(pool);
+        debug_assert!(part.get() <= used.get(), "each charge is part of the used memory");
+        used.set(used.get() - part.replace(bytes) + bytes);
     }
 }
 

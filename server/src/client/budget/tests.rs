@@ -31,7 +31,7 @@ fn budget<const N: usize>(data_capacity: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
 /// Reserves input memory the way a connection's task does.
 fn reserve(client: &Client, total: usize) -> MemoryDecision {
     client.account.begin_poll();
-    let decision = client.account.reserve_input(total);
+    let decision = client.account.reserve_input(total, InputClass::Ordinary);
     client.account.end_poll();
     decision
 }
@@ -115,4 +115,46 @@ fn write_reply_evicts_client_with_larger_output() {
     assert!(is_evicted(&slow) && !is_evicted(&writer));
     reply(&writer, 12 * MIB);
     assert!(is_evicted(&writer) && writer.replies.borrow().output_bytes() == 0);
+}
+
+#[test]
+fn trickling_upload_expires_only_if_a_client_waits() {
+    for (step, has_waiter, survives) in [(1, false, true), (1, true, false), (MIB / 4, true, true)]
+    {
+        let (budget, [uploader, waiter]) = budget(0);
+        uploader.account.pause_upload(4 * MIB, 7 * MIB);
+        if has_waiter {
+            assert_eq!(reserve(&waiter, 10 * MIB), MemoryDecision::Wait);
+        }
+        let has_survived = (1..8).all(|round| {
+            budget.check_uploads(TIMEOUT / 2, TIMEOUT);
+            uploader.account.resume_upload();
+            uploader.account.pause_upload(4 * MIB + round * step, 7 * MIB)
+        });
+        assert_eq!(has_survived, survives, "steps of {step} bytes");
+    }
+}
+
+#[test]
+fn address_with_most_unauthenticated_connections_loses_its_oldest() {
+    let (budget, clients) = budget::<3>(0);
+    for (client, host) in clients.iter().zip([1, 2, 2]) {
+        client.account.await_login(Some([10, 0, 0, host].into()));
+        client.account.charge_input(1000);
+    }
+    assert_eq!(budget.available(), 16 * MIB);
+    assert!(budget.displace_unauthenticated() && budget.is_balanced());
+    assert_eq!(clients.map(|client| client.account.is_displaced()), [false, true, false]);
+}
+
+/// A queued command cannot wait for memory.
+#[test]
+fn transaction_gets_the_memory_of_a_stalled_upload() {
+    let (budget, [uploader, other]) = budget(0);
+    uploader.account.pause_upload(7 * MIB, 7 * MIB);
+    for is_stalled in [false, true] {
+        budget.check_uploads(TIMEOUT / 2, TIMEOUT);
+        assert_eq!(other.account.set_session(10 * MIB), is_stalled);
+    }
+    assert!(!uploader.account.pause_upload(7 * MIB, 7 * MIB));
 }

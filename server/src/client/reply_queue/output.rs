@@ -156,7 +156,7 @@ impl ReplyQueue {
     /// Releases excess buffer capacity after output has been sent, and updates the charge.
     #[inline]
     pub(crate) fn release_buffers(&mut self) {
-        if !self.account.budget().is_half_free() {
+        if !self.account.budget().is_half_free() || self.account.is_unauthenticated() {
             self.output.shrink_to(2 * self.output.len());
             if self.slots.is_empty() {
                 self.slots = VecDeque::new();

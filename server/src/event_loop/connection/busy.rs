@@ -63,21 +63,23 @@ impl<N: Listeners> ConnectionSet<N> {
     }
 
     /// Admits or rejects a new connection. This cannot be left to the connection's task, because a
-    /// script may start before the task does.
+    /// script may start before the task does. Returns true if the connection was admitted.
     pub(crate) fn add(
         &self,
         event_loop: &SharedEventLoop,
         stream: N::Stream,
         endpoints: Endpoints,
-    ) {
+    ) -> bool {
         let speaks_tls = endpoints.is_tls;
         let admitted = event_loop.borrow_mut().admit(endpoints);
+        let is_admitted = admitted.is_ok();
         match admitted {
             Ok(client) => self.spawn(Connection::new(Rc::clone(event_loop), stream, client)),
             // a reply would require a TLS handshake, and the node has no capacity for one
             Err(_) if speaks_tls => {}
             Err(error) => drop(spawn_local(async move { reject_connection(stream, &error).await })),
         }
+        is_admitted
     }
 
     fn spawn(&self, connection: Connection<N::Stream>) {
@@ -161,6 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
         responder.reject_waiting_reads(&self.client);
         let served = self.answer_input(net, responder, spare).and_then(|()| self.write_now(net));
+        self.check_allowance();
         let mut replies = self.client.replies.borrow_mut();
         if served.is_err() {
             replies.abandon();
@@ -197,9 +200,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let bytes_max = if has_free_memory { READ_BYTES } else { FREE_INPUT_BYTES };
         answer_commands(client, &mut reader, responder, bytes_max);
         if !self.ended && accepts_commands(client, responder) {
-            let free_space = reader.spare_capacity();
-            let length = free_space.len().min(bytes_max);
-            match net.read_now(&mut self.stream, &mut free_space[..length]) {
+            match net.read_now(&mut self.stream, reader.space_up_to(bytes_max)) {
                 Ok(0) => self.ended = true,
                 Ok(bytes) => {
                     reader.filled += bytes;
@@ -275,6 +276,9 @@ fn answer_commands(
                 let source = reader.decoder.unquoted().unwrap_or(input);
                 with_argv(source, reader.decoder.argv(), |argv| responder.run(client, argv));
                 reader.start += consumed;
+                if client.account.is_unauthenticated() && client.session.borrow().authenticated {
+                    client.account.record_login();
+                }
             }
             Decoded::NeedMore if input.len() <= bytes_max => return,
             Decoded::NeedMore => {

@@ -5,12 +5,13 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Connection;
 use super::reader::RequestReader;
-use crate::client::budget::MemoryDecision;
+use crate::client::budget::{Account, InputClass, MemoryDecision};
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
 use crate::event_loop::{EventLoop, SharedEventLoop};
@@ -21,6 +22,8 @@ use crate::resp::{Discard, command_name};
 pub(super) const FREE_INPUT_BYTES: usize = 1024;
 /// The maximum input buffered for a client while one of its commands may be blocked on a key.
 const WAITING_INPUT_MAX: usize = 1 << 20;
+/// The largest request that does not wait behind larger ones.
+const SMALL_REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// The reason that a connection reads from its socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +53,7 @@ pub(super) fn reject_request(
     event_loop: &mut EventLoop,
     client: &Client,
     reader: &mut RequestReader,
+    error: &ReplyError,
 ) {
     let name = command_name(reader.unread());
     let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
@@ -60,9 +64,9 @@ pub(super) fn reject_request(
     let protocol = session.reply_protocol();
     drop(session);
     let mut replies = client.replies.borrow_mut();
-    replies.reply(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REQUEST));
+    replies.reply(protocol, &Reply::Error(error.clone()));
     replies.take_error(); // the error is not attributed to any command
-    event_loop.front.stats.activity.record_rejection(None, &errors::NO_MEMORY_FOR_REQUEST);
+    event_loop.front.stats.activity.record_rejection(None, error);
     reader.begin_discard();
 }
 
@@ -81,6 +85,53 @@ pub(super) fn discard(client: &Client, reader: &mut RequestReader) -> bool {
     reader.release();
     client.account.release_input(reader.held_bytes());
     reader.discard.is_none()
+}
+
+/// Reserves the memory for one read. Returns the space to read into, or the reason that there is
+/// none.
+fn reserve_space<'r>(
+    account: &Account,
+    reader: &'r mut RequestReader,
+    reason: ReadReason,
+) -> Result<&'r mut [u8], MemoryDecision> {
+    let ((unread, free), budget) = (reader.usage(), account.budget());
+    let is_one_request = reason == ReadReason::NextRequest;
+    if account.is_unauthenticated() {
+        // The commands that follow a login stay in the socket until the login has succeeded.
+        let may_read = is_one_request || unread < FREE_INPUT_BYTES;
+        return may_read
+            .then(|| reader.space_up_to(unread.max(FREE_INPUT_BYTES)))
+            .ok_or(MemoryDecision::Wait);
+    }
+    account.resume_upload();
+    let (mut needed, mut class) = (reader.needed_bytes(is_one_request), InputClass::Ordinary);
+    // A read needs no reservation if it is tiny, or neither grows the buffer nor ends the request.
+    let mut free_bytes = FREE_INPUT_BYTES.saturating_sub(unread);
+    if is_one_request && unread > 0 {
+        if unread >= FREE_INPUT_BYTES && needed > budget.usable_with_eviction() {
+            return Err(MemoryDecision::Refused);
+        }
+        if account.input() >= reader.held_bytes() || budget.is_half_free() {
+            free_bytes =
+                free_bytes.max(free.min(reader.decoder.missing_bytes(unread).saturating_sub(1)));
+        }
+        let expected = reader.decoder.expected_bytes(unread);
+        if budget.is_oversized(needed) {
+            (needed, class) =
+                (needed.min(2 * reader.held_bytes_after_read()), InputClass::Oversized);
+        } else if expected <= SMALL_REQUEST_BYTES_MAX {
+            (needed, class) = (needed.max(2 * expected), InputClass::Small);
+        }
+    }
+    let decision = match reason {
+        _ if account.try_reserve_input(needed, class) => MemoryDecision::Granted,
+        _ if free_bytes > 0 => return Ok(reader.space_up_to(free_bytes)),
+        ReadReason::NextRequest | ReadReason::RestOfPipeline => {
+            account.reserve_input(needed, class)
+        }
+        ReadReason::UntilClosed => MemoryDecision::Wait,
+    };
+    if decision == MemoryDecision::Granted { Ok(reader.spare_capacity()) } else { Err(decision) }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
@@ -105,39 +156,40 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ) -> Poll<io::Result<bool>> {
         let reader = self.reader.get_or_insert_with(|| acquire_reader(&self.event_loop));
         let (account, unread) = (&self.client.account, reader.usage().0);
-        let mut bytes_max = usize::MAX;
-        if unread > 0 || !account.budget().is_half_free() {
-            let needed = reader.needed_bytes(reason == ReadReason::NextRequest);
-            let decision = match reason {
-                _ if account.try_reserve_input(needed) => MemoryDecision::Granted,
-                _ if unread < FREE_INPUT_BYTES => {
-                    bytes_max = FREE_INPUT_BYTES - unread;
-                    MemoryDecision::Granted
-                }
-                ReadReason::NextRequest if needed > account.budget().usable_with_eviction() => {
-                    MemoryDecision::Refused
-                }
-                ReadReason::NextRequest | ReadReason::RestOfPipeline => {
-                    account.reserve_input(needed)
-                }
-                ReadReason::UntilClosed => MemoryDecision::Wait,
-            };
-            if decision == MemoryDecision::Refused && reason == ReadReason::NextRequest {
-                reject_request(&mut self.event_loop.borrow_mut(), &self.client, reader);
+        let is_free =
+            unread == 0 && account.budget().is_half_free() && !account.is_unauthenticated();
+        let space = if is_free {
+            Ok(reader.spare_capacity())
+        } else {
+            reserve_space(account, reader, reason)
+        };
+        let mut buffer = match space {
+            Ok(space) => ReadBuf::new(space),
+            Err(MemoryDecision::Refused) if reason == ReadReason::NextRequest => {
+                let event_loop = &mut self.event_loop.borrow_mut();
+                reject_request(event_loop, &self.client, reader, &errors::NO_MEMORY_FOR_REQUEST);
                 return Poll::Ready(Ok(true));
             }
-            if decision != MemoryDecision::Granted {
-                return Poll::Pending;
-            }
-        }
-        let free_space = reader.spare_capacity();
-        let bytes_max = bytes_max.min(free_space.len());
-        let mut buffer = ReadBuf::new(&mut free_space[..bytes_max]);
+            Err(_) => return Poll::Pending,
+        };
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
         let bytes = buffer.filled().len();
         reader.filled += bytes;
         if bytes > 0 {
             self.traffic.receive(bytes);
+        } else if !reader.is_empty()
+            && read.is_pending()
+            && reason == ReadReason::NextRequest
+            && !account.is_unauthenticated()
+            && !account.pause_upload(unread, reader.held_bytes())
+        {
+            if unread > FREE_INPUT_BYTES {
+                let event_loop = &mut self.event_loop.borrow_mut();
+                reject_request(event_loop, &self.client, reader, &errors::REQUEST_STALLED);
+                return Poll::Ready(Ok(true));
+            }
+            reader.shrink_to(0);
+            account.release_input(reader.held_bytes());
         }
         let usage = reader.usage();
         self.client.record_input(usage);
@@ -161,7 +213,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         match &mut self.reader {
             None => account.release_input(0),
             Some(reader)
-                if reader.usage().0 <= FREE_INPUT_BYTES && !account.budget().is_half_free() =>
+                if account.is_unauthenticated()
+                    || reader.discard.is_some() && reader.start == reader.filled
+                    || reader.usage().0 <= FREE_INPUT_BYTES && !account.budget().is_half_free() =>
             {
                 reader.shrink_to(0);
                 if !account.is_waiting() {

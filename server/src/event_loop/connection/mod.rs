@@ -132,7 +132,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let is_dump = self.client.is_dumping();
         let polled = if is_dump { self.send_dump(context) } else { self.poll_commands(context) };
         self.client.account.end_poll();
+        self.check_allowance();
         polled
+    }
+
+    /// Enforces the allowance for unauthenticated connections, if this is one.
+    #[inline]
+    fn check_allowance(&mut self) {
+        let account = &self.client.account;
+        if account.is_unauthenticated() {
+            account.budget().check_unauthenticated(&self.client);
+            if account.is_displaced() {
+                self.reader = None; // many other connections may read before this one closes
+            }
+        }
+    }
+
+    /// Tells a displaced client why its connection closes, if that is possible without waiting.
+    #[cold]
+    fn report_displacement(&mut self, context: &mut Context<'_>) {
+        if self.client.account.is_displaced() {
+            let error = encode_rejection(&errors::TOO_MANY_CLIENTS);
+            let _ = Pin::new(&mut self.stream).poll_write(context, &error);
+        }
     }
 
     fn poll_commands(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
@@ -140,7 +162,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let fresh = self.client.replies.borrow().output_bytes() == 0;
             let is_stalled = self.run_commands();
             if self.exceeds_output_limit() {
-                // the client is not reading its replies, or has missed messages
+                // the client is not reading its replies, has missed messages or was displaced
+                self.report_displacement(context);
                 return Poll::Ready(Break(()));
             }
             if self.hold_output(context, fresh) {
@@ -238,6 +261,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client.replies.borrow_mut().record_backlog(reader.usage().0);
         let mut count = 0_usize;
         let is_stalled = loop {
+            if client.account.is_unauthenticated() && !event_loop.is_unauthenticated(client) {
+                client.account.record_login();
+            }
             if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled
             {
                 break false;
@@ -254,7 +280,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Decoded::Command { consumed } => {
                     let is_large = consumed > READ_BYTES;
                     if is_large && !reserve_copy(client, reader, consumed) {
-                        reject_request(&mut event_loop, client, reader);
+                        reject_request(
+                            &mut event_loop,
+                            client,
+                            reader,
+                            &errors::NO_MEMORY_FOR_REQUEST,
+                        );
                         continue;
                     }
                     let source = reader.decoder.unquoted().unwrap_or(rest);
@@ -278,7 +309,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     count += 1;
                 }
                 Decoded::Error(error) if error == errors::NO_MEMORY_FOR_REQUEST => {
-                    reject_request(&mut event_loop, client, reader);
+                    reject_request(&mut event_loop, client, reader, &error);
                 }
                 Decoded::Error(error) => client.close_with_error(error),
             }

@@ -46,12 +46,24 @@ impl RequestReader {
         if self.start > 0 && self.is_worth_compacting() {
             self.compact();
         }
-        let unread = self.filled - self.start;
-        let spare_capacity = self.decoder.missing_bytes(unread).min(unread).max(READ_BYTES);
+        let spare_capacity = self.growth_bytes();
         if self.input.len() < self.filled + spare_capacity.div_ceil(2) {
             self.input.resize(self.filled + spare_capacity, 0);
         }
         &mut self.input[self.filled..]
+    }
+
+    /// Returns free space for a read of at most `bytes`. Grows the buffer only if it has less.
+    pub(super) fn space_up_to(&mut self, bytes: usize) -> &mut [u8] {
+        let has_space = bytes <= self.usage().1;
+        let space = if has_space { &mut self.input[self.filled..] } else { self.spare_capacity() };
+        let length = space.len().min(bytes);
+        &mut space[..length]
+    }
+
+    /// Returns an upper bound on [`Self::held_bytes`] after the buffer has grown for one read.
+    pub(super) fn held_bytes_after_read(&self) -> usize {
+        self.input.len().max(self.filled + self.growth_bytes()) + self.argument_bytes()
     }
 
     /// Returns the number of unread bytes and the free space after them.
@@ -93,6 +105,7 @@ impl RequestReader {
         self.compact();
         self.input.truncate(bytes.max(self.filled));
         self.input.shrink_to_fit();
+        self.decoder.shrink();
     }
 
     /// Resets the reader after all input has been run, and shrinks the buffers that a huge request
@@ -101,6 +114,11 @@ impl RequestReader {
         (self.start, self.filled) = (0, 0);
         self.release();
         self.decoder.trim();
+    }
+
+    fn growth_bytes(&self) -> usize {
+        let unread = self.filled - self.start;
+        self.decoder.missing_bytes(unread).min(unread / 4).max(READ_BYTES)
     }
 
     fn argument_bytes(&self) -> usize {

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 pub(crate) use self::set::spawn;
@@ -184,7 +185,12 @@ async fn accept<N: Listeners>(
                     address,
                     event_loop.borrow().config(),
                 );
-                connections.add(&event_loop, stream, endpoints);
+                let is_admitted = connections.add(&event_loop, stream, endpoints);
+                let count = event_loop.borrow().front.clients.count();
+                if !is_admitted || count > event_loop.borrow().config().maxclients {
+                    // A rejected or displaced connection keeps its descriptor until its task runs.
+                    yield_now().await;
+                }
             }
             Err(error) => {
                 tracing::warn!("failed to accept a connection, retrying: {error}");

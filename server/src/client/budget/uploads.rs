@@ -1,0 +1,218 @@
+//! Keeps partially received requests from delaying other clients.
+//!
+//! An input buffer grows only while the whole request would fit, so one of the requests can always
+//! finish. Between reads, only the buffer is charged, so data that is merely announced takes no
+//! memory. If other clients need the buffer of a stalled request, that request is rejected. An
+//! open transaction is treated like a partially received request.
+
+use std::cmp::Reverse;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use steadfast_core::entry::INTERNAL_CLIENT;
+
+use super::{Budget, MemoryRequest};
+use crate::client::Client;
+use crate::client::session::Multi;
+
+/// A request makes progress when the received part grows by its size divided by this value.
+const PROGRESS_DIVISOR: usize = 32;
+/// Smaller buffers are not worth a rejection.
+const RECLAIMED_BYTES_MIN: usize = 2 << 10;
+/// How often the stall timeout can be halved. A sender that had to wait needs time to resume.
+const HALVINGS_MAX: u32 = 3;
+
+/// Determines which part of the budget a partially received request may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InputClass {
+    /// Shares three quarters of the budget, so that it does not wait behind larger requests.
+    Small,
+    /// Shares the first half of the budget. One request at a time may use the rest.
+    Ordinary,
+    /// Needs keys to be evicted as it arrives, so it must be the one request that uses the rest.
+    Oversized,
+}
+
+/// How long a partially received request has waited for its client. Time during which the client
+/// waits for the node does not count.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct UploadProgress {
+    /// The received bytes at the time of the last progress.
+    received: usize,
+    started_at: Duration,
+    stalled_for: Duration,
+    /// Set while the socket is empty.
+    paused_at: Option<Duration>,
+    is_expired: bool,
+}
+
+impl UploadProgress {
+    pub(super) fn new(now: Duration) -> Self {
+        Self { started_at: now, ..Self::default() }
+    }
+
+    pub(super) const fn started_at(self) -> Duration {
+        self.started_at
+    }
+
+    /// Records that the socket is empty after `received` bytes of the request.
+    pub(super) fn paused(self, received: usize, now: Duration) -> Self {
+        let has_progress = received > self.received + self.received / PROGRESS_DIVISOR;
+        let kept =
+            if has_progress { Self { received, ..Self::new(self.started_at) } } else { self };
+        Self { paused_at: Some(now), ..kept }
+    }
+
+    /// Records that the connection tries to read again.
+    pub(super) fn resumed(self, now: Duration) -> Self {
+        Self { stalled_for: self.stall(now).unwrap_or(self.stalled_for), paused_at: None, ..self }
+    }
+
+    /// Marks the request for rejection, unless its next read makes progress.
+    pub(super) fn expired(self) -> Self {
+        Self { is_expired: true, ..self }
+    }
+
+    pub(super) const fn is_expired(self) -> bool {
+        self.is_expired
+    }
+
+    /// Returns the time without progress up to the last pause.
+    pub(super) const fn sampled_stall(self) -> Duration {
+        self.stalled_for
+    }
+
+    /// Returns the time without progress, if the socket is empty.
+    pub(super) fn stall(self, now: Duration) -> Option<Duration> {
+        self.paused_at.map(|since| self.stalled_for + now.saturating_sub(since))
+    }
+}
+
+impl Budget {
+    /// Returns true if a request that needs `bytes` should get its memory from evictions.
+    pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
+        self.evictable.get() > 0 && bytes > self.guaranteed.min(self.usable())
+    }
+
+    /// Advances the time by `elapsed`. If clients are waiting for the memory of requests that have
+    /// made no progress for `timeout`, rejects those requests.
+    pub(crate) fn check_uploads(&self, elapsed: Duration, timeout: Duration) {
+        let now = self.clock.get() + elapsed;
+        self.clock.set(now);
+        self.stall_timeout.set(timeout);
+        if self.has_waiters() || self.used() > self.limit() / 8 {
+            self.clients
+                .borrow()
+                .values()
+                .filter_map(Weak::upgrade)
+                .for_each(|it| sample_transaction(&it));
+        }
+        // The only request that can finish may be anywhere in the queue.
+        self.serve_waiters_skipping(usize::MAX);
+        self.deadlock_bytes.set(self.bytes_for_progress().unwrap_or(0));
+        // The waiters that get the memory may stall too. With a constant timeout, each group of
+        // them would add that timeout to the delay of the clients behind it.
+        let (halvings, expired_at) = self.last_expiry.get();
+        let halvings = if now > expired_at + timeout { 0 } else { halvings };
+        if self.has_waiters() && self.reclaim_for_waiters(timeout / (1 << halvings)) {
+            self.last_expiry.set(((halvings + 1).min(HALVINGS_MAX), now));
+            // The newest waiter is the least likely to have stalled as well.
+            self.waiters.borrow_mut().rotate_right(1);
+        }
+    }
+
+    /// Rejects stalled requests if that frees `missing` bytes by the time their tasks have run.
+    /// Returns whether it does.
+    pub(super) fn reclaim_stalled(&self, missing: usize) -> bool {
+        let stalled = self.stalled_clients(self.stall_timeout.get());
+        let is_enough = stalled.iter().map(|(bytes, _)| bytes).sum::<usize>() >= missing;
+        if is_enough {
+            expire(stalled, missing);
+        }
+        is_enough
+    }
+
+    /// Returns the clients that have made no progress for `timeout`, with the memory of their
+    /// requests, in the order in which they should lose it.
+    fn stalled_clients(&self, timeout: Duration) -> Vec<(usize, Rc<Client>)> {
+        let clients = self.clients.borrow();
+        let mut stalled: Vec<_> = clients
+            .values()
+            .filter_map(Weak::upgrade)
+            .filter(|it| it.id != INTERNAL_CLIENT && it.account.stall() >= Some(timeout))
+            .filter_map(|client| {
+                // The client whose command is running has not stalled.
+                drop(client.replies.try_borrow_mut().ok()?);
+                let queued = queued_bytes(client.session.try_borrow_mut().ok()?.multi.as_ref());
+                Some((client.account.input() + queued, client))
+            })
+            .filter(|(bytes, _)| *bytes >= RECLAIMED_BYTES_MIN)
+            .collect();
+        stalled.sort_by_key(|(_, it)| Reverse((it.account.is_uploader(), it.account.stall())));
+        stalled
+    }
+
+    /// Rejects as many stalled requests as the waiters need. Returns whether there were any.
+    fn reclaim_for_waiters(&self, timeout: Duration) -> bool {
+        let stalled = self.stalled_clients(timeout);
+        let held: usize = stalled.iter().map(|(bytes, _)| bytes).sum();
+        let waiters = self.waiting_clients();
+        let needs = waiters.iter().map(|(_, need)| need);
+        // Waiters may instead be delayed by the proposals in flight, for example on a slow disk.
+        let free = self.usable().saturating_sub(self.used() - self.queue_bytes.get());
+        let is_cause = held >= self.limit() / 8
+            || stalled.first().is_some_and(|(_, it)| it.account.is_uploader())
+            || needs.clone().any(|need| (free + 1..=free + held).contains(&need.extra()));
+        let missing: usize = needs.map(|need| need.extra()).sum();
+        if !is_cause || missing == 0 {
+            return false;
+        }
+        expire(stalled, missing);
+        true
+    }
+
+    /// Returns the size that the budget needs for the largest waiting request to continue while
+    /// the others keep their buffers. Ignores a request whose data has mostly not arrived.
+    fn bytes_for_progress(&self) -> Option<usize> {
+        let waiters = self.waiting_clients();
+        let (client, need) = waiters.iter().max_by_key(|(client, _)| client.account.input())?;
+        let buffers: usize = waiters.iter().map(|(client, _)| client.account.input()).sum();
+        let connections = self.connection_bytes.get().saturating_sub(self.unauthenticated_bytes());
+        let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.input());
+        has_arrived.then(|| buffers + connections + self.tracking_bytes.get() + need.extra())
+    }
+}
+
+fn queued_bytes(multi: Option<&Multi>) -> usize {
+    multi.map_or(0, Multi::memory_bytes)
+}
+
+/// Measures the progress of a client's open transaction, unless the client waits for the node.
+fn sample_transaction(client: &Client) {
+    let (queued, replies) =
+        (queued_bytes(client.session.borrow().multi.as_ref()), client.replies.borrow());
+    let is_delayed = client.account.is_stalled()
+        || replies.is_parked()
+        || !replies.is_empty()
+        || client.block_state.is_paused();
+    let is_open = queued >= RECLAIMED_BYTES_MIN && !is_delayed;
+    client.account.sample_transaction(is_open.then(|| queued + 2 * client.unread_bytes()));
+}
+
+/// Rejects the requests of clients, in the given order, until their sizes add up to `bytes`.
+fn expire(clients: Vec<(usize, Rc<Client>)>, mut bytes: usize) {
+    for (size, client) in clients {
+        let mut session = client.session.borrow_mut();
+        if queued_bytes(session.multi.as_ref()) >= RECLAIMED_BYTES_MIN {
+            session.multi = Some(Multi { failed: true, ..Multi::default() });
+            drop(session);
+            client.charge_session();
+        }
+        client.account.expire_upload();
+        client.replies.borrow_mut().wake();
+        bytes = bytes.saturating_sub(size);
+        if bytes == 0 {
+            return;
+        }
+    }
+}
