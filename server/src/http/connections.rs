@@ -19,7 +19,7 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
-use crate::os::{Credentials, listener_connections_max};
+use crate::os::{Credentials, accept_tcp, listener_connections_max};
 
 /// Maximum size of a request's URL and headers, which include the cookies of all ports of the host.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -42,7 +42,7 @@ pub fn spawn_server(listeners: Vec<TcpListener>, router: Router, credentials: Op
 
 async fn accept(server: Rc<HttpServer>, listener: TcpListener) {
     loop {
-        match listener.accept().await {
+        match accept_tcp(&listener).await {
             Ok((stream, address)) => {
                 let shared = Rc::clone(&server);
                 let serve = |keep_open| async move {

@@ -43,12 +43,7 @@ impl ClientNet {
     }
 
     fn wrap_tls(&self, stream: TcpStream, address: SocketAddr) -> ClientStream {
-        // A busy handshake thread still holds sockets that no longer count toward `maxclients`.
-        let state = if has_reserved_descriptor(&stream) {
-            TlsState::Failed
-        } else {
-            TlsState::New(Box::new((stream, address, self.credentials.clone())))
-        };
+        let state = TlsState::New(Box::new((stream, address, self.credentials.clone())));
         ClientStream::Tls(ClientTlsStream { state, buffered: 0 })
     }
 }
@@ -84,10 +79,12 @@ impl Listeners for ClientNet {
                 let (stream, address) = net::accept(listener).await?;
                 Ok((self.wrap_tls(stream, address), address))
             }
-            ClientListener::Unix(socket) => {
+            ClientListener::Unix(socket) => loop {
                 let (stream, _) = socket.listener.accept().await?;
-                Ok((ClientStream::Unix(stream), NO_ADDRESS))
-            }
+                if !has_reserved_descriptor(&stream) {
+                    return Ok((ClientStream::Unix(stream), NO_ADDRESS));
+                }
+            },
         }
     }
 

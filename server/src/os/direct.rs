@@ -10,6 +10,7 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::server::TlsStream;
 
+use super::limits::has_reserved_descriptor;
 use super::tls::socket::TlsSocket;
 
 /// A socket that is read and written with plain system calls.
@@ -33,6 +34,9 @@ impl Write for RawSocket<'_> {
 
 fn accept(listener: impl AsFd) -> io::Result<OwnedFd> {
     let (socket, _) = SockRef::from(&listener).accept()?;
+    if has_reserved_descriptor(&socket) {
+        return Err(ErrorKind::QuotaExceeded.into());
+    }
     socket.set_nonblocking(true)?;
     Ok(socket.into())
 }

@@ -13,11 +13,13 @@ use crate::ports::Process;
 
 /// File descriptors reserved for the log, snapshots, dialled peers, the runtime, and connections
 /// that are being closed.
-const FILES_RESERVED: u64 = 64;
+const FILES_RESERVED: u64 = 88;
 /// Additional file descriptors to request if possible. They allow `CONFIG SET` to raise
 /// `maxclients`, and each lagging member that reads the log opens the segments separately.
 const FILES_SPARE: u64 = 1 << 20;
-const LISTENER_CONNECTIONS_MIN: usize = 16;
+/// The part of `FILES_RESERVED` that no accepted connection may use, even briefly.
+const FILES_LAST: u64 = 16;
+const LISTENER_CONNECTIONS_MIN: usize = 8;
 
 fn open_files_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
@@ -30,8 +32,9 @@ pub(crate) fn listener_connections_max() -> usize {
 
 /// Returns whether a new socket has one of the last file descriptors. The OS always assigns the
 /// lowest free number, so closing such sockets keeps those descriptors available for the log.
+/// Counting connections is not enough, because a busy TLS thread closes its sockets late.
 pub(super) fn has_reserved_descriptor(socket: &impl AsRawFd) -> bool {
-    u64::from(socket.as_raw_fd().unsigned_abs()) + FILES_RESERVED / 4 >= open_files_limit()
+    u64::from(socket.as_raw_fd().unsigned_abs()) + FILES_LAST >= open_files_limit()
 }
 
 /// Raises the open file limit as far as the OS allows, and limits `maxclients` to the descriptors

@@ -45,7 +45,7 @@ pub use error::{DaemonError, DirectoryError, LoggingError};
 pub(crate) use limits::listener_connections_max;
 pub use limits::{adjust_open_files_limit, detect_memory_limit, raise_open_files_limit};
 pub use net::check_no_listener;
-pub(crate) use net::listen_tcp;
+pub(crate) use net::{accept as accept_tcp, listen_tcp};
 pub use null_disk::NullDisk;
 pub use pid_file::PidFile;
 pub(crate) use platform::MULTIPLEXING_API;

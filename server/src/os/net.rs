@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
+use super::limits::has_reserved_descriptor;
 use crate::config::TCP_KEEPALIVE;
 
 /// Length of the accept queue for peers and for HTTP.
@@ -32,8 +33,13 @@ pub(super) fn keep_alive(stream: &TcpStream, idle: Duration) -> io::Result<()> {
 }
 
 /// Accepts one connection and sets its socket options.
-pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
-    let (stream, address) = listener.accept().await?;
+pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, address) = loop {
+        let accepted = listener.accept().await?;
+        if !has_reserved_descriptor(&accepted.0) {
+            break accepted;
+        }
+    };
     // On macOS, this fails if the connection was already reset. The first read reports that, whereas
     // an error here would pause the listener.
     let _ = stream.set_nodelay(true).and_then(|()| keep_alive(&stream, TCP_KEEPALIVE));

@@ -106,7 +106,7 @@ fn connections_cannot_exhaust_file_descriptors() {
         let mut client = Client::connect(port).ok()?;
         (client.call(&["PING"]).ok()? == Reply::status("PONG")).then_some(client)
     });
-    assert!(client.call_error(&["CONFIG", "SET", "maxclients", "200"]).contains("try with 32"));
+    assert!(client.call_error(&["CONFIG", "SET", "maxclients", "200"]).contains("try with 24"));
     let mut clients: Vec<Client> = (0..150).filter_map(|_| Client::connect(port).ok()).collect();
     let replies = clients.iter_mut().skip(100).filter_map(|client| client.call(&["PING"]).ok());
     assert!(replies.into_iter().any(|reply| matches!(reply, Reply::Error(_))));
