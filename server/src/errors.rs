@@ -179,6 +179,11 @@ pub(crate) const BUSY_WITH_SCRIPT: ReplyError = ReplyError::from_static(
 pub(crate) const BUSY_WITH_FUNCTION: ReplyError = ReplyError::from_static(
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",
 );
+/// A script or function that is in the log has run past `busy-reply-threshold`.
+pub(crate) const BUSY_WITH_LOGGED_SCRIPT: ReplyError = ReplyError::from_static(
+    "BUSY Redis is busy running a script. It is in the replicated log, so it runs until it finishes \
+     or exceeds script-instructions-max. The command was not applied; retry later.",
+);
 /// SCRIPT KILL or FUNCTION KILL of a script that is in the log.
 pub(crate) const UNKILLABLE: ReplyError = ReplyError::from_static(
     "UNKILLABLE The script is in the replicated log, so it must have the same outcome on every \

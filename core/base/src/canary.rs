@@ -59,6 +59,8 @@ pub enum Canary {
     OldTermCounted,
     /// The writes of a script that exceeds its budget are not rolled back.
     ScriptNotRolledBack,
+    /// The scripts in a pipeline still run after one of them has exhausted its budget.
+    ScriptsNotSuspended,
     /// A replicated setting changes only on the node that received the command.
     SettingNotReplicated,
     /// The settings that a node applies at startup take effect only on that node.

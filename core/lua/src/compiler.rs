@@ -229,6 +229,10 @@ impl ScriptHost for CompilerHost<'_> {
         self.host.release(bytes);
     }
 
+    fn report_instruction_limit(&mut self) {
+        self.host.report_instruction_limit();
+    }
+
     fn poll(&mut self) -> Result<(), ReplyError> {
         self.host.poll()
     }

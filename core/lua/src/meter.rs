@@ -72,6 +72,9 @@ impl<'h> Meter<'h> {
         if reserved > 0 {
             self.host.borrow_mut().release(reserved);
         }
+        if self.instructions() > self.instructions_max {
+            self.host.borrow_mut().report_instruction_limit();
+        }
         match outcome {
             Ok(_) if self.instructions() > self.instructions_max => Err(OUT_OF_INSTRUCTIONS),
             Ok(result) => Ok(result),

@@ -162,6 +162,7 @@ impl StateMachine {
                 }
                 outcome => self.prepare_retry(&attempt, outcome.err(), body, &mut evicted, sink)?,
             }
+            self.state.replace_script_exhausted(false);
         }
     }
 

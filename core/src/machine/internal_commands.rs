@@ -5,8 +5,8 @@
 //!   (`server/src/commands/config.rs`, `event_loop/auth.rs`, `replica/blocked.rs`). These are
 //!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, and CLIENT UNBLOCK inside
 //!   a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
-//! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE and
-//!   `CLIENT KILL user`.
+//! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE,
+//!   RESUMESCRIPTS and `CLIENT KILL user`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -14,6 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::admission::AbortReason;
+use super::script_suspension::RESUME_SCRIPTS;
 use super::start_config::{CONFIGURE, StartConfig};
 use super::{Invocation, Sink, StateMachine};
 use crate::acl::AclCaller;
@@ -83,6 +84,9 @@ impl StateMachine {
         }
         if let [MAKE_ROOM, bytes] = argv {
             return Ok(Some(self.apply_make_room(bytes, sink)));
+        }
+        if let [RESUME_SCRIPTS, clients @ ..] = argv {
+            return Ok(Some(self.resume_scripts(source.node, clients)));
         }
         if let [REMOVED, node] = argv {
             return Ok(Some(self.clear_capacity(node)));

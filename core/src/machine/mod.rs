@@ -25,9 +25,11 @@ mod recovery;
 mod reports;
 mod request;
 pub mod script_reads;
+pub mod script_suspension;
 pub mod start_config;
 mod transaction_budget;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
@@ -129,6 +131,8 @@ pub trait Sink {
     fn user_changed(&mut self, _changed: &UserChange, _time: UnixMillis) {}
     /// Called when a client of another gateway runs `CLIENT KILL USER` for this user.
     fn user_disconnected(&mut self, _name: Vec<u8>) {}
+    /// Called when the scripts of a local client are suspended (see [`script_suspension`]).
+    fn scripts_suspended(&mut self, _client: u64) {}
     /// Called when a client of any gateway runs `ACL LOAD`.
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal
@@ -279,6 +283,8 @@ pub struct StateMachine {
     deliveries: Vec<Delivery>,
     /// Effects of the current request that cannot be undone. They run after the request commits.
     deferred: Deferred,
+    /// Each `(node, client)` for which the logged scripts that only this node runs are suspended.
+    suspended_readers: BTreeSet<(u64, u64)>,
     local_limits: LocalLimits,
     /// Bytes that a read may allocate on this node.
     read_bytes_max: Cell<u64>,
@@ -307,6 +313,7 @@ impl From<State> for StateMachine {
             statistics: Statistics::default(),
             deliveries: Vec::new(),
             deferred: Deferred::default(),
+            suspended_readers: BTreeSet::new(),
             local_limits: LocalLimits::default(),
             read_bytes_max: Cell::new(u64::MAX),
             charged_from: Cell::new(0),
@@ -464,6 +471,7 @@ impl StateMachine {
     /// permanently.
     fn register(&mut self, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
         if self.state.gateways_mut().register(node, incarnation, announced) {
+            self.state.resume_scripts_of_node(node);
             self.state.raise_revision_to_log_time();
             self.cancel_waiters(node, sink);
             if !is_injected(Canary::SubscriptionsSurviveRestart) {

@@ -52,6 +52,7 @@ impl StateMachine {
     ) {
         self.return_all_jobs(sink);
         for node in self.state.gateways_mut().clear() {
+            self.state.resume_scripts_of_node(node);
             self.cancel_waiters(node, sink);
             self.state.unsubscribe_node(node);
         }

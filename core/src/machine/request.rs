@@ -6,6 +6,7 @@ use super::RequestContext;
 use super::admission::{AbortReason, READ_PANICKED};
 use super::blocking::empty_reply;
 use super::script_reads::{ScriptRead, is_logged_read};
+use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, uses_lua};
 use super::transaction_budget::TransactionBudget;
 use super::{Invocation, Outcome, RequestStatus, Sink, StateMachine};
 use crate::acl::{AclContext, DEFAULT};
@@ -55,8 +56,8 @@ impl StateMachine {
         reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
     }
 
-    /// Runs a request unless the memory limit or a lack of replicas forbids it. Returns no reply if
-    /// the request blocks.
+    /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts forbids
+    /// it. Returns no reply if the request blocks.
     #[inline]
     fn run_request<'e>(
         &mut self,
@@ -67,6 +68,11 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) -> Option<Reply<'static>> {
         if let Some(rejection) = self.check_replicas(request) {
+            return Some(Reply::Error(rejection));
+        }
+        if self.state.has_suspended_scripts(context.source.node, request.client)
+            && let Some(rejection) = reject_scripts(request)
+        {
             return Some(Reply::Error(rejection));
         }
         let is_client = request.client != entry::INTERNAL_CLIENT;
@@ -99,6 +105,9 @@ impl StateMachine {
                 Ok(Some(self.unblock_client(context.acl_caller(), context.source, client, mode)))
             }
         };
+        if self.state.is_script_exhausted() {
+            self.suspend_scripts(context.source, sink);
+        }
         if !self.deferred.is_empty() {
             self.run_deferred(context.source, sink);
         }
@@ -164,7 +173,11 @@ impl StateMachine {
             // replicas, and their seeds must stay in sync.
             let command_context =
                 RequestContext { seed: rng.next(), context: AclContext::Multi, ..context };
-            if let Some(rejection) = work.admit(&self.state, &call)? {
+            let mut rejection = work.admit(&self.state, &call)?;
+            if self.state.is_script_exhausted() && uses_lua(&call, context.principal) {
+                rejection = Some(SCRIPT_NOT_RUN);
+            }
+            if let Some(rejection) = rejection {
                 replies.extend(context.needs_reply().then_some(Reply::Error(rejection)));
                 continue;
             }
@@ -315,7 +328,7 @@ impl StateMachine {
         argv: &[&[u8]],
         earlier_bytes: u64,
         sandbox: &mut dyn Sandbox,
-        sink: &dyn Sink,
+        sink: &mut dyn Sink,
     ) -> Result<Blocking> {
         if let Handler::Script { .. } = invocation.spec.handler {
             let Invocation { principal, spec, db, seed, source, .. } = invocation;
@@ -329,7 +342,9 @@ impl StateMachine {
                 caller,
                 principal,
             };
-            return self.execute_local_script(&read, earlier_bytes, sandbox).map(Blocking::Done);
+            return self
+                .execute_logged_local_script(&read, earlier_bytes, sandbox, sink)
+                .map(Blocking::Done);
         }
         let mark = self.state.mark();
         self.state.local.lru.set_read_private(true);

@@ -117,6 +117,7 @@ impl StateMachine {
         let earlier_touches = core::mem::take(&mut self.state.local.tracking);
         self.set_key_tracking(tracks_keys);
         let reply = self.execute_local_script(read, 0, sandbox).unwrap_or_else(Reply::Error);
+        self.state.replace_script_exhausted(false); // must not affect the next logged request
         let touched = core::mem::replace(&mut self.state.local.tracking, earlier_touches).take();
         let report = core::mem::take(&mut self.state.local.script_report);
         if let Some(stamp) = self.state.local.overdue() {

@@ -45,6 +45,8 @@ bitflags::bitflags! {
         const SCRIPT_BY_SHA = 1 << 16;
         /// Runs the code of a function library.
         const RUNS_LIBRARY = 1 << 17;
+        /// Compiles a script without running it.
+        const COMPILES_SCRIPT = 1 << 39;
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;

@@ -77,6 +77,7 @@ pub struct State {
 
 /// The data of the running request. Between requests it holds nothing that a snapshot would need.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 struct RequestState {
     undo: UndoList,
     /// The inverse operations of in-place tree edits.
@@ -104,6 +105,8 @@ struct RequestState {
     due_bytes: usize,
     /// Set if `min-replicas-to-write` prevents the request from writing.
     lacks_replicas: bool,
+    /// Set if a script of the request has exhausted its work budget.
+    is_script_exhausted: bool,
 
     ready: ReadyKeys,
     messages: PendingMessages,

@@ -138,6 +138,9 @@ impl Txn<'_> {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => Err(error),
             Err(ScriptFailure::BudgetExceeded(error)) => {
+                if self.state.budget().is_out_of_time() {
+                    self.report_instruction_limit();
+                }
                 if !is_injected(Canary::ScriptNotRolledBack) {
                     self.roll_back_script();
                 }
@@ -198,6 +201,10 @@ impl ScriptHost for Txn<'_> {
         });
         // one replica must not abort a script that the others run to completion
         if self.is_local() { polled } else { Ok(()) }
+    }
+
+    fn report_instruction_limit(&mut self) {
+        self.state.replace_script_exhausted(true);
     }
 
     fn may_call(&self, argv: &[&[u8]]) -> (bool, u64) {

@@ -33,6 +33,7 @@ mod random;
 mod replica_pair;
 mod replies;
 mod script_reads;
+mod script_suspension;
 mod search;
 mod small_memory;
 mod table;

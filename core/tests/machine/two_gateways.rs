@@ -5,8 +5,9 @@ use steadfast_core::entry::{
     BatchPart, OnceId, Principal, UnblockMode, WatchedKey, encode_proposal, encode_register,
     encode_tick, push_as, push_command, push_once, push_transaction, push_unblock,
 };
+use steadfast_lua::LuaEngine;
 
-use crate::world::{NO_LIMIT, NODE, Recorded, World, split_args};
+use crate::world::{NO_LIMIT, NODE, Recorded, TestSandbox, World, split_args};
 
 /// The second gateway. Its clients get no replies, like clients whose node has died.
 pub const OTHER_NODE: u64 = 2;
@@ -45,8 +46,17 @@ pub struct TwoGateways {
 
 impl TwoGateways {
     pub fn new() -> Self {
-        let mirror = World { muted: true, ..World::new() };
-        let mut cluster = Self { world: World::new(), mirror, other_sequence: 0 };
+        Self::of(World::new)
+    }
+
+    /// Returns a harness that runs scripts with the real engine.
+    pub fn with_lua() -> Self {
+        Self::of(|| World::with(TestSandbox::new(|| Box::new(LuaEngine::new()))))
+    }
+
+    fn of(world: fn() -> World) -> Self {
+        let mirror = World { muted: true, ..world() };
+        let mut cluster = Self { world: world(), mirror, other_sequence: 0 };
         cluster.entry(encode_register(OTHER_NODE, 1, ""));
         cluster
     }
@@ -84,7 +94,7 @@ impl TwoGateways {
             None => encode(&mut batch),
         }
         let proposal = if sender.node == NODE {
-            self.world.proposal(&batch)
+            self.world.pipelined_proposal(&batch)
         } else {
             self.other_sequence += 1;
             encode_proposal(sender.node, 1, self.other_sequence, BatchPart::Whole, &batch)

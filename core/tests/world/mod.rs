@@ -161,7 +161,9 @@ impl Sink for Recorded {
     }
 
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        self.outcomes.push((sequence, position, format_outcome(&outcome)));
+        if outcome != Outcome::Reply(Reply::status("RESUMED")) {
+            self.outcomes.push((sequence, position, format_outcome(&outcome)));
+        }
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {
@@ -345,8 +347,20 @@ impl World {
         (recorded, applied)
     }
 
-    /// Encodes a complete batch as the next proposal.
+    /// Encodes a complete batch as the next proposal, for clients that have read all earlier replies.
+    /// If their scripts are suspended, a proposal that resumes them comes first.
     pub fn proposal(&mut self, bytes: &[u8]) -> Vec<u8> {
+        let mut ops = Vec::new();
+        for client in self.machine.suspended_clients(NODE) {
+            let resume = batch(0, &[split_args(&format!("RESUMESCRIPTS {client}"))]);
+            ops.extend(self.pipelined_proposal(&resume));
+        }
+        ops.extend(self.pipelined_proposal(bytes));
+        ops
+    }
+
+    /// Encodes a complete batch as the next proposal, without resuming any client's scripts.
+    pub fn pipelined_proposal(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.sequence += 1;
         encode_proposal(NODE, 1, self.sequence, BatchPart::Whole, bytes)
     }

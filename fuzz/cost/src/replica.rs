@@ -66,6 +66,10 @@ impl Sink for Gateway {
         self.blocked_clients += 1;
     }
 
+    fn scripts_suspended(&mut self, _client: u64) {
+        self.blocked_clients += 1; // a new client can run scripts
+    }
+
     fn proposal_applied(&mut self, sequence: u64) {
         self.sequence = sequence;
     }

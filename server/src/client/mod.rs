@@ -73,6 +73,9 @@ pub(crate) struct Client {
     unknown_until: Cell<u64>,
     /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
+    /// Scripts whose reply slot has a lower ticket are rejected (`replica/script_suspension.rs`).
+    /// `u64::MAX` until the node has read the end of the pipeline.
+    scripts_suspended_until: Cell<u64>,
     is_subscriber: Cell<bool>,
     is_closed: Cell<bool>,
     /// The RDB file that is being streamed to the client, if any. No replies are sent during the
@@ -93,6 +96,7 @@ impl Client {
             last_write: Cell::new(0),
             unknown_until: Cell::new(0),
             input: Cell::new((0, 0)),
+            scripts_suspended_until: Cell::new(0),
             is_subscriber: Cell::new(false),
             is_closed: Cell::new(false),
             dump: RefCell::new(None),
@@ -221,6 +225,30 @@ impl Client {
             self.last_write.set(applied_index);
         }
         Some(self.last_write.get())
+    }
+
+    /// Records that the state machine has suspended the client's scripts.
+    pub(crate) fn suspend_scripts(&self) {
+        self.scripts_suspended_until.set(u64::MAX);
+        self.replies.borrow_mut().wake();
+    }
+
+    /// Allows the scripts that the client sends from now on.
+    pub(crate) fn resume_scripts(&self) {
+        self.scripts_suspended_until.set(self.replies.borrow().next_ticket());
+    }
+
+    /// Returns true between [`Self::suspend_scripts`] and [`Self::resume_scripts`].
+    #[inline]
+    pub(crate) fn has_suspended_scripts(&self) -> bool {
+        self.scripts_suspended_until.get() == u64::MAX
+    }
+
+    /// Returns true if the read at the head of the reply queue was in flight when the client's
+    /// scripts were suspended.
+    pub(crate) fn is_head_suspended(&self) -> bool {
+        let ticket = self.replies.borrow().head_read_ticket();
+        ticket.is_some_and(|ticket| ticket < self.scripts_suspended_until.get())
     }
 
     /// Wakes a parked connection, and lets it add requests to a full queue until

@@ -98,6 +98,9 @@ impl EventLoop {
         self.timers.wake();
         self.replica.report_applied();
         self.advance_startup();
+        if self.machine().has_suspended_clients() {
+            self.replica.check_suspended_clients(&self.front);
+        }
         for transaction in self.replica.take_transactions() {
             self.finish_exec(transaction);
         }

@@ -10,6 +10,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
 use steadfast_core::machine::script_reads::{FinishedScript, ScriptRead, ScriptReadOutcome};
+use steadfast_core::machine::script_suspension::SCRIPT_NOT_RUN;
 use steadfast_core::script::report::ScriptReport;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::TrackedKeys;
@@ -31,6 +32,13 @@ impl EventLoop {
     /// Runs the script at the head of a client's reply queue at log time `clock`. Returns true if
     /// the script was answered.
     pub(super) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
+        if client.is_head_suspended() {
+            return answer_head(
+                client,
+                self.machine().applied_index(),
+                Reply::Error(SCRIPT_NOT_RUN),
+            );
+        }
         let mut replies = client.replies.borrow_mut();
         let Some(read) = replies.head_read() else { return false };
         let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_tracked);

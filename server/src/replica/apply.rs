@@ -388,6 +388,10 @@ impl Sink for ClientSink<'_, '_> {
         self.users.disconnected.push(name);
     }
 
+    fn scripts_suspended(&mut self, client: u64) {
+        self.cx.clients.get(client).into_iter().for_each(|client| client.suspend_scripts());
+    }
+
     fn acl_file_loaded(&mut self) {
         self.users.is_file_loaded = true;
     }

@@ -16,6 +16,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, UnblockMode};
 use steadfast_core::machine::StateMachine;
+use steadfast_core::machine::script_suspension::RESUME_SCRIPTS;
 use steadfast_core::state::pubsub::Subscriber;
 
 use super::Replica;
@@ -30,12 +31,14 @@ use crate::resp::Protocol;
 /// subscriptions. These requests have no reply slot.
 pub(super) const UNBLOCK_TICKET: u64 = u64::MAX - 1;
 const UNSUBSCRIBE_TICKET: u64 = u64::MAX;
+/// The ticket of the cleanup request that resumes a connection's scripts.
+pub(super) const RESUME_TICKET: u64 = u64::MAX - 2;
 /// The commands that end all subscriptions of a client.
 const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
-/// Returns true if the ticket belongs to a cleanup request for a closed connection.
+/// Returns true if the ticket belongs to a cleanup request.
 pub(super) const fn is_cleanup(ticket: u64) -> bool {
-    ticket >= UNBLOCK_TICKET
+    ticket >= RESUME_TICKET
 }
 
 /// The requests of this node that are blocked on keys.
@@ -131,19 +134,22 @@ impl Replica {
     /// connected, its blocked command may still be served before the cleanup is applied.
     pub(super) fn propose_cleanup(&mut self, env: &Env, to: ReplyTo) {
         assert!(is_cleanup(to.ticket), "expected a cleanup ticket");
-        let (id, unblocks) = (to.client.id, to.ticket == UNBLOCK_TICKET);
-        if unblocks
+        let (id, ticket) = (to.client.id, to.ticket);
+        if ticket == UNBLOCK_TICKET
             && to.client.is_closed()
             && let Some(request) = to.client.block_state.blocked_request()
         {
             self.blocked.requests.remove(&request);
         }
-        self.proposals.push(env.deadline(), to, |open| {
-            if unblocks {
-                entry::push_unblock(open, id, UnixMillis(u64::MAX), id, UnblockMode::Disconnected);
-            } else {
-                push_unsubscribe(open, id, UnixMillis(u64::MAX));
+        let latest = UnixMillis(u64::MAX);
+        self.proposals.push(env.deadline(), to, |open| match ticket {
+            UNBLOCK_TICKET => entry::push_unblock(open, id, latest, id, UnblockMode::Disconnected),
+            RESUME_TICKET => {
+                let id = id.to_string();
+                let argv = [RESUME_SCRIPTS, id.as_bytes()];
+                entry::push_command(open, entry::INTERNAL_CLIENT, latest, 0, &argv);
             }
+            _ => push_unsubscribe(open, id, latest),
         });
         env.request_flush();
     }

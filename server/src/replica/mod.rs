@@ -23,6 +23,7 @@ mod raft;
 pub mod rdb_save;
 mod reads;
 pub mod sandbox;
+mod script_suspension;
 mod scrub;
 pub(crate) mod snapshot;
 mod startup;
@@ -78,6 +79,8 @@ pub(crate) struct Replica {
     progress: StallTracker,
     reads: PendingReads,
     blocked: BlockedRequests,
+    /// The last proposal that ends the script suspensions of closed connections.
+    resume_sequence: u64,
     snapshots: Snapshots,
     /// Applied transactions whose node-local commands have yet to run.
     transactions: Vec<AppliedTransaction>,
@@ -97,6 +100,7 @@ impl Replica {
             progress: StallTracker::default(),
             reads: PendingReads::new(),
             blocked: BlockedRequests::new(env.now()),
+            resume_sequence: 0,
             snapshots: Snapshots::default(),
             transactions: Vec::new(),
             has_garbage: Rc::default(),

@@ -110,6 +110,17 @@ impl<O> Proposals<O> {
         self.has_waiting() || self.numbered.iter().any(is_outstanding)
     }
 
+    /// Returns the owners of the requests that still need a reply.
+    pub(super) fn owners(&self) -> impl Iterator<Item = &O> {
+        let numbered = self.numbered.iter().flat_map(|batch| batch.owners.iter().flatten());
+        numbered.map(|(_, owner)| owner).chain(self.waiting.iter().map(|request| &request.owner))
+    }
+
+    /// Returns true if the proposal with this sequence number has been applied.
+    pub(super) const fn is_applied(&self, sequence: u64) -> bool {
+        sequence <= self.applied_sequence
+    }
+
     /// Returns true if no request is waiting or in flight. A request that has timed out counts as
     /// in flight until it is applied.
     pub(crate) fn is_empty(&self) -> bool {

@@ -246,6 +246,12 @@ pub const ALL: &[CanarySpec] = &[
         &["total-balance", "replies", "final-state", "transactions"],
     ),
     CanarySpec::new(
+        "scripts-not-suspended",
+        InjectedBug::Product(Canary::ScriptsNotSuspended),
+        "the scripts in a pipeline still run after one of them has exhausted its budget",
+        &["replies", "final-state", "transactions"],
+    ),
+    CanarySpec::new(
         "resend-skips-one",
         InjectedBug::Product(Canary::ResendSkipsOne),
         "retransmission skips the first pending proposal",

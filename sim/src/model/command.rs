@@ -1,7 +1,8 @@
 //! The model of string and scripting commands, written from the Redis documentation.
 
 use super::{Item, Model, fields, scripts};
-use crate::history::value::{Argv, Value, overwrite, range};
+use crate::history::ConnectionId;
+use crate::history::value::{Argv, Value, overwrite, range, slices};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -20,6 +21,7 @@ impl Model {
         let name = argv.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         let args: Vec<&[u8]> = argv.iter().skip(1).map(Vec::as_slice).collect();
         match (name.as_slice(), args.as_slice()) {
+            _ if self.is_suspended_script(&argv) => error("ERR the script was not run"),
             (b"GET", [key]) => self.get(key),
             (b"SET", [key, value, options @ ..]) => self.set(key, value, options),
             (b"GETSET", [key, value]) => {
@@ -238,6 +240,24 @@ impl Model {
         Value::Int(item.value.len() as i64)
     }
 
+    /// Returns whether a call is a script of a connection whose scripts are suspended.
+    pub(super) fn is_suspended_script(&self, call: &Argv) -> bool {
+        self.caller.is_some_and(|caller| self.suspended.contains(&caller))
+            && matches!(
+                slices(call)[..],
+                [b"EVAL" | b"EVALSHA" | b"EVAL_RO", ..] | [b"SCRIPT", b"LOAD", _]
+            )
+    }
+
+    /// Executes an internal call of `gateway`, if that call resumes scripts.
+    pub(super) fn resume_scripts(&mut self, gateway: ConnectionId, call: &Argv) {
+        if let [b"RESUMESCRIPTS", clients @ ..] = &slices(call)[..] {
+            for client in clients.iter().filter_map(|id| number(id)).map(i64::unsigned_abs) {
+                self.suspended.remove(&ConnectionId { client, ..gateway });
+            }
+        }
+    }
+
     /// Emulates the workloads' scripts. `args` holds the keys, followed by the arguments.
     fn evalsha(&mut self, sha: &[u8], args: &[&[u8]]) -> Value {
         let Some((key, arguments)) = args.split_first() else { return error("ERR no key") };
@@ -259,6 +279,7 @@ impl Model {
             }
             (scripts::TRANSFER, [to, by]) => return self.transfer(key, to, by),
             (scripts::RUNAWAY | scripts::RUNAWAY_EVENTS | scripts::RUNAWAY_CALL, _) => {
+                self.suspended.extend(self.caller);
                 return error("ERR the script was stopped");
             }
             (scripts::FLUSH_OTHER, _) => {

@@ -113,6 +113,8 @@ pub struct Model {
     /// The position of each key's last change, not counting expiry.
     changed: BTreeMap<Vec<u8>, Position>,
     scripts: BTreeSet<Vec<u8>>,
+    /// The connections whose scripts fail, because an earlier one has exhausted its budget.
+    suspended: BTreeSet<ConnectionId>,
     channels: channels::Channels,
     /// The connection whose request is being executed.
     caller: Option<ConnectionId>,
@@ -314,6 +316,7 @@ impl Model {
             }
             if request.client == entry::INTERNAL_CLIENT && calls.first().is_some_and(is_node_report)
             {
+                self.resume_scripts(connection_of(proposal, &request), &calls[0]);
                 continue;
             }
             self.caller = Some(connection_of(proposal, &request));
@@ -391,6 +394,9 @@ impl Model {
         let RequestBody::Transaction(transaction) = body else {
             return calls.first().map_or(Value::Nil, |call| self.command(call));
         };
+        if calls.iter().any(|call| self.is_suspended_script(call)) {
+            return Value::Error("EXECABORT the script was not run".to_owned());
+        }
         let broken = transaction.watches().any(|watch| {
             watch.present != self.items.contains_key(watch.key)
                 || self.has_changed_since(watch.key, watch.revision)
@@ -610,6 +616,7 @@ fn is_node_report(call: &Argv) -> bool {
     is(0, b"USED")
         || is(0, b"CONFIGURE")
         || is(0, b"REMOVED")
+        || is(0, b"RESUMESCRIPTS")
         || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 

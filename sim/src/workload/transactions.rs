@@ -23,7 +23,9 @@ impl WorkloadClient {
             let budget = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
             let (body, by) = (scripts::RUNAWAY.as_bytes(), amount.to_string());
             let runaway = Request::command([b"EVAL", body, b"1", &from, by.as_bytes()]);
-            self.send(vec![Request::Transaction(vec![budget]), runaway]).await;
+            let body = scripts::TRANSFER.as_bytes();
+            let next = Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()]);
+            self.send(vec![Request::Transaction(vec![budget]), runaway, next]).await;
             return;
         }
         if self.rng.chance(25) {

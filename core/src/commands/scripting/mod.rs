@@ -136,7 +136,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "SCRIPT|LOAD",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: flags!(NO_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | COMPILES_SCRIPT | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
             categories: categories!(SCRIPTING),
             handler: Handler::Write(load),
             summary: "Caches a Lua script and returns its SHA1 hash.",

@@ -1,5 +1,6 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
-//! and pending jobs of `QUEUE`, and the definitions of feeds and search indexes.
+//! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, and the connections
+//! whose scripts are suspended.
 //!
 //! A row is a key, a value and an optional deadline. This module gives all tables their digest,
 //! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
@@ -11,6 +12,7 @@ pub(super) mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
+mod suspended_clients;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -42,10 +44,12 @@ pub(crate) enum TableId {
     Feeds,
     /// The definition of each search index, and the position of its backfill.
     Indexes,
+    /// The connections whose scripts are rejected.
+    SuspendedClients,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -53,6 +57,7 @@ impl TableId {
         Self::Deliveries,
         Self::Feeds,
         Self::Indexes,
+        Self::SuspendedClients,
     ];
 }
 

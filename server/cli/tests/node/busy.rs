@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use steadfast_core::script::sha1_hex;
+
 use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
 use crate::three_nodes::Cluster;
 
@@ -244,10 +246,11 @@ fn a_logged_script_is_unkillable() {
     check(&mut runner, &[(HUGE_BUDGET, "OK")]);
     runner.send_raw(format!("INCR n\r\nEVAL '{ENDLESS}' 0\r\n").as_bytes()).expect("send request");
     assert_eq!(next_reply(&mut runner), "1");
-    wait_for_reply(&mut other, "PING", BUSY);
+    wait_for_reply(&mut other, "PING", "-BUSY ");
+    assert!(!query(&mut other, "PING").contains("KILL"));
     check(
         &mut other,
-        &[("SCRIPT KILL", "-UNKILLABLE "), ("FUNCTION KILL", "-UNKILLABLE "), ("PING", BUSY)],
+        &[("SCRIPT KILL", "-UNKILLABLE "), ("FUNCTION KILL", "-UNKILLABLE "), ("PING", "-BUSY ")],
     );
 
     node.kill();
@@ -307,4 +310,50 @@ fn a_waiting_read_gets_busy() {
     assert_eq!(next_reply(&mut reader), BUSY);
     check(&mut reader, &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
+}
+
+const STOPPED: &str = "-ERR the script was stopped";
+const NOT_RUN: &str = "-ERR the script was not run";
+
+/// `BLPOP` keeps the rest of the pipeline in the connection's input until the first script has ended.
+#[test]
+fn a_pipeline_exhausts_the_script_limit_once() {
+    let cluster = Cluster::start(&["--script-instructions-max", "100000"]);
+    let (endless, read_only) = (format!("EVAL '{ENDLESS}' 0"), format!("EVAL_RO '{ENDLESS}' 0"));
+    for node in &cluster.nodes {
+        let mut client = node.client();
+        let mut steps = vec![(&*endless, STOPPED), (&endless, NOT_RUN), ("BLPOP q 0.001", "")];
+        steps.extend([(&*endless, NOT_RUN); 700]);
+        steps.extend([("SET k v", "OK"), (&read_only, NOT_RUN)]);
+        check(&mut client, &steps);
+        check(&mut client, &[("EVAL_RO 'return 1' 0", "1"), ("EVAL 'return 2' 0", "2")]);
+
+        // Only the client's node has this script, and the writes take its calls into the log.
+        let body = "repeat until false";
+        check(&mut client, &[(&format!("EVAL_RO '{body}' 0"), STOPPED)]);
+        let call = format!("EVALSHA_RO {} 0", sha1_hex(body.as_bytes()).escape_ascii());
+        let write = ("SET k v", "OK");
+        for _ in 0..2 {
+            check(&mut client, &[write, (&call, STOPPED), (&call, NOT_RUN), write]);
+        }
+    }
+    cluster.assert_equal();
+}
+
+#[test]
+fn a_closed_connection_leaves_no_suspension_behind() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
+    let mut client = node.client();
+    check(&mut client, &[(&format!("SCRIPT LOAD '{ENDLESS}'"), "")]);
+    let before = node.info("used_memory");
+    // The incomplete request keeps the pipeline from ending.
+    client.send_raw(format!("EVAL '{ENDLESS}' 0\r\nPI").as_bytes()).expect("send request");
+    assert!(next_reply(&mut client).starts_with(STOPPED));
+    assert_ne!(node.info("used_memory"), before);
+    drop(client);
+    wait_for("the suspension is removed", || {
+        query(&mut node.client(), "FLUSHDB");
+        (node.info("used_memory") == before).then_some(())
+    });
 }

@@ -286,7 +286,12 @@ impl ReplyQueue {
             }
         }
         self.slots.push_back(slot);
-        self.first + self.slots.len() as u64 - 1
+        self.next_ticket() - 1
+    }
+
+    /// Returns the ticket that the next slot gets.
+    pub(super) fn next_ticket(&self) -> u64 {
+        self.first + self.slots.len() as u64
     }
 
     /// Marks the reads of the request with this ticket as tracked for client-side caching.
@@ -368,7 +373,7 @@ impl ReplyQueue {
 
     /// Used only by an injected bug. Replies to the last request before it is applied.
     pub(crate) fn fill_last(&mut self, reply: &Reply<'_>) {
-        self.fill((self.first + self.slots.len() as u64).saturating_sub(1), reply);
+        self.fill(self.next_ticket().saturating_sub(1), reply);
     }
 
     /// Moves ready replies from the head of the queue to the output.

@@ -103,7 +103,11 @@ impl<'a, 'n> Responder<'a, 'n> {
         // pending messages must not be sent.
         let may_be_revoked =
             client.is_subscriber() && self.script.users().digest() != self.node.users_digest;
-        !is_script_caller && !may_be_revoked && !client.is_dumping()
+        // A client must not see a script's error before the rest of its pipeline has been read.
+        !is_script_caller
+            && !may_be_revoked
+            && !client.is_dumping()
+            && !client.has_suspended_scripts()
     }
 
     /// Whether the client is known to need a password.
@@ -295,7 +299,9 @@ impl<'a, 'n> Responder<'a, 'n> {
 
     /// Returns the error for a command that cannot run now.
     fn busy(&self) -> ReplyError {
-        let busy = if self.script.is_function() {
+        let busy = if !self.node.is_killable() {
+            errors::BUSY_WITH_LOGGED_SCRIPT
+        } else if self.script.is_function() {
             errors::BUSY_WITH_FUNCTION
         } else {
             errors::BUSY_WITH_SCRIPT

@@ -11,6 +11,7 @@
 mod busy;
 mod input;
 mod reader;
+mod script_suspension;
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -106,6 +107,8 @@ struct Connection<S> {
     holds: u32,
     /// Whether the peer has closed its sending side.
     ended: bool,
+    /// Whether the task has yielded since it last found no input while its scripts were suspended.
+    has_yielded: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
@@ -121,7 +124,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client: Rc<Client>,
         traffic: Rc<Traffic>,
     ) -> Self {
-        Self { event_loop, client, stream, traffic, reader: None, holds: 0, ended: false }
+        Self {
+            event_loop,
+            client,
+            stream,
+            traffic,
+            reader: None,
+            holds: 0,
+            ended: false,
+            has_yielded: false,
+        }
     }
 
     /// Returns `Break` when the connection ends, and `Continue` when the task should yield to all
@@ -165,6 +177,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 // the client is not reading its replies, has missed messages or was displaced
                 self.report_displacement(context);
                 return Poll::Ready(Break(()));
+            }
+            if self.client.has_suspended_scripts()
+                && let Some(flow) = self.read_suspended_pipeline(context, is_stalled)
+            {
+                return Poll::Ready(flow);
             }
             if self.hold_output(context, fresh) {
                 self.release_reader();

@@ -1,0 +1,121 @@
+//! Keeps a pipeline from multiplying the script limit. Once a script has exhausted its work budget,
+//! the scripts of its connection are *suspended*: they fail without running. The gateway logs
+//! [`RESUME_SCRIPTS`] after the last request that the connection had in flight.
+
+use alloc::vec::Vec;
+
+use super::script_reads::ScriptRead;
+use super::{Sink, StateMachine};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::commands::TABLE;
+use crate::entry::{Call, INTERNAL_CLIENT, Principal, Request, RequestBody};
+use crate::spec::{Flags, Keys};
+use crate::state::tables::TableId;
+use crate::state::waiters::RequestSource;
+use crate::txn::{Handler, Sandbox};
+
+/// `RESUMESCRIPTS client [client ...]`: the internal command with which a gateway ends the
+/// suspension of its clients.
+pub const RESUME_SCRIPTS: &[u8] = b"RESUMESCRIPTS";
+
+/// The reply to a script of a connection whose scripts are suspended.
+pub const SCRIPT_NOT_RUN: ReplyError = ReplyError::from_static(
+    "ERR the script was not run, because an earlier script in its pipeline exceeded its work limit; \
+     it was not applied. Fix the earlier script, and send this one again",
+);
+
+/// Returns whether a call runs or compiles Lua code.
+#[cold]
+pub(super) fn uses_lua(call: &Call<'_>, principal: Option<Principal<'_>>) -> bool {
+    let mut argv: Vec<&[u8]> = call.arguments().take(Keys::FENCED_AT + 2).collect();
+    let mut spec = TABLE.identify(&argv);
+    if spec.is_some_and(|spec| matches!(spec.keys, Keys::Fenced { .. }))
+        && let Some(inner @ [_, ..]) = argv.get_mut(Keys::FENCED_AT..)
+    {
+        let renamed = principal.map(|principal| principal.renamed).unwrap_or_default();
+        inner[0] = renamed.real_name(inner[0]).unwrap_or_default();
+        spec = TABLE.identify(inner);
+    }
+    spec.is_some_and(|spec| {
+        matches!(spec.handler, Handler::Script { .. })
+            || spec.flags.intersects(Flags::RUNS_LIBRARY | Flags::COMPILES_SCRIPT)
+    })
+}
+
+/// Returns the error for a request of a connection whose scripts are suspended, or `None` if the
+/// request has no script. A transaction is rejected as a whole, so that the client can repeat it.
+#[cold]
+pub(super) fn reject_scripts(request: &Request<'_>) -> Option<ReplyError> {
+    let is_script = |call: Call<'_>| uses_lua(&call, request.principal);
+    match request.body {
+        RequestBody::Command(call) => is_script(call).then_some(SCRIPT_NOT_RUN),
+        RequestBody::Transaction(transaction) => transaction.calls().any(is_script).then(|| {
+            let prefix = b"EXECABORT Transaction discarded because of: ";
+            ReplyError::new([prefix, SCRIPT_NOT_RUN.text()].concat())
+        }),
+        RequestBody::Unblock { .. } => None,
+    }
+}
+
+impl StateMachine {
+    /// Returns whether the scripts of any client are suspended.
+    #[inline]
+    pub fn has_suspended_clients(&self) -> bool {
+        !self.state.tables.get(TableId::SuspendedClients).is_empty()
+            || !self.suspended_readers.is_empty()
+    }
+
+    /// Returns the ids of the clients for which `node` has yet to log [`RESUME_SCRIPTS`].
+    pub fn suspended_clients(&self, node: u64) -> Vec<u64> {
+        let mut clients = self.state.suspended_clients(node);
+        clients.extend(self.suspended_readers.range((node, 0)..=(node, u64::MAX)).map(|it| it.1));
+        clients
+    }
+
+    /// Suspends the scripts of the connection whose request has just exhausted a script's budget.
+    #[cold]
+    pub(super) fn suspend_scripts(&mut self, source: RequestSource, sink: &mut dyn Sink) {
+        self.state.replace_script_exhausted(false);
+        if source.client == INTERNAL_CLIENT || is_injected(Canary::ScriptsNotSuspended) {
+            return;
+        }
+        self.state.suspend_scripts(source.node, source.client);
+        if sink.is_local_gateway(source.node, source.incarnation) {
+            sink.scripts_suspended(source.client);
+        }
+    }
+
+    /// Applies [`RESUME_SCRIPTS`] from `node`.
+    pub(super) fn resume_scripts(&mut self, node: u64, clients: &[&[u8]]) -> Reply<'static> {
+        for client in clients.iter().filter_map(|id| parse_int(id)).map(i64::unsigned_abs) {
+            self.state.resume_scripts(node, client);
+            self.suspended_readers.remove(&(node, client));
+        }
+        Reply::status("RESUMED")
+    }
+
+    /// Runs a logged script that only its client's node runs. Other replicas do not learn whether
+    /// such a script exhausts its budget, so it suspends only scripts of the same kind.
+    pub(super) fn execute_logged_local_script(
+        &mut self,
+        read: &ScriptRead<'_>,
+        earlier_bytes: u64,
+        sandbox: &mut dyn Sandbox,
+        sink: &mut dyn Sink,
+    ) -> Result<Reply<'static>> {
+        let reader = (read.caller.node, read.caller.client);
+        if self.suspended_readers.contains(&reader) {
+            return Err(SCRIPT_NOT_RUN);
+        }
+        let replicated = self.state.replace_script_exhausted(false);
+        let reply = self.execute_local_script(read, earlier_bytes, sandbox);
+        if self.state.replace_script_exhausted(replicated) {
+            self.suspended_readers.insert(reader);
+            sink.scripts_suspended(read.caller.client);
+        }
+        reply
+    }
+}
