@@ -2,6 +2,7 @@
 //! form that ACL LIST shows. The last rule that matches a command decides whether it is allowed.
 
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -296,6 +297,27 @@ impl Selector {
     /// Returns `(all_channels_allowed, allowed_patterns)`.
     pub(super) const fn channels(&self) -> (bool, &Vec<Box<[u8]>>) {
         (self.all_channels, &self.channels)
+    }
+
+    /// Returns whether this selector allows all keys, or has every key pattern of `before`.
+    pub(super) fn keeps_keys_of(&self, before: &Self) -> bool {
+        let patterns: BTreeMap<_, _> =
+            self.keys.iter().map(|it| (&it.pattern, it.access)).collect();
+        let is_kept = |old: &KeyPattern| {
+            patterns.get(&old.pattern).is_some_and(|access| access.contains(old.access))
+        };
+        self.all_keys || !before.all_keys && before.keys.iter().all(is_kept)
+    }
+
+    /// Returns whether this selector allows all commands, or has the command rules of `before`
+    /// followed only by rules that allow commands.
+    pub(super) fn keeps_commands_of(&self, before: &Self) -> bool {
+        let end = self.rules.iter().rposition(|rule| !rule.allows).map_or(0, |last| last + 1);
+        let (head, allowing) = self.rules.split_at(end);
+        let allowed: BTreeSet<_> = allowing.iter().map(|rule| &rule.text).collect();
+        self.all_commands && head.is_empty()
+            || self.all_commands == before.all_commands
+                && before.rules.iter().filter(|rule| !allowed.contains(&rule.text)).eq(head)
     }
 
     // ---- formatting ----

@@ -277,6 +277,15 @@ impl User {
         allows_all(other) || all.any(|pattern| !allowed_patterns.contains(pattern))
     }
 
+    /// Returns true only if this user may use all commands and keys that `before` may use. Rules
+    /// that were rewritten, and not just added to, can give false even if they allow as much.
+    pub(crate) fn keeps_permissions_of(&self, before: &Self) -> bool {
+        let mut pairs = self.all_selectors().zip(before.all_selectors());
+        self.is_unrestricted()
+            || self.selectors.len() >= before.selectors.len()
+                && pairs.all(|(new, old)| new.keeps_keys_of(old) && new.keeps_commands_of(old))
+    }
+
     // ---- formatting ----
 
     /// Returns the user's flags, such as `on` and `nopass`.

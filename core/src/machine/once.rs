@@ -38,13 +38,21 @@ const REPLY_DISCARDED: ReplyError = ReplyError::from_static(
     "NOREPLY the ONCE request has already run, but its reply was too large to keep. Do not repeat \
      it with a higher number",
 );
+const REPLY_ERASED: ReplyError = ReplyError::from_static(
+    "NOREPLY the ONCE request has already run, but its reply or error was erased by a purge or a \
+     change of the user's permissions. Do not repeat it with a higher number",
+);
 const TAKEN_OVER: ReplyError = ReplyError::from_static(
     "UNKNOWN another attempt of this ONCE request has taken its place. Repeat the request with the \
      same number to get the reply",
 );
 
+fn user_of<'e>(request: &Request<'e>) -> &'e [u8] {
+    request.principal.map_or(DEFAULT, |principal| principal.user)
+}
+
 fn session_of(request: &Request<'_>, id: OnceId<'_>) -> Vec<u8> {
-    session_key(request.principal.map_or(DEFAULT, |principal| principal.user), id.session)
+    session_key(user_of(request), id.session)
 }
 
 const fn replied(reply: Reply<'static>) -> RequestStatus {
@@ -60,6 +68,14 @@ impl StateMachine {
         })
     }
 
+    /// Returns the error for a retry by `user`, or by `default` if that is `None`, if the request has
+    /// run and its reply was erased.
+    pub fn erased_once_reply(&self, user: Option<&[u8]>, id: OnceId<'_>) -> Option<ReplyError> {
+        let last = self.state.last_request(&session_key(user.unwrap_or(DEFAULT), id.session))?;
+        (last.number == id.number && last.result == RequestResult::ReplyErased)
+            .then_some(REPLY_ERASED)
+    }
+
     /// Checks a request against its session. Returns `None` if the request must run, in which case
     /// [`Self::record_once`] must follow.
     #[inline(never)]
@@ -73,34 +89,30 @@ impl StateMachine {
         let (session, is_settle) = (session_of(request, id), request.body.is_settle());
         let fail = |error| Some(replied(Reply::Error(error)));
         let reply = match self.state.last_request(&session) {
-            None if !self.state.can_add_session(&session) => return fail(TOO_MANY_SESSIONS),
+            None if !self.state.can_add_session(user_of(request), &session) => {
+                return fail(TOO_MANY_SESSIONS);
+            }
             None => None,
             Some(last) if id.number < last.number && !is_injected(Canary::OnceLowerNumberRuns) => {
                 return fail(NUMBER_TOO_LOW);
             }
-            Some(LastRequest { number, fingerprint, result }) => {
-                let is_retry = id.number == number;
-                match result {
+            Some(last) => {
+                let is_retry = id.number == last.number;
+                match last.result {
                     RequestResult::Cancelled if is_retry => Some(Reply::Error(CANCELLED)),
-                    _ if is_retry && !is_settle && fingerprint != request.body.fingerprint() => {
+                    _ if is_retry
+                        && !is_settle
+                        && !last.has_fingerprint(request.body.fingerprint()) =>
+                    {
                         return fail(NUMBER_REUSED);
                     }
                     RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
                     RequestResult::ReplyDiscarded if is_retry => {
                         Some(Reply::Error(REPLY_DISCARDED))
                     }
+                    RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),
                     RequestResult::JobPopped(job) if is_retry => {
-                        let reply = self.state.pending_job(&job).map(|job| job.reply());
-                        let owner = Subscriber { node: source.node, client: source.client };
-                        if let Some(job) = self.state.move_job(&job, owner) {
-                            self.state.commit();
-                            let result = RequestResult::JobPopped(job);
-                            self.state.record_request(
-                                &session,
-                                &LastRequest { number, fingerprint, result },
-                            );
-                        }
-                        reply
+                        self.take_over_job(&session, &job, source)
                     }
                     RequestResult::Blocked(waiter) if is_retry && !is_settle => {
                         self.statistics.once_retries += 1;
@@ -135,6 +147,23 @@ impl StateMachine {
             self.state.record_request(&session, &cancelled);
             replied(Reply::Error(CANCELLED))
         })
+    }
+
+    /// Gives the job that a session has popped to the connection of its retry. Returns the reply of
+    /// the pop, or `None` if the job is no longer pending.
+    fn take_over_job(
+        &mut self,
+        session: &[u8],
+        job: &[u8],
+        source: RequestSource,
+    ) -> Option<Reply<'static>> {
+        let LastRequest { number, fingerprint, .. } = self.state.last_request(session)?;
+        let reply = self.state.pending_job(job)?.reply();
+        let owner = Subscriber { node: source.node, client: source.client };
+        let result = RequestResult::JobPopped(self.state.move_job(job, owner)?);
+        self.state.commit();
+        self.state.record_request(session, &LastRequest { number, fingerprint, result });
+        Some(reply)
     }
 
     /// Records the result of a request that has just run. `result` is `None` if it has blocked.

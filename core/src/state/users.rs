@@ -21,8 +21,12 @@ impl State {
     /// Adds, replaces or deletes the user `name`. No key is modified, so the revision does not
     /// change.
     pub(crate) fn put_user(&mut self, name: &[u8], user: Option<Arc<User>>) {
-        if user.is_none() {
-            self.delete_sessions(name);
+        // A recorded reply may come from any key that a script could read, so it is kept only while
+        // its user keeps all permissions.
+        if let Some(before) = self.users.get(name)
+            && !user.as_ref().is_some_and(|user| user.keeps_permissions_of(before))
+        {
+            self.erase_replies_of(name);
         }
         self.mutate(|Self { replicated, pending, .. }| {
             let (before, after) = (replicated.users.get(name).cloned(), user.clone());

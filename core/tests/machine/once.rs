@@ -66,7 +66,52 @@ fn each_user_has_its_own_sessions() {
     assert_eq!(cluster.ask(ann.once("s", 2), "INCR n"), ":2");
     assert_eq!(cluster.ask(local(1).once("s", 1), "INCR n"), ":1");
     cluster.query("ACL DELUSER ann");
-    assert_eq!(cluster.world.machine.memory_stats().once_sessions, 1);
+    cluster.query("ACL SETUSER allchannels ann on ~* +@all");
+    assert_eq!(code(&cluster.ask(ann.once("s", 2), "INCR n")), "-NOREPLY");
+    assert_eq!(cluster.ask(local(1).once("s", 1), "INCR n"), ":1");
+}
+
+#[test]
+fn replies_are_erased_only_if_their_user_loses_a_permission() {
+    let rules = "on ~k ~q +@write -del +get (~other +get)";
+    let rules = rules.replace("~other ", "~other\t");
+    let again = format!("reset {rules} >new");
+    let kept = ["resetpass >new", "~more", "allkeys", "+del", "+@read", "+@all", "(+set)", &again];
+    let lost =
+        ["resetkeys ~q", "resetkeys %W~k ~q", "-getdel", "-@string", "clearselectors", "reset"];
+    for change in kept.iter().chain(&lost) {
+        let (mut cluster, ann) = (TwoGateways::new(), Sender { user: Some("ann"), ..local(2) });
+        cluster.exec(local(1), &[], &["SET k value", "QUEUE SET q", "LPUSH q job"]);
+        assert_eq!(cluster.query(&format!("ACL SETUSER allchannels ann {rules}")), "Ok");
+        assert_eq!(cluster.ask(ann.once("a", 1), "GETDEL k"), "value");
+        assert_eq!(cluster.ask(ann.once("b", 1), "BRPOP q 0"), "[q job]");
+        assert_eq!(cluster.query(&format!("ACL SETUSER allchannels ann {change}")), "Ok");
+        for (session, line, reply) in
+            [("a", "ONCE", "value"), ("a", "GETDEL k", "value"), ("b", "ONCE", "[q")]
+        {
+            let expected = if lost.contains(change) { "-NOREPLY" } else { reply };
+            assert_eq!(code(&cluster.ask(ann.once(session, 1), line)), expected, "{change}");
+        }
+    }
+}
+
+#[test]
+fn one_user_cannot_take_all_sessions() {
+    let mut cluster = TwoGateways::new();
+    cluster.query("CONFIG SET room-bytes 131072");
+    cluster.query(&format!("SET k {}", "x".repeat(120)));
+    // The second round stores the longest replies that are always kept.
+    for (number, line) in [(1, "DEL n"), (2, "GETEX k PERSIST")] {
+        let names = "a b c d e f g h i j k l m n o p q r s t u v w x y z".split(' ');
+        let replies: Vec<_> =
+            names.map(|it| cluster.ask(local(1).once(it, number), line)).collect();
+        assert_eq!(code(&replies[25]), "-TRYAGAIN");
+    }
+    for user in ["ann", "bob"] {
+        cluster.query(&format!("ACL SETUSER allchannels {user} on ~* +@all"));
+        let sender = Sender { user: Some(user), ..local(2) };
+        assert_eq!(cluster.ask(sender.once("s", 1), "DEL n"), ":0");
+    }
 }
 
 /// The retry must not get a job that another worker gets too.

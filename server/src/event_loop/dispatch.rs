@@ -214,19 +214,27 @@ impl EventLoop {
         argv: &[&[u8]],
         error: ReplyError,
     ) {
+        let erased = self.erased_reply(call).filter(|_| error.text().starts_with(b"NOPERM "));
         if is_exec(argv) {
             // EXEC ends its transaction even if it is rejected
             client.session.borrow_mut().discard();
             client.charge_session();
-            send_reply(client, call, &Reply::Error(errors::exec_aborted_by(&error)));
+            let error = erased.unwrap_or_else(|| errors::exec_aborted_by(&error));
+            send_reply(client, call, &Reply::Error(error));
         } else if is_http(argv) {
             self.front.stats.counters.log_http_request(self.front.env.now());
             client.replies.borrow_mut().abandon(); // close without a reply
         } else {
             self.front.stats.counters.record_rejection(&error);
             client.session.borrow_mut().fail_multi();
-            send_reply(client, call, &Reply::Error(error));
+            send_reply(client, call, &Reply::Error(erased.unwrap_or(error)));
         }
+    }
+
+    /// Returns `NOREPLY` if the command repeats a ONCE request whose reply was erased. A permission
+    /// error would wrongly tell the client that the request was not applied.
+    pub(super) fn erased_reply(&self, call: &CallState<'_>) -> Option<ReplyError> {
+        self.machine().erased_once_reply(call.user.as_deref(), *call.once?)
     }
 
     /// Checks authentication, the node's lifecycle phase, the connection's mode and, for a write,

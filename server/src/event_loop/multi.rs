@@ -72,7 +72,8 @@ impl EventLoop {
             (multi, session.unwatch(), refused)
         };
         if multi.failed {
-            return send_reply(client, call, &Reply::Error(errors::EXEC_ABORTED));
+            let error = self.erased_reply(call).unwrap_or(errors::EXEC_ABORTED);
+            return send_reply(client, call, &Reply::Error(error));
         }
         if watch_failed {
             coverage::reached(Mark::WatchRejected);

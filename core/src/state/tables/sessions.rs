@@ -1,6 +1,7 @@
 //! The sessions of `ONCE`: the number and the result of each session's last request.
 //! `machine/once.rs` uses them to run a request at most once.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::codec::{FieldReader, FieldWriter};
@@ -15,8 +16,16 @@ use crate::state::{Replicated, State};
 /// `capacity / CAPACITY_DIVISOR`.
 const SESSIONS_BYTES_MAX: usize = 16 << 20;
 const CAPACITY_DIVISOR: u64 = 16;
+/// Users with few sessions may exceed the limit by this fraction of it, so that one user cannot keep
+/// the others out.
+const RESERVE_DIVISOR: usize = 8;
 /// A reply of up to this many encoded bytes is always stored, because every session reserves the space for it.
 const SMALL_REPLY_BYTES: usize = 128;
+/// A row's value is padded to this size, so that a small reply never makes a session grow.
+const VALUE_BYTES_MIN: usize = SMALL_REPLY_BYTES + 24;
+/// The part of a fingerprint that remains when a reply is erased. It detects most reused numbers, but
+/// is too short to confirm a guess of the command's arguments.
+const ERASED_FINGERPRINT_MASK: u64 = 0xFFFF;
 /// A larger reply is never stored.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
@@ -27,6 +36,8 @@ pub(crate) enum RequestResult<'a> {
     Replied(Reply<'a>),
     /// The request ran, but its reply was too large to store.
     ReplyDiscarded,
+    /// The request ran, but its reply was purged or its user has lost a permission.
+    ReplyErased,
     /// The request was a pop, and made its element the pending job with this row key. Once that job is
     /// no longer pending, the request may run again.
     JobPopped(Vec<u8>),
@@ -57,6 +68,20 @@ pub(crate) struct LastRequest<'a> {
     pub(crate) result: RequestResult<'a>,
 }
 
+impl LastRequest<'_> {
+    /// Returns whether the request had the commands with this fingerprint.
+    pub(crate) fn has_fingerprint(&self, fingerprint: u64) -> bool {
+        let is_erased = self.result == RequestResult::ReplyErased;
+        self.fingerprint
+            == if is_erased { fingerprint & ERASED_FINGERPRINT_MASK } else { fingerprint }
+    }
+}
+
+/// Returns the common prefix of the row keys of a user's sessions.
+fn user_prefix(user: &[u8]) -> Vec<u8> {
+    FieldWriter::default().bytes(user).finish()
+}
+
 /// Returns the row key of a session. Each ACL user has its own session ids.
 pub(crate) fn session_key(user: &[u8], session: &[u8]) -> Vec<u8> {
     FieldWriter::default().bytes(user).bytes(session).finish()
@@ -73,6 +98,7 @@ impl Replicated {
             2 => RequestResult::Blocked(fields.number()?),
             3 => RequestResult::Interrupted,
             5 => RequestResult::JobPopped(fields.bytes()?.to_vec()),
+            6 => RequestResult::ReplyErased,
             _ => RequestResult::Cancelled,
         };
         Some(LastRequest { number, fingerprint, result })
@@ -94,23 +120,12 @@ impl Replicated {
         }
     }
 
-    /// Returns whether there is memory for a new session with this key.
-    pub(crate) fn can_add_session(&self, session: &[u8]) -> bool {
-        let needed = ROW_BYTES + session.len() + SMALL_REPLY_BYTES;
-        self.reserved_session_bytes() + needed <= self.session_bytes_max()
-    }
-
     /// Large replies may fill only three quarters of the memory, so that they cannot keep new
     /// sessions out.
     fn can_store_reply(&self, reply: &Reply<'_>) -> bool {
         let bytes = FieldWriter::default().reply(reply).finish().len();
         bytes <= SMALL_REPLY_BYTES
-            || self.reserved_session_bytes() + bytes <= self.session_bytes_max() / 4 * 3
-    }
-
-    fn reserved_session_bytes(&self) -> usize {
-        let sessions = self.tables.get(TableId::Sessions);
-        sessions.bytes + sessions.len() * SMALL_REPLY_BYTES
+            || self.tables.get(TableId::Sessions).bytes + bytes <= self.session_bytes_max() / 4 * 3
     }
 
     fn session_bytes_max(&self) -> usize {
@@ -120,13 +135,31 @@ impl Replicated {
 }
 
 impl State {
+    /// Returns whether there is memory for a new session of `user` with this [`session_key`]. A user
+    /// may use the reserve only while it has fewer sessions than would still fit.
+    pub(crate) fn can_add_session(&self, user: &[u8], session: &[u8]) -> bool {
+        let (sessions, limit) = (self.tables.get(TableId::Sessions), self.session_bytes_max());
+        let needed = ROW_BYTES + session.len() + VALUE_BYTES_MIN;
+        if sessions.bytes + needed <= limit {
+            return true;
+        }
+        let free = (limit + limit / RESERVE_DIVISOR).saturating_sub(sessions.bytes) / needed;
+        let owned = sessions.with_prefix(&user_prefix(user)).take(free).count();
+        self.work().visit(owned);
+        owned < free
+    }
+
     /// Stores the last request of a session, between two requests. The session expires
     /// `once-window` from now, unless the request is blocked.
     pub(crate) fn record_request(&mut self, session: &[u8], request: &LastRequest<'_>) {
         self.assert_committed();
         // The previous reply must not count against the new one.
         self.delete_row(TableId::Sessions, session);
-        let mut deadline = self.deadline_after(self.settings.once_window_ms());
+        self.put_session(session, request, self.deadline_after(self.settings.once_window_ms()));
+        self.commit();
+    }
+
+    fn put_session(&mut self, session: &[u8], request: &LastRequest<'_>, mut deadline: u64) {
         let mut fields = FieldWriter::default();
         fields.number(request.number).number(request.fingerprint);
         let shortened = match &request.result {
@@ -151,9 +184,11 @@ impl State {
             RequestResult::Interrupted => fields.number(3),
             RequestResult::Cancelled => fields.number(4),
             RequestResult::JobPopped(job) => fields.number(5).bytes(job),
+            RequestResult::ReplyErased => fields.number(6),
         };
-        self.put_row(TableId::Sessions, session, deadline, fields.finish());
-        self.commit();
+        let mut value = fields.finish();
+        value.resize(value.len().max(VALUE_BYTES_MIN), 0);
+        self.put_row(TableId::Sessions, session, deadline, value);
     }
 
     /// Restarts the `once-window` of a session whose last request has ended.
@@ -164,10 +199,32 @@ impl State {
         self.commit();
     }
 
-    /// Deletes the sessions of a user, so that a later user with the same name cannot read their
-    /// replies.
-    pub(in crate::state) fn delete_sessions(&mut self, user: &[u8]) {
-        self.delete_rows(TableId::Sessions, &FieldWriter::default().bytes(user).finish());
+    /// Erases the replies of a user's sessions, including their access to pending jobs.
+    pub(in crate::state) fn erase_replies_of(&mut self, user: &[u8]) {
+        for (session, deadline) in self.sessions_with_prefix(&user_prefix(user)) {
+            self.erase_reply(&session, deadline, true);
+        }
+    }
+
+    /// Returns the key and the deadline of each session whose key starts with `prefix`.
+    fn sessions_with_prefix(&self, prefix: &[u8]) -> Vec<(Arc<[u8]>, u64)> {
+        let rows = self.tables.get(TableId::Sessions).with_prefix(prefix);
+        rows.map(|(key, row)| (Arc::clone(key), row.deadline)).collect()
+    }
+
+    /// Erases a session's reply. The session keeps its number, so its request does not run again.
+    fn erase_reply(&mut self, session: &[u8], deadline: u64, includes_job: bool) {
+        self.work().insert(1);
+        let Some(LastRequest { number, fingerprint, result }) = self.last_request(session) else {
+            return;
+        };
+        if matches!(result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
+            || includes_job && matches!(result, RequestResult::JobPopped(_))
+        {
+            let fingerprint = fingerprint & ERASED_FINGERPRINT_MASK;
+            let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased };
+            self.put_session(session, &erased, deadline);
+        }
     }
 
     /// Stores the result of a waiter that has ended, if its request belongs to a session.
@@ -180,7 +237,6 @@ impl State {
             return;
         };
         self.commit();
-        // The session may have been deleted with its user, and then used again.
         let last = self
             .last_request(&row.value)
             .filter(|last| last.result == RequestResult::Blocked(waiter));

@@ -122,3 +122,17 @@ fn a_function_that_is_replaced_by_a_write_runs_once() {
     assert_eq!([next_reply(&mut client), next_reply(&mut client)], ["l", "1"]);
     assert_eq!(query(&mut client, "ONCE s 1 FCALL f 0"), "1");
 }
+
+#[test]
+fn a_retry_that_is_no_longer_permitted_learns_that_it_has_run() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (mut admin, mut app) = (node.client(), node.client());
+    expect(&mut admin, &[("ACL SETUSER app on >pw ~n +@all", "OK")]);
+    expect(&mut app, &[("AUTH app pw", "OK"), ("ONCE a 1 INCR n", "1")]);
+    expect(&mut app, &[("MULTI", "OK"), ("INCR n", "QUEUED"), ("ONCE b 1 EXEC", "[2]")]);
+    expect(&mut admin, &[("ACL SETUSER app resetkeys", "OK")]);
+    let erased = "-NOREPLY the ONCE request"; // the Python client looks for this text
+    expect(&mut app, &[("ONCE a 1 INCR n", erased), ("ONCE a 2 INCR n", "-NOPERM")]);
+    expect(&mut app, &[("MULTI", "OK"), ("INCR n", "-NOPERM"), ("ONCE b 1 EXEC", erased)]);
+}
