@@ -3,8 +3,8 @@
 //!
 //! * Client commands that a gateway validates and rewrites before proposing them
 //!   (`server/src/commands/config.rs`, `event_loop/auth.rs`, `replica/blocked.rs`). These are
-//!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, and CLIENT UNBLOCK inside
-//!   a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
+//!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, RAFT PURGE, and CLIENT
+//!   UNBLOCK inside a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
 //! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE,
 //!   RESUMESCRIPTS and `CLIENT KILL user`.
 
@@ -44,6 +44,8 @@ pub(super) struct Deferred {
     start_config: Option<Box<StartConfig>>,
     /// Users whose connections the other gateways must close.
     disconnected: Vec<Vec<u8>>,
+    /// Whether to erase the replies of all `ONCE` sessions.
+    purges: bool,
 }
 
 impl Deferred {
@@ -53,6 +55,7 @@ impl Deferred {
             && self.capacity_bytes.is_none()
             && self.start_config.is_none()
             && self.disconnected.is_empty()
+            && !self.purges
     }
 
     pub(super) fn clear(&mut self) {
@@ -103,10 +106,26 @@ impl StateMachine {
             let is_valid = self.deferred.start_config.is_some();
             return Ok(Some(if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }));
         }
+        if let [b"RAFT", b"PURGE"] = argv {
+            self.deferred.purges = true;
+            return Ok(Some(Reply::Ok));
+        }
         if let [b"CLIENT", b"KILL", user] = argv {
             self.deferred.disconnected.push(user.to_vec());
             return Ok(Some(Reply::Ok));
         }
+        self.change_configuration(source, caller, argv, sandbox, sink)
+    }
+
+    /// Runs a change to the ACL users or the settings. Returns `None` for any other command.
+    fn change_configuration(
+        &mut self,
+        source: RequestSource,
+        caller: AclCaller<'_>,
+        argv: &[&[u8]],
+        sandbox: &mut dyn Sandbox,
+        sink: &mut dyn Sink,
+    ) -> Result<Option<Reply<'static>>, AbortReason> {
         let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
             return Ok(None);
         };
@@ -176,8 +195,11 @@ impl StateMachine {
     /// Runs the deferred effects of a committed request from `source`.
     #[cold]
     pub(super) fn run_deferred(&mut self, source: RequestSource, sink: &mut dyn Sink) {
-        let Deferred { unblocked, announced, capacity_bytes, start_config, disconnected } =
+        let Deferred { unblocked, announced, capacity_bytes, start_config, disconnected, purges } =
             core::mem::take(&mut self.deferred);
+        if purges {
+            self.state.purge_replies();
+        }
         if let Some(config) = start_config {
             self.apply_start_config(source.node, *config, sink);
         }

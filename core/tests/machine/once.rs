@@ -242,3 +242,25 @@ fn a_blocked_request_runs_again_only_if_it_ended_without_a_reply() {
     assert_eq!(code(&cluster.ask(local(1).once("cancelled", 1), "BLPOP q 0")), "-CANCELLED");
     assert_eq!(cluster.query("LRANGE q 0 -1"), "[c]");
 }
+
+#[test]
+fn a_purge_erases_replies_and_keeps_numbers_jobs_and_blocked_requests() {
+    let mut cluster = TwoGateways::with_lua();
+    cluster.exec(local(1), &[], &["SET k secret", "QUEUE SET q", "LPUSH q job"]);
+    cluster.send(remote(1).once("error", 1), "EVAL return{err=redis.call('get','k')} 0");
+    cluster.send(remote(1).once("value", 2), "GETDEL k");
+    cluster.send(remote(2).once("job", 1), "BRPOP q 0");
+    cluster.send(remote(3).once("blocked", 1), "BRPOP list 0");
+    let has_secret = |it: &TwoGateways| it.world.snapshot().windows(6).any(|it| it == b"secret");
+    assert!(has_secret(&cluster));
+    assert_eq!(cluster.query("RAFT PURGE"), "Ok");
+    assert!(!has_secret(&cluster));
+    for (number, line, reply) in
+        [(2, "GETDEL k", "-NOREPLY"), (2, "DEL k", "-ERR"), (1, "DEL k", "-ERR")]
+    {
+        assert_eq!(code(&cluster.ask(local(1).once("value", number), line)), reply);
+    }
+    assert_eq!(cluster.ask(local(1).once("job", 1), "ONCE"), "[q job]");
+    cluster.query("LPUSH list a");
+    assert_eq!(cluster.ask(local(1).once("blocked", 1), "ONCE"), "[list a]");
+}

@@ -19,7 +19,7 @@ pub(super) struct HistoryState {
     /// The size of the state when the last snapshot began.
     pub(super) state_bytes: u64,
     /// A purge needs a snapshot at or after this index.
-    pub(super) purge_index: Option<u64>,
+    purge_index: Option<u64>,
     next_trim: Duration,
     /// The index of the last state digest that was sent to the log writer.
     recorded_index: u64,
@@ -44,6 +44,12 @@ impl RunningDriver {
             self.step(Input::SnapshotRequested);
         }
         if self.clock.monotonic() >= self.history.next_trim { self.trim_history() } else { Ok(()) }
+    }
+
+    /// Arranges for a snapshot that replaces the entries up to `index`, on disk and in memory.
+    pub(super) fn begin_purge(&mut self, index: u64) {
+        self.history.purge_index = Some(index);
+        self.step(Input::PurgeStarted { index });
     }
 
     /// Sends the log writer the current time and limits.

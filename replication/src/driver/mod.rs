@@ -567,7 +567,7 @@ impl RunningDriver {
                 self.status.set_history_bytes(summary.bytes);
                 self.status.set_history_oldest_ms(summary.oldest_ms);
             }
-            Some(LogEvent::PurgeStarted { index }) => self.history.purge_index = Some(index),
+            Some(LogEvent::PurgeStarted { index }) => self.begin_purge(index),
             Some(LogEvent::Purged { ticket }) => self.status.set_purged_ticket(ticket),
             Some(LogEvent::MetaSaved) => return self.meta_saved(),
             Some(LogEvent::MetaNoSpace) => self.meta_save_deferred(),

@@ -94,7 +94,8 @@ impl Node {
 
     /// Returns the index up to which the log may be compacted once the snapshot at `index` is
     /// durable. A tail of the log is always retained. A leader retains a longer tail for active
-    /// members that are lagging, so that they do not need repeated snapshots under load.
+    /// members that are lagging, so that they do not need repeated snapshots under load. The tail
+    /// never includes purged entries.
     fn compaction_index(&self, index: u64) -> u64 {
         let store = self.raw.store();
         let is_leader = self.raw.raft.state == StateRole::Leader
@@ -114,7 +115,7 @@ impl Node {
             }
             first = start - 1;
         }
-        first
+        first.max(self.purge_index.min(index))
     }
 
     /// Handles a snapshot from the leader, together with its Raft message.

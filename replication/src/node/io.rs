@@ -129,6 +129,11 @@ pub enum Input {
         /// The index up to which entries were deleted from disk.
         compacted_to: u64,
     },
+    /// A purge has begun.
+    PurgeStarted {
+        /// The entries up to this index are discarded as soon as a snapshot covers them.
+        index: u64,
+    },
     /// The local snapshot could not be saved.
     SnapshotFailed,
     /// The result of `ReadEntries`: a prefix of the requested range, or no entries if the read

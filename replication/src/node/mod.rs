@@ -128,6 +128,8 @@ pub struct Node {
     taking_snapshot: bool,
     /// Whether a snapshot is needed regardless of the log's size.
     snapshot_requested: bool,
+    /// Compaction keeps no entry up to this index, not even for a lagging member.
+    purge_index: u64,
     /// After a failed snapshot, the earliest tick at which to retry.
     snapshot_retry_at: u64,
     /// Bytes of log written since the last snapshot, and how many of those bytes the snapshot in
@@ -229,6 +231,7 @@ impl Node {
             free_bytes: 0,
             taking_snapshot: false,
             snapshot_requested: false,
+            purge_index: 0,
             snapshot_retry_at: 0,
             log_bytes,
             log_bytes_covered: 0,
@@ -297,6 +300,7 @@ impl Node {
             Input::SnapshotSaved { meta, compacted_to } => {
                 self.on_snapshot_saved(meta, compacted_to);
             }
+            Input::PurgeStarted { index } => self.purge_index = index,
             Input::SnapshotFailed => self.on_snapshot_failed(),
             Input::EntriesRead { first, entries } => self.on_entries_read(first, entries),
             Input::SnapshotRequested => self.snapshot_requested = true,

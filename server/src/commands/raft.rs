@@ -1,5 +1,5 @@
 //! Commands that change the cluster's membership, which must be sent to the leader, and `RAFT
-//! PURGE`, which concerns only the node that receives it.
+//! PURGE`, which removes the past states of the node that receives it.
 //!
 //! A command replies OK if the change is already in effect. Otherwise it replies with a ticket
 //! number, and the client polls `INFO raft`. That section lists the current members. It also lists
@@ -92,7 +92,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
+/// Runs after the log entry that erases the ONCE replies, so the new snapshot has none of them.
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.front.stats.activity.slowlog.reset();
     Ok(ticket(node.replica.raft().purge_history())).into()
 }
 

@@ -1,6 +1,6 @@
 //! Runs node-local commands. Most are plain handlers (`crate::commands`). Commands that change
 //! replicated state are rewritten, in whole or in part, into a command for the log. These are ACL
-//! SETUSER, CONFIG SET of replicated settings, CLIENT KILL of a user, and CLIENT UNBLOCK.
+//! SETUSER, CONFIG SET of replicated settings, CLIENT KILL of a user, CLIENT UNBLOCK and RAFT PURGE.
 
 use std::rc::Rc;
 
@@ -209,7 +209,7 @@ impl EventLoop {
 
     /// Returns the part of a node-local command that must go through the log, if any. For a valid
     /// CONFIG SET, this is its replicated settings. For CLIENT KILL of a user in a cluster, it is
-    /// the kill itself.
+    /// the kill itself. For RAFT PURGE, it erases the recorded ONCE replies.
     ///
     /// If earlier commands in the same transaction change settings, `config` holds the resulting
     /// configuration.
@@ -221,15 +221,20 @@ impl EventLoop {
         config: &mut Option<Config>,
         argv: &[&[u8]],
     ) -> Result<Option<OwnedArgv>, ReplyError> {
-        if let Some(user) =
-            killed_user(self.machine().users(), argv).filter(|_| !self.replica.is_sole_voter())
-        {
+        let is = |command: &[u8], subcommand: &[u8]| {
+            matches!(argv, [name, sub, ..]
+                if name.eq_ignore_ascii_case(command) && sub.eq_ignore_ascii_case(subcommand))
+        };
+        let kill = killed_user(self.machine().users(), argv)
+            .filter(|_| !self.replica.is_sole_voter())
+            .map(|user| vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]);
+        let purge = is(b"RAFT", b"PURGE").then(|| vec![b"RAFT".to_vec(), b"PURGE".to_vec()]);
+        if let Some(logged) = kill.or(purge) {
             self.replica.check_health()?;
             self.replica.admit_write(&self.front.env, Flags::empty())?;
-            return Ok(Some(vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]));
+            return Ok(Some(logged));
         }
-        let is_set = matches!(argv, [name, sub, ..]
-            if name.eq_ignore_ascii_case(b"CONFIG") && sub.eq_ignore_ascii_case(b"SET"));
+        let is_set = is(b"CONFIG", b"SET");
         let before = config.as_ref().unwrap_or_else(|| self.config());
         let set = if is_set { config_change(before, argv).ok() } else { None };
         let Some((after, replicated)) = set else { return Ok(None) };

@@ -206,6 +206,16 @@ impl State {
         }
     }
 
+    /// Erases the replies of all sessions, between two requests. A retried pop still gets its pending
+    /// job, because the job is current data.
+    pub(crate) fn purge_replies(&mut self) {
+        self.assert_committed();
+        for (session, deadline) in self.sessions_with_prefix(&[]) {
+            self.erase_reply(&session, deadline, false);
+            self.commit();
+        }
+    }
+
     /// Returns the key and the deadline of each session whose key starts with `prefix`.
     fn sessions_with_prefix(&self, prefix: &[u8]) -> Vec<(Arc<[u8]>, u64)> {
         let rows = self.tables.get(TableId::Sessions).with_prefix(prefix);

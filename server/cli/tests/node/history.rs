@@ -20,6 +20,7 @@ use crate::harness::{
     Client, Node, TempDir, next_reply, query, startup_error, steadfast, wait_for,
 };
 use crate::recover::{SMALL_SEGMENTS, corrupt};
+use crate::three_nodes::Cluster;
 
 /// A running node and a client.
 struct Setup {
@@ -86,12 +87,16 @@ impl Setup {
     }
 
     fn files_with(&self, marker: &str) -> Vec<String> {
-        let files = fs::read_dir(self.dir.path()).expect("the directory is readable").flatten();
-        let has_marker =
-            |bytes: Vec<u8>| bytes.windows(marker.len()).any(|it| it == marker.as_bytes());
-        let files = files.filter(|file| fs::read(file.path()).is_ok_and(has_marker));
-        files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
+        files_with(self.dir.path(), marker)
     }
+}
+
+/// Returns the names of the files in `dir` that contain `marker`.
+pub(crate) fn files_with(dir: &Path, marker: &str) -> Vec<String> {
+    let files = fs::read_dir(dir).expect("the directory is readable").flatten();
+    let has_marker = |bytes: Vec<u8>| bytes.windows(marker.len()).any(|it| it == marker.as_bytes());
+    let files = files.filter(|file| fs::read(file.path()).is_ok_and(has_marker));
+    files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
 }
 
 #[test]
@@ -332,6 +337,29 @@ fn purge_erases_deleted_data_on_a_running_node() {
     fs::write(setup.dir.path().join("history-log-0000000000000001"), "secret").expect("write");
     let message = run(&format!("history purge --dir {}", setup.dir())).0;
     assert!(message.starts_with("removed 1 history files") && message.contains("start the node"));
+}
+
+#[test]
+fn a_purged_leader_sends_no_deleted_data_to_a_lagging_follower() {
+    let mut cluster = Cluster::start(&["--slowlog-log-slower-than", "0"]);
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    let lagging = (cluster.leader() + 1) % 3;
+    cluster.nodes[lagging].kill();
+    let running = [1, 2].map(|offset| &cluster.nodes[(lagging + offset) % 3]);
+    let mut client = running[0].client();
+    for line in ["SET k 4111-1111", "ONCE s 1 GETDEL k", "QUEUE SET q", "LPUSH q a", "BRPOP q 0"] {
+        assert!(!query(&mut client, line).starts_with('-'), "{line}");
+    }
+    for node in running {
+        let message = run(&format!("history purge -p {}", node.port)).0;
+        assert!(message.contains("until they are acknowledged: 1."), "{message}");
+    }
+    assert!(!query(&mut client, "SLOWLOG GET -1").contains("4111-1111"));
+    cluster.nodes[lagging].restart();
+    assert!(query(&mut cluster.nodes[lagging].client(), "ONCE s 1").starts_with("-NOREPLY"));
+    for dir in &cluster.dirs {
+        assert_eq!(files_with(dir.path(), "4111-1111"), [""; 0]);
+    }
 }
 
 #[test]

@@ -19,8 +19,9 @@ use crate::offline::past::{Throttle, is_data_directory};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const OTHER_COPIES: &str = "Deleted data may remain in the node's RDB file (replace it with SAVE, or \
-     delete it), on the other nodes of a cluster (purge each of them), in backups and archives, and \
-     in the free blocks of the disk";
+     delete it), on the other nodes of a cluster (purge each of them), in backups and archives, in \
+     feeds, in the text of cached scripts (SCRIPT FLUSH), in the key names of ACL LOG, and in the \
+     free blocks of the disk";
 
 /// Flags of `steadfast history purge`.
 #[derive(Debug, Args)]
@@ -50,12 +51,16 @@ pub(super) fn run(args: &PurgeArgs) -> Result<String, Box<dyn Error>> {
         }
     });
     let (connection, ticket) = started.map_err(|error| format!("cannot purge {node}: {error}"))?;
-    wait(connection, ticket, timeout).map_err(|error| {
+    let info = wait(connection, ticket, timeout).map_err(|error| {
         format!("the purge of {node} is incomplete: {error}. Check the node's log, and purge again")
     })?;
+    let jobs = match info.text("queue_pending_jobs") {
+        "0" => String::new(),
+        count => format!(" Pending jobs were kept until they are acknowledged: {count}."),
+    };
     Ok(format!(
-        "purged {node}: it now has one snapshot of the current data, and the log after it. \
-         {OTHER_COPIES}."
+        "purged {node}: it now has one snapshot of the current data, and the log after it. Its slow \
+         log and the recorded ONCE replies were erased.{jobs} {OTHER_COPIES}."
     ))
 }
 
@@ -110,13 +115,14 @@ fn call(connection: &mut Connection, argv: &[&str]) -> Result<Frame, String> {
 }
 
 /// Waits until the node reports that the purge with this ticket, or a later one, is complete.
-fn wait(mut connection: Connection, ticket: i64, timeout: Duration) -> Result<(), String> {
+/// Returns the last reply to INFO.
+fn wait(mut connection: Connection, ticket: i64, timeout: Duration) -> Result<Info, String> {
     let (started, messages) = (Instant::now(), Throttle::for_progress());
     loop {
-        let reply = call(&mut connection, &["INFO", "persistence"])?;
+        let reply = call(&mut connection, &["INFO"])?;
         let info = Info::parse(&String::from_utf8_lossy(reply.text().unwrap_or_default()));
         if info.text("history_purged_ticket").parse().ok() >= Some(ticket) {
-            return Ok(());
+            return Ok(info);
         }
         if info.text("aof_last_write_status") == "err" {
             return Err("its disk is full".to_owned());
