@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use super::check::{AclRequest, DenialReason};
 use super::selector::Selector;
 use crate::base::cost::{self, Work};
+use crate::base::error::ReplyError;
 use crate::spec::Table;
 use crate::spec::args::keyword;
 
@@ -44,6 +45,12 @@ pub enum RuleError {
 }
 
 impl RuleError {
+    /// Returns the reply of ACL SETUSER for the invalid `rule`.
+    pub(crate) fn to_reply(self, rule: &[u8]) -> ReplyError {
+        let text = self.text().as_bytes();
+        ReplyError::new([b"ERR Error in ACL SETUSER modifier '", rule, b"': ", text].concat())
+    }
+
     /// Returns the error message. Errors that also exist in Redis use Redis's wording.
     pub const fn text(self) -> &'static str {
         match self {
@@ -159,6 +166,23 @@ impl User {
             _ => self.root.set(rule, commands)?,
         }
         if self.rule_count() > RULES_MAX { Err(RuleError::TooManyRules) } else { Ok(()) }
+    }
+
+    /// Checks the rules of ACL SETUSER for the errors that do not depend on the existing user.
+    ///
+    /// # Errors
+    /// A rule is invalid, or there are too many.
+    pub fn check_rules<H>(
+        rules: &[&[u8]],
+        all_channels: bool,
+        commands: &Table<H>,
+    ) -> Result<(), ReplyError> {
+        let mut user = Self::new(false);
+        cost::check_excess(1, user.work_to_set(rules), "it has too many rules")?;
+        rules.iter().try_for_each(|rule| match user.set(rule, all_channels, commands) {
+            Ok(()) | Err(RuleError::NoSuchPassword) => Ok(()),
+            Err(reason) => Err(reason.to_reply(rule)),
+        })
     }
 
     fn rule_count(&self) -> usize {

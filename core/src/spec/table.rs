@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::args::KEYWORD_BYTES_MAX;
-use super::{CommandFamily, CommandGroup, CommandSpec};
+use super::{CommandFamily, CommandGroup, CommandSpec, Flags, Keys};
 use crate::base::error::{ReplyError, Result};
 
 const INDEX_BITS: u32 = 10;
@@ -140,6 +140,20 @@ impl<H> Table<H> {
         subcommand.or_else(|| {
             self.find(name).filter(|found| !found.is_subcommand).map(|found| found.spec)
         })
+    }
+
+    /// Returns the entry for the inner command of FENCED.
+    ///
+    /// # Errors
+    /// [`Self::resolve`] fails, or the command cannot be used with FENCED.
+    pub fn resolve_fenced(&self, argv: &[&[u8]]) -> Result<&'static CommandSpec<H>> {
+        let spec = self.resolve(argv)?;
+        if matches!(spec.keys, Keys::Fenced { .. }) || spec.flags.contains(Flags::PUB_SUB) {
+            return Err(ReplyError::from_static(
+                "ERR this command cannot be used with FENCED; it was not run",
+            ));
+        }
+        Ok(spec)
     }
 
     /// Returns the entry for `argv`, after checking its arity.

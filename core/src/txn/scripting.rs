@@ -13,7 +13,7 @@ use crate::entry::aliases::RenamedCommands;
 use crate::script::cache::{self, ScriptSha, parse_sha, sha_text};
 use crate::script::{CallResult, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
 use crate::spec::local_commands::{ANY, SELECT};
-use crate::spec::{CommandSpec, Flags, Keys};
+use crate::spec::{CommandSpec, Flags};
 use crate::state::Savepoint;
 
 /// The state of the running script.
@@ -258,12 +258,7 @@ impl<'a> Txn<'a> {
         let (name, rest) = argv.split_first().ok_or(ReplyError::SYNTAX)?;
         let real = renamed.real_name(name).unwrap_or_default(); // a disabled command is unknown
         let real_argv: Vec<&[u8]> = core::iter::once(real).chain(rest.iter().copied()).collect();
-        let spec = self.commands.table.resolve(&real_argv)?;
-        if matches!(spec.keys, Keys::Fenced { .. }) || spec.flags.contains(Flags::PUB_SUB) {
-            return Err(ReplyError::from_static(
-                "ERR this command cannot be used with FENCED; it was not run",
-            ));
-        }
+        let spec = self.commands.table.resolve_fenced(&real_argv)?;
         if self.state.needs_acl_check(self.principal) {
             let acl_caller = AclCaller { context: AclContext::Multi, ..self.acl_caller() };
             self.state.authorize(acl_caller, spec, &real_argv)?;

@@ -7,6 +7,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::Now;
+use steadfast_core::commands::TABLE;
 use steadfast_core::spec::{
     Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
     local_commands, wrong_arity,
@@ -77,7 +78,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
                 "username command [arg [arg ...]]",
                 "O(1).",
             ),
-        ),
+        )
+        .with(Flags::SECRET_ARGUMENTS),
         command(
             "ACL|GENPASS",
             Arity::AtLeast(2),
@@ -306,7 +308,8 @@ fn save(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     written.inspect(|_| node.record_file_saved()).into()
 }
 
-/// Rewrites ACL SETUSER for the log. Passwords are replaced by their hashes.
+/// Rewrites ACL SETUSER for the log. Passwords are replaced by their hashes. Invalid rules are
+/// rejected here, because any of them could be a mistyped password.
 fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Argv> {
     let Some(name) = argv.get(2) else { return Err(wrong_arity("acl|setuser")) };
     if !Users::is_valid_name(name) {
@@ -325,6 +328,8 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Argv> {
         let text = b"ERR Unmatched parenthesis in acl selector starting at '";
         ReplyError::new([&text[..], start, b"'."].concat())
     })?;
+    let joined: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
+    User::check_rules(&joined, config.all_channels_by_default, &TABLE)?;
     let hashed = |rule: Vec<u8>| match rule.split_first() {
         Some((b'>', password)) => [&b"#"[..], &hex(&hash_password(password))].concat(),
         Some((b'<', password)) => [&b"!"[..], &hex(&hash_password(password))].concat(),

@@ -8,10 +8,12 @@ use steadfast_core::acl::{AclContext, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::commands::TABLE;
 use steadfast_core::entry::{self, OnceId};
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::spec::{CommandSpec, Flags, KeyAccess};
+use steadfast_core::spec::{CommandSpec, Flags, KeyAccess, Keys};
 use steadfast_core::txn::Handler;
 
 use super::EventLoop;
@@ -267,6 +269,9 @@ impl EventLoop {
         }
         match found {
             ResolvedCommand::Core(spec) if spec.handler.is_write() => {
+                if matches!(spec.keys, Keys::Fenced { .. }) {
+                    self.check_fenced(argv)?;
+                }
                 // The state machine repeats these two checks. It exempts imports, and a retry must
                 // get its recorded reply.
                 let is_checked = !self.front.lifecycle.is_importing() && call.once.is_none();
@@ -286,6 +291,16 @@ impl EventLoop {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Rejects a call of FENCED that can never run. Its inner command could be one like AUTH, whose
+    /// arguments must not reach the log.
+    #[cold]
+    fn check_fenced(&self, argv: &[&[u8]]) -> Result<(), ReplyError> {
+        let [_, _, token, name, rest @ ..] = argv else { return Err(ReplyError::SYNTAX) };
+        parse_int(token).ok_or(ReplyError::NOT_AN_INTEGER)?;
+        let real = self.config().real_name(name);
+        TABLE.resolve_fenced(&[&[real.as_deref().unwrap_or(name)], rest].concat()).map(drop)
     }
 
     /// Rejects any command that needs the data set. `RAFT` commands still run, because an operator

@@ -282,7 +282,8 @@ impl Activity {
         if !command.flags.contains(Flags::SKIP_SLOWLOG) && self.slowlog.is_slow(took) {
             let session = client.session.borrow();
             let first = argv.get(..redact::ARGS_MAX).unwrap_or(argv);
-            let args = redact::shortened(&redact::without_secrets(command, first), argv.len());
+            let shown = redact::without_secrets(command, first, finished.has_failed);
+            let args = redact::shortened(&shown, argv.len());
             self.slowlog.add(
                 second,
                 took,

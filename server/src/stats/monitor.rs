@@ -51,7 +51,7 @@ impl Activity {
             return;
         }
         let address = client.session.borrow().endpoints.client.to_string();
-        let args = redact::without_secrets(finished.command, finished.argv);
+        let args = redact::without_secrets(finished.command, finished.argv, finished.has_failed);
         self.send_monitor_line((finished.db, &address), args.iter().map(|arg| &**arg), now, limits);
     }
 

@@ -12,16 +12,20 @@ pub(super) const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Returns the arguments with `(redacted)` in place of those that Redis hides.
+/// Returns the arguments with `(redacted)` in place of those that may be passwords. If a command
+/// that can take a password has failed, the password could be in any position.
 pub(super) fn without_secrets<'a>(
     command: RunningCommand,
     argv: &[&'a [u8]],
+    has_failed: bool,
 ) -> Vec<Cow<'a, [u8]>> {
+    let hides_all = command.flags.contains(Flags::SECRET_ARGUMENTS)
+        || has_failed && command.flags.intersects(Flags::ADMIN | Flags::NO_AUTH);
     let is = |arg: Option<&&[u8]>, name: &str| {
         arg.is_some_and(|arg| arg.eq_ignore_ascii_case(name.as_bytes()))
     };
     let is_hidden = |at: usize| match command.name {
-        name if command.flags.contains(Flags::SECRET_ARGUMENTS) => at >= name.split('|').count(),
+        name if hides_all => at >= name.split('|').count(),
         "HELLO" => {
             let (mut option, mut auth_end) = (2, 0);
             while option < at {
@@ -72,7 +76,7 @@ mod tests {
     fn redacted(name: &'static str, line: &str) -> String {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let flags = crate::commands::find(&argv).expect("the command exists").flags();
-        let args = without_secrets(RunningCommand { name, flags }, &argv);
+        let args = without_secrets(RunningCommand { name, flags }, &argv, false);
         args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" ")
     }
 

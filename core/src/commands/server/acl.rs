@@ -51,10 +51,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     check_excess(1, work, "it has too many rules")?;
     tx.view().work().add_bytes(work);
     for rule in rules {
-        user.set(rule, all_channels, &TABLE).map_err(|reason| {
-            let error = reason.text().as_bytes();
-            ReplyError::new([b"ERR Error in ACL SETUSER modifier '", *rule, b"': ", error].concat())
-        })?;
+        user.set(rule, all_channels, &TABLE).map_err(|reason| reason.to_reply(rule))?;
     }
     if !tx.users().can_fit(name, &user) {
         return Err(ACL_MEMORY_EXCEEDED);

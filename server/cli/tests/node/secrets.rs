@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::harness::{Node, TempDir, startup_error, steadfast, wait_for};
+use crate::harness::{Node, TempDir, next_reply, query, startup_error, steadfast, wait_for};
+use crate::history::files_with;
 use crate::logins::{log_in, run};
 
 fn mode(path: &Path) -> u32 {
@@ -133,4 +134,58 @@ fn backups_and_exports_are_private() {
     check("cli.rdb", &["cli", "-p", &port, "--rdb"], &[]);
     node.kill();
     check("export.rdb", &["export"], &["--dir", &dir.path().display().to_string()]);
+}
+
+#[test]
+fn passwords_in_rejected_and_wrapped_commands_are_not_recorded() {
+    let dir = TempDir::new();
+    let log = dir.path().join("output").display().to_string();
+    let flags = ["--slowlog-log-slower-than", "0", "--logfile", &log, "--loglevel", "debug"];
+    let node = Node::start(dir.path(), &flags);
+    let (mut client, mut monitor) = (node.client(), node.client());
+    run(&mut monitor, "MONITOR");
+    let lines = [
+        "ACL SETUSER app on hunter2",
+        "ACL SETUSER app #hunter2",
+        "ACL SETUSER app <hunter2",
+        "ACL SETUSER app (+get >hunter2)",
+        "ACL SETUSER app (+get >hunter2",
+        "ACL SETUSR app >hunter2",
+        "CONFIG SET requirepas hunter2",
+        "CONFIG SET timeout requirepass hunter2",
+        "CONFIG SET requirepass two hunter2",
+        "AUTH app hunter2",
+        "AUTH app hunter2 more",
+        "HELLO AUTH app hunter2",
+        "HELLO 2 app hunter2",
+        "MIGRATE host 1 key 0 1 AUTH hunter2",
+    ];
+    let wrappers = [
+        "",
+        "ONCE s N ",
+        "ONCE s ",
+        "FENCED k 1 ",
+        "FENCED k ",
+        "FENCED k 1 FENCED k 1 ",
+        "ACL DRYRUN default ",
+        "COMMAND GETKEYS ",
+    ];
+    for (number, line) in lines.iter().enumerate() {
+        for wrapper in wrappers {
+            let line = wrapper.replace(" N ", &format!(" {number} ")) + line;
+            for command in [&line, "MULTI", &line, "EXEC"] {
+                query(&mut client, command);
+            }
+            for report in ["SLOWLOG GET", "ACL LOG"] {
+                assert!(!query(&mut client, report).contains("hunter2"), "{report}: {line}");
+            }
+        }
+    }
+    run(&mut client, "SET last finished");
+    let mut shown = String::new();
+    while !shown.contains("finished") {
+        shown = next_reply(&mut monitor);
+        assert!(!shown.contains("hunter2"), "{shown}");
+    }
+    assert_eq!(files_with(dir.path(), "hunter2"), [""; 0]);
 }
