@@ -101,7 +101,8 @@ impl fmt::Display for InfoValue {
         match self {
             Self::Int(number) => number.fmt(f),
             Self::Float(number, digits) => write!(f, "{number:.digits$}"),
-            Self::Text(text) => f.write_str(text),
+            // A line break in a setting would add a field to INFO, and so a label to the metrics.
+            Self::Text(text) => f.write_str(&text.replace(['\r', '\n'], " ")),
         }
     }
 }

@@ -7,6 +7,8 @@ use hdrhistogram::Histogram;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::script::report::CallCount;
 
+use crate::errors::is_builtin_code;
+
 /// The histogram's upper bound in nanoseconds, and its significant digits. Both match Redis, so
 /// that the reported percentiles match too.
 const NANOS_MAX: u64 = 1_000_000_000;
@@ -176,15 +178,16 @@ impl CommandStatsTable {
     /// Counts `times` errors whose code is the first word of `text`.
     pub(super) fn count_errors(&mut self, text: &[u8], times: u64) {
         self.total_errors += times;
-        // A script can return any text as an error.
-        let code = text.split(|byte| *byte == b' ').next();
-        let code = code.filter(|code| code.len() <= CODE_BYTES_MAX).unwrap_or(b"ERR");
-        let code = String::from_utf8_lossy(code);
-        if let Some(count) = self.errors.get_mut(&*code) {
-            *count += times;
-            return;
-        }
-        let code = if self.errors.len() < ERRORS_MAX { &*code } else { OTHER_ERRORS };
+        // A script can return any text as an error. As in Redis, a single word is not a code.
+        let word = text.split(|byte| *byte == b' ').next();
+        let word = word.filter(|word| word.len() <= CODE_BYTES_MAX).unwrap_or(b"ERR");
+        let code = String::from_utf8_lossy(word).replace(['#', ':'], "_");
+        let code = match &*code {
+            code if is_builtin_code(code) => code,
+            _ if word == text => "ERR",
+            code if self.errors.len() < ERRORS_MAX || self.errors.contains_key(code) => code,
+            _ => OTHER_ERRORS,
+        };
         *self.errors.entry(code.to_owned()).or_default() += times;
     }
 

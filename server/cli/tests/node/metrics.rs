@@ -250,3 +250,18 @@ fn port_in_use_is_reported() {
     let stderr = startup_error(&arguments);
     assert!(stderr.contains(&port) && stderr.contains("--metrics-port"), "{stderr}");
 }
+
+#[test]
+fn error_codes_from_scripts_are_not_labels() {
+    let (dir, port) = (TempDir::new(), free_port());
+    let node = Node::start(dir.path(), &["--metrics-port", &port.to_string()]);
+    let mut client = node.client();
+    for error in ["PRIVATEWORD", "PRIVATE code", "ERR:PRIVATE x", "WRONGTYPE x"] {
+        client.call_error(&["EVAL", "return {err = ARGV[1]}", "0", error]);
+    }
+    let (text, info) = (get(port, "/metrics").body, query(&mut client, "INFO errorstats"));
+    assert!(!text.contains("PRIVATE"), "{text}");
+    assert_eq!(value(&text, "redis_errors_total{err=\"ERR\"}"), Some(3.0));
+    assert_eq!(value(&text, "redis_errors_total{err=\"WRONGTYPE\"}"), Some(1.0));
+    assert!(info.contains("errorstat_PRIVATE:count=1") && !info.contains("PRIVATEWORD"), "{info}");
+}

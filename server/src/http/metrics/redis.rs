@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::exposition::MetricFamilies;
 use super::exposition::MetricType::{self, Counter, Gauge};
+use crate::errors::is_builtin_code;
 
 /// `(INFO field, metric name, metric type, scale)`. The field's value is multiplied by `scale` to
 /// convert it to the metric's unit.
@@ -202,12 +203,6 @@ const GROUPS: &[FieldGroup] = &[
         ],
     },
     FieldGroup {
-        prefix: "errorstat_",
-        label: "err",
-        label_includes_prefix: false,
-        parts: &[("count", "redis_errors_total", Counter, 1.0)],
-    },
-    FieldGroup {
         prefix: "db",
         label: "db",
         label_includes_prefix: true,
@@ -257,8 +252,26 @@ pub(in crate::http) fn add(families: &mut MetricFamilies, info: &str) {
             }
         }
     }
+    add_errors(families, &lines);
     let labels = INSTANCE_LABELS.map(|name| (name, lines.get(name).copied().unwrap_or_default()));
     families.add("redis_instance_info", Gauge, "Information about this server", &labels, 1.0);
+}
+
+/// Adds the error counts. A code that a script has made up counts as `ERR`, because it may contain
+/// stored data, and the metrics need no password.
+fn add_errors(families: &mut MetricFamilies, lines: &BTreeMap<&str, &str>) {
+    let mut counts: BTreeMap<&str, f64> = BTreeMap::new();
+    for (field, value) in lines {
+        if let Some(code) = field.strip_prefix("errorstat_")
+            && let Some(count) = value.strip_prefix("count=").and_then(parse_value)
+        {
+            *counts.entry(if is_builtin_code(code) { code } else { "ERR" }).or_default() += count;
+        }
+    }
+    let help = "Value of count in the INFO fields errorstat_*";
+    for (code, count) in counts {
+        families.add("redis_errors_total", Counter, help, &[("err", code)], count);
+    }
 }
 
 fn parse_value(value: &str) -> Option<f64> {
