@@ -78,6 +78,13 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisStateDisputed"}', value: 1 }] }
+  - name: cancelled requests
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_cancelled_requests_total{job="redis", instance="a"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisRequestsCancelled"}', value: 1 }] }
   - name: a full disk
     interval: 1m
     input_series:

@@ -42,6 +42,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Nodes with different data have stopped serving. Start or remove the missing voters"
+      - alert: RedisRequestsCancelled
+        # The counter rises right after a restart, where increase() could miss it.
+        expr: steadfast_cancelled_requests_total > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A request has killed {{ $labels.instance }} twice. The node's log names it. CONFIG RESETSTAT ends this alert"
       - alert: RedisDiskFull
         expr: steadfast_disk_full == 1
         labels: { severity: critical }

@@ -9,12 +9,14 @@ use prost::Message as _;
 use raft::eraftpb;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::entry::DIGEST_VERSION;
+use steadfast_base::entry::cancel::RequestPosition;
 
 use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
 use crate::ports::Clock;
 use crate::types::{
-    Checkpoint, ClockReading, LogEntry, ReportKind, SnapshotMeta, StateReport, TimeSample,
+    Checkpoint, ClockReading, Hold, HoldReport, LogEntry, ReportKind, SnapshotMeta, StateReport,
+    TimeSample,
 };
 
 /// Mirror of the raft-rs log entry type.
@@ -226,6 +228,42 @@ pub struct PeerFrame {
     /// The sender's wall clock in milliseconds, in heartbeat and vote responses; 0 otherwise.
     #[prost(uint64, tag = "11")]
     pub wall_ms: u64,
+    /// Set if the sender is on hold.
+    #[prost(message, optional, tag = "12")]
+    pub hold: Option<HoldMessage>,
+}
+
+/// The wire form of a `HoldReport`.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct HoldMessage {
+    #[prost(uint64, tag = "1")]
+    incarnation: u64,
+    #[prost(uint64, tag = "2")]
+    from_index: u64,
+    #[prost(uint64, tag = "3")]
+    from_number: u64,
+    #[prost(uint64, optional, tag = "4")]
+    unseen_index: Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    unseen_number: Option<u64>,
+}
+
+impl From<HoldReport> for HoldMessage {
+    fn from(HoldReport { incarnation, hold }: HoldReport) -> Self {
+        let RequestPosition { index: from_index, number: from_number } = hold.from;
+        let (unseen_index, unseen_number) =
+            hold.unseen_from.map(|it| (it.index, it.number)).unzip();
+        Self { incarnation, from_index, from_number, unseen_index, unseen_number }
+    }
+}
+
+impl From<HoldMessage> for HoldReport {
+    fn from(message: HoldMessage) -> Self {
+        let position = |(index, number)| RequestPosition { index, number };
+        let from = position((message.from_index, message.from_number));
+        let unseen_from = message.unseen_index.zip(message.unseen_number).map(position);
+        Self { incarnation: message.incarnation, hold: Hold { from, unseen_from } }
+    }
 }
 
 /// A voter's reply to a node that has lost its log.

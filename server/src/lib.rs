@@ -1,6 +1,7 @@
 //! The Steadfast server as a library: the Redis protocol, the event loop and node-local commands.
 //! `run::run` runs one node until it stops; `start` and the simulator both call it.
 
+pub mod apply_tracker;
 pub mod commands;
 pub mod config;
 pub mod env;
@@ -20,7 +21,6 @@ pub mod resp;
 pub mod run;
 pub mod start;
 
-mod banner;
 mod client;
 mod info;
 mod lifecycle;

@@ -33,6 +33,11 @@ pub(crate) enum FatalError {
     )]
     Apply { index: u64, source: EntryError },
     #[error(
+        "log entry {index} cancels requests that this node has run while it was starting. No client \
+         has seen their results, and nothing was lost. Restart this node to rebuild its state."
+    )]
+    RanCancelledRequests { index: u64 },
+    #[error(
         "{0}: this machine's memory is faulty, or this is a bug. The log and the newest snapshot \
          on disk are intact and contain every acknowledged write. Test the machine's memory, then \
          restart this node."

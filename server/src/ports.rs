@@ -11,6 +11,7 @@ use std::time::Duration;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::ports::Stream;
+use steadfast_replication::types::EarlierRuns;
 
 use crate::config::{Config, TlsError, TlsSettings};
 
@@ -40,6 +41,9 @@ pub trait Process {
     /// Stops the process the same way as SIGTERM. `SHUTDOWN NOSAVE` uses this because it works even
     /// while a script blocks the event loop.
     fn request_stop(&self) {}
+
+    /// Ends the process immediately with exit code 1, without sending any more replies.
+    fn exit(&self) {}
 
     /// Whether SIGTERM or SIGINT has arrived, even if the event loop has not noticed yet.
     fn is_stop_requested(&self) -> bool {
@@ -85,8 +89,11 @@ pub struct ProcessUsage {
 /// Observes log entries as they are applied. The simulator uses it to check the entries, and the
 /// `steadfast` binary uses it to record which entry is being applied.
 pub trait Observer {
-    /// The data directory was opened, and this run's incarnation was chosen.
-    fn opened(&self, _incarnation: u64) {}
+    /// The data directory was opened, and this run's incarnation was chosen. Returns what is known
+    /// about the node's earlier processes.
+    fn opened(&self, _incarnation: u64) -> EarlierRuns {
+        EarlierRuns::default()
+    }
     /// The node had lost its disk, and its cluster has given this run a higher incarnation.
     fn incarnation_raised(&self, _incarnation: u64) {}
     /// The entry at `index` is about to be applied.
@@ -102,6 +109,8 @@ pub trait Observer {
     }
     /// An entry was applied.
     fn applied(&self, _index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {}
+    /// The log has cancelled this many requests, which the node had skipped while on hold.
+    fn cancelled(&self, _requests: u64) {}
     /// A snapshot replaced the state.
     fn restored(&self, _machine: &StateMachine) {}
 }

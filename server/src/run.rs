@@ -17,8 +17,8 @@ use steadfast_replication::storage::StorageWorkers;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
 
-use crate::banner::log_banner;
 use crate::config::Config;
+use crate::config::banner::log_banner;
 use crate::env::Env;
 use crate::errors::RunError;
 use crate::event_loop::{EventLoop, listeners, tasks};
@@ -28,7 +28,7 @@ use crate::lifecycle::FatalError;
 use crate::os::spawn_thread;
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
-use crate::replica::{Origin, RaftHandle};
+use crate::replica::{Origin, RaftHandle, SkippedRequests};
 
 /// The real or simulated dependencies of a node.
 pub struct NodeDependencies<N> {
@@ -45,7 +45,7 @@ pub struct NodeDependencies<N> {
     /// The seed for all of the node's randomness: the cluster ID, the hash key, election jitter,
     /// and the storage ID (unless the disk generates one).
     pub seed: u64,
-    /// Observes applied entries: `os::ApplyTracker` in production, the checkers in the simulator.
+    /// Observes applied entries: an `ApplyTracker`, to which the simulator adds its checkers.
     pub observer: Rc<dyn Observer>,
     /// Where the replication loops run.
     pub placement: Placement,
@@ -96,9 +96,10 @@ pub async fn run<N: Listeners>(
 
     let replication = config.replication(seed);
     let is_single_node = replication.members.is_empty();
-    let opened = driver::open(replication, disk).await.map_err(RunError::Open)?;
+    let mut opened = driver::open(replication, disk).await.map_err(RunError::Open)?;
     let origin = Origin { node: opened.node_id(), incarnation: opened.incarnation() };
-    observer.opened(opened.incarnation());
+    let (cancellations, hold) = opened.plan_replay(observer.opened(origin.incarnation));
+    let skipped = SkippedRequests::new(cancellations, hold);
     let status = Arc::new(Status::default());
     let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (event_sender, event_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
@@ -115,7 +116,8 @@ pub async fn run<N: Listeners>(
 
     let env = Env::new(config, clock, process);
     let raft = RaftHandle::new(&env, status, request_sender, origin);
-    let event_loop = Rc::new(RefCell::new(EventLoop::new(env, raft, observer, rdb_directory)));
+    let event_loop =
+        Rc::new(RefCell::new(EventLoop::new(env, raft, observer, skipped, rdb_directory)));
     let stopped = event_loop.borrow().stopped();
     let mut tasks = JoinSet::new();
     if let Some(import) = initial_import {

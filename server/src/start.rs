@@ -12,13 +12,14 @@ use std::time::Duration;
 use steadfast_replication::ports::Disk;
 use tokio::runtime::{Builder, LocalOptions};
 
+use crate::apply_tracker::ApplyTracker;
 use crate::config::{Config, LoadedConfig, LogFormat};
 use crate::http;
 use crate::import::{self, InitialImport};
 use crate::os::{
-    ApplyTracker, ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator,
-    SystemClock, SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, logging,
-    notify_parent, random_seed, reap_orphans, set_process_title, set_up_allocator, stop_signal,
+    ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator, SystemClock,
+    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, logging, notify_parent,
+    open_apply_record, random_seed, reap_orphans, set_process_title, set_up_allocator, stop_signal,
 };
 use crate::private_files::make_directory_private;
 use crate::replica::rdb_save::RdbDirectory;
@@ -141,8 +142,9 @@ fn run_on(
         runtime.spawn_local(reap_orphans());
     }
     let seed = random_seed();
-    let tracker = Rc::new(ApplyTracker::new((!config.persistence.is_off()).then_some(&config.dir)));
-    let stop = stop_signal(config.dir.clone().into());
+    let dir = Path::new(&config.dir);
+    let (record, identity) = open_apply_record((!config.persistence.is_off()).then_some(dir));
+    let stop = stop_signal(dir.into(), record);
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
         peers: Box::new(PeerNet::new(credentials, config.bind_source_addr)),
@@ -150,15 +152,13 @@ fn run_on(
         clock: Arc::new(SystemClock),
         process: Rc::new(SystemProcess),
         seed,
-        observer: tracker.clone(),
+        observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
         placement: Placement::Threads,
         initial_import,
         rdb_directory: Some(rdb_directory),
         http_requests,
     };
-    let result = runtime.block_on(run(config, dependencies, stop));
-    tracker.end_replay();
-    Ok(result?)
+    Ok(runtime.block_on(run(config, dependencies, stop))?)
 }
 
 /// Loads the configuration. Fails if an environment variable is not valid UTF-8, because a

@@ -99,6 +99,20 @@ pub enum Canary {
     WipedNodeAccepted,
     /// A member whose new disk was registered takes part in Raft as if it had lost nothing.
     NewDiskSkipsRejoin,
+    /// Requests are cancelled once a majority of the members is on hold.
+    MajorityCancels,
+    /// Requests are cancelled once all voters are on hold.
+    CancellationIgnoresLearners,
+    /// A report counts although its node has registered since.
+    OldHoldReportCounts,
+    /// A node on hold registers, and so serves clients.
+    NodeOnHoldRegisters,
+    /// A node trusts its apply record after a power failure.
+    ApplyRecordAlwaysTrusted,
+    /// The apply record covers an entry only after the entry's replies have been sent.
+    ApplyRecordLags,
+    /// The replay at startup runs cancelled requests.
+    ReplayIgnoresCancellation,
     /// A member whose new disk was registered keeps the incarnation of a first start.
     NewDiskKeepsIncarnation,
     /// A leader proposes a member's new disk although no majority responds.

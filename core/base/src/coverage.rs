@@ -92,6 +92,7 @@ marks! {
     StateDiverged Designed "state-diverged" "A node found that its state had diverged, and stopped serving.";
     LeaderStateChosen Designed "leader-state-chosen" "No state was shared by a majority, so the leader's state was chosen.";
     StateRepaired Designed "state-repaired" "A diverged node replaced its state and resumed serving.";
+    CancellationProposed Designed "cancellation-proposed" "All members were on hold, and the leader proposed to cancel requests.";
     StateScrubbed Common "state-scrubbed" "A node completed a scrub of its in-memory state.";
     LevelRaised Designed "level-raised" "The semantics level was raised after all members were upgraded.";
     RemovedNodeNotified Designed "removed-node-notified" "A node was notified of its removal and exited.";

@@ -22,5 +22,5 @@ pub mod quoting;
 pub mod reply;
 pub(crate) mod rng;
 
-pub(crate) use steadfast_base::xxh3;
+pub use steadfast_base::xxh3;
 pub use steadfast_base::{canary, coverage, stamp};

@@ -61,6 +61,7 @@ impl StateMachine {
                             latest: self.state.stamp.time,
                             body,
                         };
+                        self.take_cancelled();
                         sink.set_current_request(Some(&placeholder));
                         sink.should_skip(&placeholder);
                         sink.set_current_request(None);
@@ -136,6 +137,9 @@ impl StateMachine {
             }
             self.state.keyspace.prefetch(PrefetchIntent::Write, next.iter().filter_map(likely_key));
             for (request, position) in next.iter().zip(&mut positions) {
+                if self.take_cancelled() {
+                    continue;
+                }
                 sink.set_current_request(Some(request));
                 let source = source(proposal, request, position);
                 let context = RequestContext::new(request, rng.next(), is_local, source);
@@ -152,6 +156,16 @@ impl StateMachine {
             }
         }
         sink.set_current_request(None);
+    }
+
+    /// Counts the next request of the entry, and returns whether it is cancelled. A cancelled
+    /// request gets no reply, because the process that sent it has ended.
+    #[inline]
+    fn take_cancelled(&mut self) -> bool {
+        let Some(left) = self.skip_after else { return false };
+        self.skip_after = Some(left.saturating_sub(1));
+        self.statistics.cancelled_requests += u64::from(left == 0);
+        left == 0
     }
 
     /// An injected bug: runs the first batch after a restart twice.

@@ -210,6 +210,8 @@ pub struct Statistics {
     pub fenced_proposals: u64,
     /// Commands that panicked and were rolled back.
     pub contained_panics: u64,
+    /// Requests that did not run because of an [`Op::Skip`].
+    pub cancelled_requests: u64,
     /// Repeated `ONCE` requests that did not run again.
     pub once_retries: u64,
     /// Pending jobs that went back to their queue.
@@ -292,6 +294,8 @@ pub struct StateMachine {
     charged_from: Cell<u64>,
     /// The highest charge that a retry or a served waiter has replaced in the budget.
     earlier_charge: u64,
+    /// After an [`Op::Skip`], the number of requests of the current entry that may still run.
+    skip_after: Option<u64>,
     /// Set if an entry failed after it was partly applied.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
@@ -318,6 +322,7 @@ impl From<State> for StateMachine {
             read_bytes_max: Cell::new(u64::MAX),
             charged_from: Cell::new(0),
             earlier_charge: 0,
+            skip_after: None,
             failed: None,
             snapshot_encoder: None,
             scrub: Scrub::default(),
@@ -356,17 +361,9 @@ impl StateMachine {
             return Err(error);
         }
         let (stamp, ops) = entry::decode_entry(payload)?;
-        for op in ops.clone() {
-            match op? {
-                Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. }) => {
-                    entry::check_batch(bytes)?;
-                }
-                Op::Level(level) => self.check_level(level)?,
-                Op::Bootstrap { settings, users, .. } => check_bootstrap_state(settings, users)?,
-                _ => {}
-            }
-        }
+        self.check_ops(ops.clone())?;
         self.state.begin_entry(stamp);
+        self.skip_after = None;
         self.expire_keys(stamp, sink);
         self.time_out_waiters(sink);
         self.wake_waiters();
@@ -398,7 +395,8 @@ impl StateMachine {
                         sink,
                     );
                 }
-                Op::Tick => {}
+                Op::Tick | Op::Cancel(_) => {}
+                Op::Skip { after } => self.skip_after = Some(after),
                 Op::Level(level) => self.state.raise_level(level),
                 Op::Proposal(proposal) => {
                     if let Err(error) = self.proposal(&proposal, &mut rng, sandbox, sink) {
@@ -438,6 +436,21 @@ impl StateMachine {
         self.supported_level = supported_level;
         self.check_level(self.state.level)?;
         Ok(self)
+    }
+
+    /// Checks that this release can apply the operations of an entry.
+    fn check_ops(&self, ops: entry::OpIter<'_>) -> Result<(), EntryError> {
+        for op in ops {
+            match op? {
+                Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. }) => {
+                    entry::check_batch(bytes)?;
+                }
+                Op::Level(level) => self.check_level(level)?,
+                Op::Bootstrap { settings, users, .. } => check_bootstrap_state(settings, users)?,
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Checks that this release supports `level`.

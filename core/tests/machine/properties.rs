@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
+use steadfast_core::entry::cancel::{encode_cancel, encode_skip};
 use steadfast_core::entry::{
     BatchPart, EntryError, Op, Proposal, RequestBody, WatchedKey, decode_batch, decode_entry,
     decode_op, encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register,
@@ -195,6 +196,8 @@ proptest! {
                 Op::Retire { node, incarnation } => encode_retire(node, incarnation),
                 Op::Unreachable { node, incarnation, is_unreachable } => encode_unreachable(node, incarnation, is_unreachable),
                 Op::Tick => encode_tick(),
+                Op::Cancel(from) => encode_cancel(from),
+                Op::Skip { after } => encode_skip(after),
                 Op::Level(level) => encode_level(level),
                 Op::Proposal(Proposal { node, incarnation, sequence, part, bytes }) => {
                     encode_proposal(node, incarnation, sequence, part, bytes)

@@ -91,6 +91,8 @@ pub enum DriverRequest {
         /// The registered gateways, as (node, incarnation, last applied sequence number).
         gateways: Vec<(u64, u64, u64)>,
     },
+    /// A cancellation or a snapshot has ended this node's hold (`node/hold.rs`).
+    HoldEnded,
     /// The snapshot is invalid or truncated. Truncation is expected if the log was closed during
     /// the restore.
     RestoreFailed {

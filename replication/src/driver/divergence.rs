@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use super::RunningDriver;
 use crate::api::{DriverEvent, FatalError};
 use crate::node::io::Input;
-use crate::types::{SnapshotMeta, StateHealth, StateReport};
+use crate::types::{HoldReport, SnapshotMeta, StateHealth, StateReport};
 use crate::wire::{PeerFrame, StateDigest};
 
 impl RunningDriver {
@@ -35,6 +35,10 @@ impl RunningDriver {
     pub(super) fn send_report(&self, to: u64, report: StateReport) {
         let checkpoint = Some(StateDigest::from_report(report));
         self.links.send(to, &PeerFrame { checkpoint, ..PeerFrame::default() });
+    }
+
+    pub(super) fn send_hold_report(&self, report: HoldReport) {
+        self.links.send_all(&PeerFrame { hold: Some(report.into()), ..PeerFrame::default() });
     }
 
     /// Passes a repair snapshot to the state machine, if the log writer has stored it.

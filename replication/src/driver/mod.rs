@@ -26,6 +26,7 @@ mod match_index;
 mod members;
 mod open;
 mod outbound;
+mod status;
 mod wal_queue;
 
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ use crate::storage::{
     SnapshotStream, StateChunk,
 };
 use crate::transport::{Admission, Links, NodeIdentity, PeerEvent};
-use crate::types::{PROPOSAL_BYTES_MAX, Role};
+use crate::types::{Hold, PROPOSAL_BYTES_MAX, Role};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
 /// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
@@ -137,6 +138,9 @@ pub struct Driver {
     /// The member list recovered from disk.
     member_list: MemberList,
     start: InitialState,
+    /// See the fields of `NodeConfig` with these names.
+    hold: Option<Hold>,
+    cancelled_at: u64,
     /// The chunks of the latest snapshot. `replay` holds the subsequent entries, which are applied
     /// without Raft.
     restore: Option<mpsc::Receiver<Bytes>>,
@@ -178,6 +182,8 @@ struct RunningDriver {
     shutdown_ticks_left: Option<usize>,
     /// The timeout of the leadership transfer at shutdown. It equals the election timeout.
     transfer_timeout_ticks: usize,
+    /// Whether `Status` has a reason for which this node waits.
+    has_wait_reason: bool,
     stopped: bool,
 }
 
@@ -252,6 +258,7 @@ impl Driver {
             chunks: None,
             shutdown_ticks_left: None,
             transfer_timeout_ticks: self.config.election_ticks,
+            has_wait_reason: false,
             stopped: false,
         };
         let state = self.restore.map(|chunks| (restored_index, chunks));
@@ -296,6 +303,8 @@ impl Driver {
             level: self.config.level,
             rejoin: open::rejoin_info(&self.meta),
             winning_checkpoint: self.meta.diverged_from,
+            hold: self.hold,
+            cancelled_at: self.cancelled_at,
             snapshot_log_bytes: self.config.snapshot_log_bytes,
             snapshot_log_grows: self.config.snapshot_log_grows,
             tail_bytes: self.config.tail_bytes,
@@ -406,6 +415,9 @@ impl RunningDriver {
                 if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
                     self.step(Input::PeerState { from, report });
                 }
+                if let Some(hold) = frame.hold {
+                    self.step(Input::PeerHold(from, hold.into()));
+                }
                 if frame.rejoin_incarnation > 0 && self.may_handle_rejoin_request(from) {
                     self.step(Input::RejoinRequest { from, incarnation: frame.rejoin_incarnation });
                 }
@@ -468,6 +480,7 @@ impl RunningDriver {
                 self.step(Input::Applied { index, applied_sequence, registered });
             }
             Some(DriverRequest::Checkpoint(checkpoint)) => self.step(Input::Checkpoint(checkpoint)),
+            Some(DriverRequest::HoldEnded) => self.step(Input::HoldEnded),
             Some(DriverRequest::Flushed(flush)) => self.record_flush(flush)?,
             Some(DriverRequest::SetHistoryLimits(limits)) => {
                 self.history.limits = limits;
@@ -615,7 +628,7 @@ impl RunningDriver {
     /// the node's outputs.
     fn finish_iteration(&mut self) -> Result<(), FatalError> {
         self.node.flush(self.clock.monotonic(), self.clock.wall_us());
-        self.publish_rejoin();
+        self.publish_wait_reason();
         self.publish_awaited_voter();
         self.update_divergence()?;
         self.commit_latency.committed(self.node.committed_sequence(), self.status.commit_latency());
@@ -627,63 +640,6 @@ impl RunningDriver {
             self.execute_output(output)?;
         }
         self.outbound.flush()
-    }
-
-    /// Publishes and logs what a rejoining node is waiting for.
-    fn publish_rejoin(&self) {
-        if !self.node.is_rejoining() && !self.status.is_rejoining() {
-            return;
-        }
-        let reason = self.node.rejoin_status();
-        if self.status.set_wait_reason(&reason) && !reason.is_empty() {
-            tracing::warn!("{reason}");
-        }
-    }
-
-    /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.
-    fn publish(&self) -> bool {
-        let (node, status) = (&self.node, &self.status);
-        let changed = node.role() != status.role()
-            || node.leader_id() != status.leader_id()
-            || node.is_sole_leader() != status.sole_voter();
-        assert!(node.term() >= status.term(), "the published term never decreases");
-        assert!(
-            node.commit_index() >= status.commit_index(),
-            "the published commit index never decreases"
-        );
-        status.set_role(node.role());
-        status.set_leader_id(node.leader_id());
-        if node.leader_id() != 0 {
-            status.set_last_leader_id(node.leader_id());
-        }
-        status.set_term(node.term());
-        status.set_commit_index(node.commit_index());
-        // During a repair, the node must accept a snapshot even if its commit index is already
-        // higher.
-        self.links.set_commit_index(if node.winning_checkpoint().is_some() {
-            0
-        } else {
-            node.commit_index()
-        });
-        status.set_last_index(node.last_index());
-        status.set_snapshot_index(node.snapshot_index());
-        status.set_snapshot_bytes(node.snapshot_bytes());
-        status.set_log_bytes(node.log_bytes());
-        status.set_checked_index(node.checked_index());
-        status.set_saving(node.is_taking_snapshot());
-        status.set_sole_voter(node.is_sole_leader());
-        status.set_rejoining(node.is_rejoining());
-        if let Some(level) = node.level().filter(|level| *level != status.level()) {
-            status.set_level(level);
-            self.links.set_level(level);
-        }
-        status.set_lease(node.lease_until());
-        let now = self.clock.monotonic();
-        status.set_time(now, node.log_time_us(now), node.wall_offset());
-        if changed && node.role() == Role::Leader {
-            tracing::info!("node {} is the leader in term {}", self.meta.node_id, node.term());
-        }
-        changed
     }
 
     fn execute_output(&mut self, output: Output) -> Result<(), FatalError> {
@@ -734,6 +690,7 @@ impl RunningDriver {
             }
             Output::ChangeRejected { ticket, error: reason } => self.reject_change(ticket, &reason),
             Output::SendStateReport { to, report } => self.send_report(to, report),
+            Output::SendHoldReport(report) => self.send_hold_report(report),
             Output::ReplaceSnapshots { meta, received } => {
                 self.trim_history()?;
                 self.log.submit(LogRequest::ReplaceSnapshots { meta, received })?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::cancel::{Cancellations, RequestPosition};
 use tokio::sync::mpsc;
 
 use super::wal_queue::LOG_MESSAGES_MAX;
@@ -21,7 +22,7 @@ use crate::storage::{
     self, CopyPolicy, DamagePolicy, EntryBatches, FenceReason, LogEvent, LogRequest, LogStore,
     NodeMeta, Recovered, RejoinState, StorageWorkers, StoreError, WorkerHandle, write_loop,
 };
-use crate::types::{HardState, LogEntry, SnapshotMeta, stamp_of};
+use crate::types::{Checkpoint, EarlierRuns, HardState, Hold, LogEntry, SnapshotMeta, stamp_of};
 
 /// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +92,8 @@ pub struct RecoveredNode {
     entries: Vec<LogEntry>,
     /// The gateways found in the log, as (node, incarnation).
     incarnations: Vec<(u64, u64)>,
+    cancellations: Cancellations,
+    hold: Option<Hold>,
 }
 
 /// Information that is needed from the log before it is applied.
@@ -143,16 +146,7 @@ async fn recover_node(
         recovered = Recovered { meta: recovered.meta, ..Recovered::default() };
     }
     recovered.notes.iter().for_each(|note| tracing::warn!("{note}"));
-    let mut meta = if let Some(meta) = recovered.meta {
-        meta
-    } else {
-        // Anyone who knows the storage id can impersonate this node. The id should therefore not be
-        // derived from the seed, which clients can infer from the cluster id.
-        let from_seed =
-            || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
-        let storage_id = random_id.unwrap_or_else(from_seed);
-        NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
-    };
+    let mut meta = recovered.meta.take().unwrap_or_else(|| new_meta(&config, random_id));
     if meta.formation.is_empty() {
         meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
     }
@@ -170,11 +164,13 @@ async fn recover_node(
     }
     let random = SecureRng::new(entropy, config.seed, meta.incarnation);
     update_secret(&mut meta, &config, &random);
+    meta.diverged_from =
+        meta.diverged_from.or_else(|| snapshot_with_cancelled_requests(&recovered));
     if is_new || !is_injected(Canary::IncarnationNotSaved) {
         store.save_meta(meta.clone()).await.map_err(store_error)?;
     }
     store.refill_reserve().await.map_err(store_error)?;
-    let Recovered { hard_state, snapshot, span, entries, .. } = recovered;
+    let Recovered { hard_state, snapshot, span, entries, cancellations, .. } = recovered;
     let snapshot = snapshot.map(|(meta, _)| meta);
     let mut summary = LogSummary::default();
     // A single node does not need the summary. It has no peers to validate, and it becomes the
@@ -202,7 +198,26 @@ async fn recover_node(
         replayed,
         entries,
         incarnations,
+        cancellations,
+        hold: None,
     })
+}
+
+/// Returns the metadata of a directory that has never been used.
+fn new_meta(config: &ReplicationConfig, random_id: Option<u128>) -> NodeMeta {
+    // Anyone who knows the storage id can impersonate this node. The id should therefore not be
+    // derived from the seed, which clients can infer from the cluster id.
+    let from_seed =
+        || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
+    let storage_id = random_id.unwrap_or_else(from_seed);
+    NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
+}
+
+/// Checks whether the node has run requests and taken a snapshot before it learned that they were
+/// cancelled. If so, returns a checkpoint for the repair of its state. The digest is not known.
+fn snapshot_with_cancelled_requests(recovered: &Recovered) -> Option<Checkpoint> {
+    let (_, index) = recovered.cancellations.covering(recovered.snapshot.as_ref()?.0.index)?;
+    Some(Checkpoint { index, digest: 0 })
 }
 
 /// Records in `meta` a new cluster whose only member is this node.
@@ -366,6 +381,33 @@ impl RecoveredNode {
         self.meta.node_id
     }
 
+    /// Decides which requests the state machine must skip. Returns the committed cancellations and,
+    /// if the node starts on hold, the request from which it skips all others (`node/hold.rs`).
+    pub fn plan_replay(
+        &mut self,
+        earlier: EarlierRuns,
+    ) -> (Cancellations, Option<RequestPosition>) {
+        if is_injected(Canary::ReplayIgnoresCancellation) {
+            self.cancellations = Cancellations::default();
+        }
+        let base = self.snapshot.as_ref().map_or(0, |meta| meta.index);
+        let replayed = self.replayed.as_ref().map_or(base, |(replayed, _)| replayed.last.0);
+        let last = self.entries.last().map_or(replayed, |entry| entry.index);
+        // A hold cannot undo the requests in a snapshot. That state is repaired instead.
+        let in_snapshot = self.cancellations.covering(base).map_or(0, |(_, index)| index);
+        let uncommitted = self.cancellations.truncate(self.hard_state.commit.max(in_snapshot));
+        let died_in = earlier.died_in.filter(|request| {
+            let cancelled = self.cancellations.covering(request.index);
+            let is_unseen = earlier.unseen_from.is_some_and(|first| first <= *request);
+            (base + 1..=last).contains(&request.index)
+                && cancelled.is_none_or(|(from, _)| *request < from)
+                && (is_unseen || self.meta.has_peers()) // or nothing could end the hold
+        });
+        let from = died_in.into_iter().chain(uncommitted).min();
+        self.hold = from.map(|from| Hold { from, unseen_from: earlier.unseen_from });
+        (self.cancellations.clone(), from)
+    }
+
     /// Returns the loops to run. The workers can block for longer than the log writer does, so each
     /// worker needs its own thread, even if the other loops share a thread.
     pub fn into_parts(mut self) -> (StorageWorkers, LogWriterTask, Driver) {
@@ -401,6 +443,8 @@ impl RecoveredNode {
             random: self.random,
             member_list,
             start,
+            hold: self.hold,
+            cancelled_at: self.cancellations.last_index(),
             restore,
             replay,
             incarnations: self.incarnations,

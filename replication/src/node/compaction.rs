@@ -31,7 +31,8 @@ impl Node {
     /// Returns whether a snapshot should be taken now. On a full disk, a snapshot may free space by
     /// allowing the log to be deleted.
     pub(super) fn is_snapshot_due(&self) -> bool {
-        if !self.repair.allows_snapshot(self.no_space) {
+        if !self.repair.allows_snapshot(self.no_space) || !self.holds.allows_snapshot(self.applied)
+        {
             return false;
         }
         let is_long = self.log_bytes > self.snapshot_threshold() || self.no_space;
@@ -115,7 +116,8 @@ impl Node {
             }
             first = start - 1;
         }
-        first.max(self.purge_index.min(index))
+        // No member may receive purged data, or cancelled requests, which it would run.
+        first.max(self.purge_index.max(self.holds.cancelled_at()).min(index))
     }
 
     /// Handles a snapshot from the leader, together with its Raft message.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::io::KnownVoters;
 use crate::membership::Membership;
-use crate::types::{Checkpoint, HardState, LogEntry, SnapshotMeta};
+use crate::types::{Checkpoint, HardState, Hold, LogEntry, SnapshotMeta};
 
 /// The settings of a Raft node.
 #[derive(Debug, Clone)]
@@ -47,6 +47,10 @@ pub struct NodeConfig {
     /// Set if the node's state had diverged when it last stopped. Contains the checkpoint that won
     /// the comparison.
     pub winning_checkpoint: Option<Checkpoint>,
+    /// Set if the node starts on hold, because it cannot apply a request.
+    pub hold: Option<Hold>,
+    /// The index of the last committed cancellation in the log, or 0 if there is none.
+    pub cancelled_at: u64,
     /// The seed for election timeouts, the cluster id, the hash key and stamp seeds.
     pub seed: u64,
 }

@@ -149,7 +149,8 @@ impl GatewaySessions {
                     _ => false,
                 }
             }
-            Op::Tick => true,
+            Op::Tick | Op::Cancel(_) => true,
+            Op::Skip { .. } => false,
         }
     }
 

@@ -279,7 +279,7 @@ impl Node {
         peers.into_iter().for_each(|to| self.send_report(to, checkpoint, kind));
     }
 
-    fn send_report(&mut self, to: u64, checkpoint: Checkpoint, kind: ReportKind) {
+    pub(super) fn send_report(&mut self, to: u64, checkpoint: Checkpoint, kind: ReportKind) {
         self.outputs
             .push_back(Output::SendStateReport { to, report: StateReport { checkpoint, kind } });
     }
@@ -298,6 +298,9 @@ impl Node {
         let differing = self.checkpoints.record_peer(from, checkpoint);
         if self.repair.is_diverged() {
             return;
+        }
+        if self.membership().voters.contains(&from) {
+            self.holds.observe_checkpoint(checkpoint);
         }
         let is_query = kind == ReportKind::Query;
         let reply = if is_query { self.checkpoints.local_at(checkpoint.index) } else { differing };

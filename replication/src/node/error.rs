@@ -1,5 +1,7 @@
 //! Errors that prevent the Raft node from starting or continuing.
 
+use steadfast_base::entry::cancel::RequestPosition;
+
 use super::repair::DIVERGENCES_MAX;
 
 /// A fatal error, after which the node stops immediately.
@@ -40,6 +42,12 @@ pub enum NodeError {
          check the disk, and start this node again."
     )]
     RepairRead(u64),
+    /// The node was on hold at this request for too long.
+    #[error(
+        "request {0} was not cancelled, and no other node has sent a snapshot that includes it. Nothing was lost. \
+         Start this node again, with more memory if possible: it will try the request again."
+    )]
+    HoldTimedOut(RequestPosition),
 }
 
 /// The log is missing entries that this node has acknowledged to the leader.

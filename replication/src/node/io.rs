@@ -10,8 +10,8 @@ pub use super::rejoin::KnownVoters;
 use super::{LostEntries, NodeError, RepeatedDivergence};
 use crate::membership::{ChangeError, MemberChange};
 use crate::types::{
-    Checkpoint, ClockReading, CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta,
-    StateReport, TimeSample,
+    Checkpoint, ClockReading, CommittedEntry, EntryRange, HardState, HoldReport, LogEntry,
+    SnapshotMeta, StateReport, TimeSample,
 };
 use crate::wire::{RaftMessage, RejoinReply};
 
@@ -67,6 +67,10 @@ pub enum Input {
     },
     /// The state machine has reached a checkpoint.
     Checkpoint(Checkpoint),
+    /// The peer with this id is on hold.
+    PeerHold(u64, HoldReport),
+    /// The state machine no longer skips requests, and its state is correct.
+    HoldEnded,
     /// A state report from a peer.
     PeerState {
         /// The peer.
@@ -298,6 +302,8 @@ pub enum Output {
         /// The reason for the rejection.
         error: ChangeError,
     },
+    /// Tell all peers that this node is on hold.
+    SendHoldReport(HoldReport),
     /// Send a state report to a peer.
     SendStateReport {
         /// The peer.

@@ -41,7 +41,7 @@ pub(super) struct ChangeTracker {
     /// The last leader that this node followed, as `(id, tick of its last message)`.
     pub(super) last_leader: (u64, u64),
     /// If a committed entry removes this node while it is the leader, holds that entry and all
-    /// later committed entries.
+    /// later committed entries. The entries after a node's removal stay here.
     pub(super) deferred_entries: Vec<eraftpb::Entry>,
     /// For each responsive learner: the commit index that it must reach, and the tick at which the
     /// round started.

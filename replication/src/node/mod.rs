@@ -14,6 +14,7 @@
 //!   `level` raises the semantics level after an upgrade.
 //! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state,
 //!   `rejoin` recovers from a lost log, and `empty_disks` readmits a member that has lost its disk.
+//!   `hold` recovers from a request that kills the nodes.
 //! * Status: `status` answers the driver's queries.
 //! * Checks: `invariants` has the assertions; `marks` and `canaries` are used by the simulator.
 
@@ -24,6 +25,7 @@ pub(crate) mod dedup;
 mod digest_check;
 mod empty_disks;
 mod error;
+mod hold;
 mod invariants;
 pub mod io;
 mod lease;
@@ -140,6 +142,7 @@ pub struct Node {
     changes: ChangeTracker,
     checkpoints: Checkpoints,
     repair: repair::Repair,
+    holds: hold::Holds,
     /// Set after the log was lost, until this node has recovered every entry that it may have
     /// acknowledged.
     rejoining: Option<Rejoining>,
@@ -207,6 +210,7 @@ impl Node {
             read: ReadRound::new(config.node_id, config.incarnation),
             lease: Lease::new(election_timeout, config.lease_reads),
             repair: repair::Repair::new(config.winning_checkpoint),
+            holds: hold::Holds::new(&config),
             config,
             outputs: VecDeque::new(),
             clock,
@@ -278,6 +282,8 @@ impl Node {
             }
             Input::Checkpoint(checkpoint) => self.on_checkpoint(checkpoint),
             Input::PeerState { from, report } => self.on_state_report(from, report),
+            Input::PeerHold(peer, report) => self.on_hold_report(peer, report),
+            Input::HoldEnded => self.holds.end(),
             Input::SnapshotsReplaced(meta) => self.on_snapshots_replaced(meta),
             Input::Restored { index, stamp, level, gateways } => {
                 self.clock.observe_stamp(stamp.time.0);
@@ -316,15 +322,17 @@ impl Node {
             Input::RejoinRequest { from, incarnation } => self.on_rejoin_request(from, incarnation),
             Input::RejoinReply { from, message } => self.on_rejoin_reply(from, &message),
             Input::RejoinPersisted => self.on_rejoin_persisted(),
-            Input::Unreachable { peer } => {
-                self.checkpoints.forget_peer(peer);
-                self.peer_levels.remove(&peer);
-                self.changes.last_response.remove(&peer);
-                self.log_reachability();
-                self.raw.report_unreachable(peer);
-            }
+            Input::Unreachable { peer } => self.on_unreachable(peer),
         }
         self.sync_role(now, wall_us);
+    }
+
+    fn on_unreachable(&mut self, peer: u64) {
+        self.checkpoints.forget_peer(peer);
+        self.peer_levels.remove(&peer);
+        self.changes.last_response.remove(&peer);
+        self.log_reachability();
+        self.raw.report_unreachable(peer);
     }
 
     fn tick(&mut self, now: Duration, wall_us: u64) {
@@ -347,6 +355,7 @@ impl Node {
             self.send_heartbeat(now);
         }
         self.transfer_if_disk_fails();
+        self.tick_hold();
     }
 
     /// Replaces Raft's election timeout, which comes from a thread-local RNG, with a deterministic
@@ -613,7 +622,7 @@ impl Node {
         if leader != 0 {
             let is_repeat = self.outbox.is_stalled(leader, term, self.ticks);
             let (register, mut ops) = self.outbox.take_due(leader, term, self.ticks);
-            if register {
+            if register && self.holds.allows_registration() {
                 let (node, incarnation) = (self.config.node_id, self.config.incarnation);
                 let announced = &self.config.announced_address;
                 ops.insert(0, entry::encode_register(node, incarnation, announced).into());

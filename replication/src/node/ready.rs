@@ -130,7 +130,12 @@ impl Node {
         }
         let mut out = Vec::with_capacity(entries.len());
         for entry in entries {
-            if !self.changes.deferred_entries.is_empty() || self.removes_leader(&entry) {
+            // The members may cancel later requests without asking a node that they have removed.
+            let is_removed = self.membership().member_list.is_removed(self.config.node_id);
+            if is_removed
+                || !self.changes.deferred_entries.is_empty()
+                || self.removes_leader(&entry)
+            {
                 self.changes.deferred_entries.push(entry);
                 continue;
             }
@@ -147,7 +152,9 @@ impl Node {
                 sessions.observe_entry(&entry.data);
             }
             self.delivered = entry.index;
-            out.push(to_committed(entry));
+            let entry = to_committed(entry);
+            self.holds.observe_entry(entry.index, &entry.payload);
+            out.push(entry);
         }
         if !out.is_empty() && !self.repair.is_replaying() {
             self.outputs.push_back(Output::Apply { entries: out });

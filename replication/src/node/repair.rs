@@ -84,6 +84,12 @@ impl Repair {
         Self { winner, ..Self::default() }
     }
 
+    /// Asks for a snapshot from a leader whose state is confirmed at or after `winner`, unless a
+    /// repair is in progress.
+    pub(super) fn begin(&mut self, winner: Checkpoint) {
+        self.winner.get_or_insert(winner);
+    }
+
     pub(super) const fn is_diverged(&self) -> bool {
         self.winner.is_some()
     }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::cancel::Cancellations;
 
 use super::backup::file_set::{self, FileSet};
 use super::backup::isolation::IsolatedDisk;
@@ -53,6 +54,8 @@ pub struct Recovered {
     pub span: LogSpan,
     /// The contiguous entries that follow `span`.
     pub entries: Vec<LogEntry>,
+    /// The cancellations in the log, whether they are committed or not.
+    pub cancellations: Cancellations,
     /// Messages for the operator, for example about a discarded tail or a skipped snapshot.
     pub notes: Vec<String>,
 }
@@ -216,6 +219,7 @@ fn read_directory(
         recovered.entries.extend(chunk?);
     }
     recovered.snapshot = snapshot;
+    recovered.cancellations = std::mem::take(&mut scan.cancellations);
     recovered.notes.extend(scan.note.take());
     if is_copy {
         recovered.notes.push(partial_log::copy_notice(
@@ -403,6 +407,7 @@ fn trim_to_snapshot(
     });
     if contradicted {
         scan.entries.clear(); // they were never committed
+        scan.cancellations = Cancellations::default();
     }
     let covered = scan.entries.partition_point(|entry| entry.index <= index);
     scan.entries.drain(..covered);

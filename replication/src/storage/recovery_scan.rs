@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::cancel::Cancellations;
 
 use super::backup::partial_log;
 use super::dir::meta::NodeMeta;
@@ -27,6 +28,7 @@ pub(super) struct RecoveryScan {
     /// Obsolete segments, such as those before a missing segment.
     pub(super) stale: Vec<u64>,
     pub(super) entries: Vec<EntryInfo>,
+    pub(super) cancellations: Cancellations,
     /// A sparse index of group positions.
     pub(super) seek_points: Vec<SeekPoint>,
     pub(super) hard_state: HardState,
@@ -181,6 +183,7 @@ pub(super) fn scan_segment(
         scan.last_flush = digests.flush.or(scan.last_flush);
         if let Some((index, _)) = base {
             scan.entries.clear();
+            scan.cancellations = Cancellations::default();
             scan.last_index = index;
             scan.base = base;
         }
@@ -206,6 +209,7 @@ pub(super) fn scan_segment(
                 ));
             }
             scan.last_index = entry.index;
+            scan.cancellations.append(entry.index, entry.state_machine_payload());
             append(&mut scan.entries, EntryInfo::of(&entry));
         }
         scan.has_records = true;

@@ -22,6 +22,12 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
+    /// Returns the payload for the state machine. It is empty for a membership change, whose payload
+    /// is for Raft.
+    pub fn state_machine_payload(&self) -> &[u8] {
+        if self.kind == 0 { &self.payload } else { &[] }
+    }
+
     /// Returns the entry's Unix time in milliseconds. Raft's own entries have none.
     pub fn wall_ms(&self) -> Option<u64> {
         stamp_of(&self.payload).filter(|_| self.kind == 0).map(Stamp::wall_ms)

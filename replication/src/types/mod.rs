@@ -2,6 +2,7 @@
 //! Nothing here does I/O.
 
 mod checkpoint;
+mod crashes;
 mod log;
 mod write_order;
 
@@ -12,6 +13,7 @@ pub use checkpoint::{
     Checkpoint, RecordedDigest, RecordedDigests, ReportKind, StateHealth, StateReport,
     is_checkpoint,
 };
+pub use crashes::{EarlierRuns, Hold, HoldReport};
 pub(crate) use log::stamp_of;
 pub use log::{CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta};
 pub(crate) use write_order::WriteOrder;

@@ -289,6 +289,7 @@ impl TestCluster {
                     panic!("unexpected rejection of ticket {ticket}: {error}")
                 }
                 Output::SendStateReport { .. }
+                | Output::SendHoldReport(_)
                 | Output::ReplaceSnapshots { .. }
                 | Output::Replayed
                 | Output::SendRejoinRequest

@@ -49,6 +49,8 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         level: 1,
         rejoin: None,
         winning_checkpoint: None,
+        hold: None,
+        cancelled_at: 0,
         snapshot_log_bytes: 3000,
         snapshot_log_grows: false,
         tail_bytes: 500,
@@ -371,7 +373,12 @@ impl TestStateMachine {
                         self.applied.push((node, *incarnation, number, proposal.bytes.to_vec()));
                     }
                 }
-                Op::Retire { .. } | Op::Unreachable { .. } | Op::Tick | Op::Level(_) => {}
+                Op::Retire { .. }
+                | Op::Unreachable { .. }
+                | Op::Tick
+                | Op::Level(_)
+                | Op::Cancel(_)
+                | Op::Skip { .. } => {}
             }
         }
     }

@@ -11,6 +11,7 @@
 
 mod access;
 mod announce;
+pub(crate) mod banner;
 mod cluster_secret;
 mod console;
 mod directive;

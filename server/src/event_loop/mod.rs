@@ -51,7 +51,9 @@ use crate::info::NodeView;
 use crate::lifecycle::FatalError;
 use crate::ports::{Observer, Reconfigure};
 use crate::replica::rdb_save::RdbDirectory;
-use crate::replica::{DeferredCommands, Evictor, RaftHandle, RdbSaves, Replica, Scrubber, Startup};
+use crate::replica::{
+    DeferredCommands, Evictor, RaftHandle, RdbSaves, Replica, Scrubber, SkippedRequests, Startup,
+};
 
 /// The event loop, shared by the tasks of its thread.
 pub(crate) type SharedEventLoop = Rc<RefCell<EventLoop>>;
@@ -80,10 +82,11 @@ impl EventLoop {
         env: Env,
         raft: RaftHandle,
         observer: Rc<dyn Observer>,
+        skipped: SkippedRequests,
         rdb_directory: Option<RdbDirectory>,
     ) -> Self {
         let now = env.now();
-        let replica = Replica::new(&env, raft, observer);
+        let replica = Replica::new(&env, raft, observer, skipped);
         Self {
             startup: Startup::default(),
             deferred_commands: DeferredCommands::default(),

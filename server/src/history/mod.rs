@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use steadfast_core::entry::cancel::Cancellations;
 use steadfast_core::entry::{EntryError, SEMANTICS_LEVEL};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
@@ -125,6 +126,7 @@ pub struct History<'a> {
     on_progress: OnProgress<'a>,
     supported_level: u32,
     ranges: Vec<Range>,
+    cancellations: Cancellations,
     state_digests: BTreeMap<u64, RecordedDigest>,
     flush_digests: BTreeMap<u64, RecordedDigest>,
     /// The highest index at which the node has recorded a flush, or cannot rule one out.
@@ -162,6 +164,7 @@ impl<'a> History<'a> {
             on_progress,
             supported_level: SEMANTICS_LEVEL,
             ranges: Vec::new(),
+            cancellations: Cancellations::default(),
             state_digests: BTreeMap::new(),
             flush_digests: BTreeMap::new(),
             flush_bound: 0,
@@ -216,6 +219,7 @@ impl<'a> History<'a> {
                 LogRecord::Entry(entry) => {
                     self.report(Progress::Reading(entry.index))?;
                     end = entry.index;
+                    self.cancellations.append(end, entry.state_machine_payload());
                     let is_snapshot = snapshots.binary_search_by_key(&end, |it| it.index).is_ok();
                     found.add(&entry, is_snapshot);
                 }
@@ -241,6 +245,10 @@ impl<'a> History<'a> {
                     end = last;
                 }
             }
+        }
+        // A process that never served may have run requests before they were cancelled.
+        for digests in [&mut self.state_digests, &mut self.flush_digests] {
+            digests.retain(|index, _| self.cancellations.covering(*index).is_none());
         }
         let recorded = self.reader.recorded_end();
         if end.max(snapshots.last().map_or(0, |newest| newest.index)) < recorded {

@@ -227,9 +227,9 @@ impl Replay<'_> {
         self.history.report(Progress::Replaying(index))?;
         let entry = self.entries.next().transpose()?.filter(|entry| entry.index == index);
         let entry = entry.ok_or(HistoryError::Trimmed(index))?;
-        // The payload of a membership change is for Raft, not for the state machine.
-        let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
-        let applied = self.machine.apply(index, payload, &mut self.lua, sink);
+        let payload =
+            self.history.cancellations.payload_to_apply(index, entry.state_machine_payload());
+        let applied = self.machine.apply(index, &payload, &mut self.lua, sink);
         applied.map_err(|source| HistoryError::Apply { index, source })?;
         while !self.machine.reclaim(KEYS_PER_STEP) {}
         Ok(())

@@ -83,6 +83,7 @@ fn state_machine_counters(machine: &Statistics, out: &mut SectionFields) {
     out.put("total_requests_applied", machine.requests);
     out.put("requests_too_late", machine.too_late);
     out.put("contained_panics", machine.contained_panics);
+    out.put("cancelled_requests", machine.cancelled_requests);
     out.put("once_retries", machine.once_retries);
     out.put("queue_returned_jobs", machine.returned_jobs);
     out.put("queue_dead_jobs", machine.dead_jobs);

@@ -210,7 +210,7 @@ impl ports::Disk for FileDisk {
         let mut names = Vec::new();
         for entry in directory {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if ![".", "..", LOCK_FILE, super::apply_tracker::FILE_NAME].contains(&&*name) {
+            if ![".", "..", LOCK_FILE, super::apply_record::FILE_NAME].contains(&&*name) {
                 names.push(name);
             }
         }

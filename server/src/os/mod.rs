@@ -3,14 +3,14 @@
 //!
 //! `disk` implements the data directory, and `null_disk` replaces it on a node without persistence.
 //! `clients` and `net` implement the sockets, `direct` serves them during a long script, and `tls`
-//! manages the certificates. `apply_tracker` records which request is being applied. `watchdog`
+//! manages the certificates. `apply_record` stores which request is being applied. `watchdog`
 //! logs slow entries and lets SIGTERM terminate a stuck process.
 //!
 //! Code that depends on the operating system belongs in this module. docs/platforms.md lists the
 //! features that exist only on Linux.
 
 mod allocator;
-mod apply_tracker;
+mod apply_record;
 mod clients;
 mod clock;
 #[cfg(target_os = "linux")]
@@ -36,7 +36,7 @@ mod unix_socket;
 mod watchdog;
 
 pub use allocator::set_up_allocator;
-pub use apply_tracker::ApplyTracker;
+pub use apply_record::open_apply_record;
 pub use clients::ClientNet;
 pub use clock::SystemClock;
 pub use disk::{FileDisk, LOCK_FILE};

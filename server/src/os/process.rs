@@ -57,6 +57,10 @@ impl Process for SystemProcess {
         }
     }
 
+    fn exit(&self) {
+        std::process::exit(1);
+    }
+
     fn is_stop_requested(&self) -> bool {
         watchdog::has_received_signal()
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::apply_tracker::ApplyPosition;
+use crate::apply_tracker::{ApplyPosition, ApplyRecord};
 use crate::ports::StopCause;
 
 /// The watchdog counts its own ticks instead of reading a clock, so that it ignores time during
@@ -56,7 +56,7 @@ impl StopSignals {
 
 /// Starts the watchdog for the node whose data directory is `dir`. Resolves when SIGTERM or SIGINT
 /// arrives.
-pub async fn stop_signal(dir: PathBuf) {
+pub async fn stop_signal(dir: PathBuf, record: &'static ApplyRecord) {
     // Like Redis, ignore SIGHUP. The handler stays installed after its listener is dropped.
     drop(signal(SignalKind::hangup()));
     // Create both listeners together, because a signal that only the watchdog received would not
@@ -64,14 +64,15 @@ pub async fn stop_signal(dir: PathBuf) {
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
         return std::future::pending().await;
     };
-    if let Err(error) = super::spawn_thread("steadfast-watch", move || watch(watched, dir)) {
+    if let Err(error) = super::spawn_thread("steadfast-watch", move || watch(watched, dir, record))
+    {
         tracing::warn!("{error} The node runs without reporting slow log entries.");
     }
     signals.receive().await;
     tracing::info!("shutdown requested: finishing requests in progress");
 }
 
-async fn watch(mut signals: StopSignals, dir: PathBuf) {
+async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRecord) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut entry, mut ticks_since_signal) = (EntryTimer::default(), None);
@@ -85,14 +86,13 @@ async fn watch(mut signals: StopSignals, dir: PathBuf) {
             }
             _ = ticks.tick() => {}
         }
-        let position = ApplyPosition::current();
+        let position = record.position();
         entry.tick(position.as_ref(), &dir);
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
         if let Some(position) = position.filter(|_| ticks_since_signal >= Some(exit_ticks)) {
             tracing::error!(
-                "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost, and the next start \
-                 applies the entry again."
+                "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost."
             );
             std::process::exit(1);
         }
@@ -126,8 +126,9 @@ impl EntryTimer {
         if self.ticks % REPEAT_TICKS == SLOW_TICKS {
             tracing::warn!(
                 "still applying {position} after {} seconds. This node runs no other command \
-                 until the entry is applied, and a restart would only run the entry again. Wait \
-                 if you can. As a last resort, if it never finishes, {}",
+                 until the entry is applied. Wait if you can. If it never finishes, restart each \
+                 node twice, each time after this message: the request is then cancelled, unless \
+                 a client may have seen its result. As a last resort, {}",
                 self.ticks,
                 position.how_to_skip(dir)
             );

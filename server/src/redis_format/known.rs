@@ -28,7 +28,7 @@ const RESERVED_PREFIXES: [&str; 11] = [
     "meta",
     "origin",
     LIST_FILE,
-    "replay-position",
+    "apply-position",
     "reserve",
     "snapshot-",
     "spare",

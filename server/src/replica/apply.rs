@@ -2,6 +2,7 @@
 //! invalidations and statistics. A command's duration is measured as the time between two
 //! consecutive calls to the sink.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -72,6 +73,19 @@ pub(crate) struct ApplyContext<'a> {
     pub(crate) tracking: &'a mut Tracking,
 }
 
+/// Ends the process if a panic interrupts an entry. The connections could otherwise still send the
+/// reply to a request that is recorded as unfinished, and that may be cancelled later.
+struct ExitOnPanic<'a>(&'a Env);
+
+impl Drop for ExitOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!("{}", FatalError::TaskPanicked);
+            self.0.process().exit();
+        }
+    }
+}
+
 impl Replica {
     /// Applies committed entries. Returns the denials for the ACL log and the changes to users.
     ///
@@ -86,6 +100,7 @@ impl Replica {
         let (budget, now, work) =
             (cx.clients.budget(), cx.env.now(), self.machine.work_instructions());
         self.prepare_machine(&cx);
+        let (_guard, was_on_hold) = (ExitOnPanic(cx.env), self.skipped.is_on_hold());
         let mut sink = ClientSink {
             proposals: &mut self.proposals,
             blocked: &mut self.blocked,
@@ -106,6 +121,9 @@ impl Replica {
         };
         let (mut checkpoints, mut last_flush) = (Vec::new(), None);
         for &CommittedEntry { index, term, ref payload, .. } in entries {
+            let skip = self.skipped.begin_entry(index, payload)?;
+            let payload =
+                &skip.map_or_else(|| Cow::from(&payload[..]), |it| it.skip_from(index, payload));
             self.observer.applying(index);
             self.raft.count_applied(payload.len());
             (sink.index, sink.first_batch_at) = (index, None);
@@ -114,43 +132,38 @@ impl Replica {
             expire_by_local_clock(&mut self.machine, sink.cx.env);
             let (before, flushed) = (self.machine.last_stamp().time, self.machine.flushed_keys());
             let flushall_count = self.machine.flushes();
-            let applied = self.machine.apply(
-                index,
-                &self.observer.payload_to_apply(index, payload),
-                sandbox,
-                &mut sink,
-            );
+            let altered = self.observer.payload_to_apply(index, payload);
+            let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
-            assert_eq!(
-                self.machine.applied_index(),
-                index,
-                "applying an entry advances the applied index to it"
-            );
+            assert_eq!(self.machine.applied_index(), index, "an entry advances the applied index");
             if self.machine.expired() != expired {
                 sink.record_expiry_latency(started);
             }
             budget.set_queue_bytes(sink.proposals.memory_bytes());
             budget.grow_data(self.machine.stored_bytes());
             self.observer.applied(index, term, payload, &self.machine);
+            if skip.is_some() {
+                continue; // the digests would be wrong if the requests are not cancelled
+            }
             if is_checkpoint(index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
             if let Some(removed) = self.machine.flushed_keys().since(flushed) {
                 last_flush = Some(Checkpoint { index, digest: removed.digest });
                 let is_flushall = self.machine.flushes() != flushall_count;
-                let flush = Event::Flush {
-                    index,
-                    keys: removed.count,
-                    db: removed.database(),
-                    is_flushall,
-                };
+                let (keys, db) = (removed.count, removed.database());
+                let flush = Event::Flush { index, keys, db, is_flushall };
                 sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
             }
+        }
+        let effects = (sink.denials, sink.users);
+        if was_on_hold && !self.skipped.is_on_hold() {
+            self.report_cancellation();
         }
         self.raft.report_digests(checkpoints, last_flush);
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
-        Ok((sink.denials, sink.users))
+        Ok(effects)
     }
 
     /// Gives the state machine the node-local settings that it needs to apply entries.

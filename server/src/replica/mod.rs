@@ -15,6 +15,7 @@
 
 mod apply;
 mod blocked;
+mod cancellations;
 mod divergence;
 mod eviction;
 pub mod lazy_free;
@@ -47,6 +48,7 @@ use steadfast_replication::types::StateHealth;
 use tokio::sync::Notify;
 
 pub(crate) use apply::{AppliedTransaction, ApplyContext, UserEvents};
+pub(crate) use cancellations::SkippedRequests;
 pub(crate) use eviction::Evictor;
 pub(crate) use proposals::{Origin, Proposals};
 pub(crate) use raft::RaftHandle;
@@ -72,6 +74,7 @@ use crate::ports::Observer;
 pub(crate) struct Replica {
     machine: StateMachine,
     observer: Rc<dyn Observer>,
+    skipped: SkippedRequests,
     /// Whether clients may see the state (`divergence.rs`).
     health: StateHealth,
     raft: RaftHandle,
@@ -89,11 +92,17 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(env: &Env, raft: RaftHandle, observer: Rc<dyn Observer>) -> Self {
+    pub(crate) fn new(
+        env: &Env,
+        raft: RaftHandle,
+        observer: Rc<dyn Observer>,
+        skipped: SkippedRequests,
+    ) -> Self {
         let machine = StateMachine::new().with_supported_level(env.config().semantics_level);
         Self {
             machine: machine.expect("a new state is at the first semantics level"),
             observer,
+            skipped,
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),

@@ -1,4 +1,5 @@
-"""Nodes in control groups of 256 MB with `--maxmemory 256mb`, as in a typical Compose file. The kernel must never kill a node."""
+"""Nodes in control groups of 256 MB with `--maxmemory 256mb`, as in a typical Compose file. The kernel must never kill a node that
+knows its limit."""
 
 import collections
 import concurrent.futures
@@ -14,6 +15,7 @@ from harness.cgroups import MemoryCgroup, peak_resident_bytes
 from harness.datasets import connect
 from harness.nodes import Node
 from harness.processes import answers, free_port, wait_until
+from harness.resp import Client
 from harness.workers import Workers
 
 pytestmark = [pytest.mark.full, pytest.mark.memory]
@@ -92,12 +94,13 @@ def start_limited_nodes(processes, binary, require):
     require(root=True)
     with contextlib.ExitStack() as cgroups:
 
-        def start(count):
+        def start(count, *more_flags):
             members = ",".join(f"{node_id}=127.0.0.1:{free_port()}" for node_id in range(1, count + 1))
             nodes = []
             for node_id in range(1, count + 1):
                 flags = [*FLAGS, "--node-id", node_id, "--cluster", members] if count > 1 else FLAGS
-                nodes.append(LimitedNode(processes, binary, flags, cgroups.enter_context(MemoryCgroup(LIMIT_BYTES))).start())
+                cgroup = cgroups.enter_context(MemoryCgroup(LIMIT_BYTES))
+                nodes.append(LimitedNode(processes, binary, [*flags, *more_flags], cgroup).start())
             return [node.wait() for node in nodes]
 
         yield start
@@ -365,3 +368,41 @@ def test_full_cluster_survives_oversized_requests_and_kills(start_limited_nodes,
     for node in nodes:
         assert node.cgroup.oom_kills() == 0 and "diverged" not in node.log()
         print(f"peak resident memory: {peak_resident_bytes(node.process.pid) >> 20} MB; replies: {dict(outcomes)}")
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("node_count", [pytest.param(1, id="one_node"), pytest.param(3, id="three_nodes")])
+def test_nodes_recover_from_a_request_that_escapes_its_budget(start_limited_nodes, node_count):
+    # With this flag, no charge stops a request before the kernel does.
+    nodes = start_limited_nodes(node_count, "--memory-limit", "8gb", "--maxmemory", "100mb")
+    fill = Writer(nodes[0], seed=1)
+    while connect(nodes[0]).info("stats")["evicted_keys"] == 0:
+        fill()
+
+    def append_until_disconnected(node):
+        with contextlib.closing(Client(node.port)) as client, contextlib.suppress(OSError):
+            while (reply := client.call("RPUSH", f"list:{node.port}", "item")).startswith(":"):
+                acknowledged[node] = int(reply[1:])
+
+    def all_serve_again():
+        for node in nodes:
+            if node.process.poll() is not None:
+                restarts[node] += 1
+                assert restarts[node] <= 3, node.log()
+                node.start()
+        return all(restarts[node] and answers(node.port) for node in nodes)
+
+    acknowledged, restarts = collections.Counter(), collections.Counter()
+    with concurrent.futures.ThreadPoolExecutor(node_count) as threads, contextlib.closing(Client(nodes[0].port)) as client:
+        writers = [threads.submit(append_until_disconnected, node) for node in nodes]
+        wait_until("every node has acknowledged writes", lambda: all(acknowledged[node] > 100 for node in nodes))
+        client.send("EVAL", "for i = 1, 50 do redis.call('SET', 'fatal:' .. i, string.rep(ARGV[1], 10000)) end", "0", "s" * 1000)
+        wait_until("all nodes serve again", all_serve_again, timeout=120)
+        for writer in writers:
+            writer.result()
+    print(f"restarts: {list(restarts.values())}")
+    for node in nodes:
+        assert node.cgroup.oom_kills() >= 2 and "command EVAL, user default" in node.log()
+        assert not connect(node).exists("fatal:1") and connect(node).set("later", "write")
+        for writer, length in acknowledged.items():
+            assert connect(node).llen(f"list:{writer.port}") in (length, length + 1)

@@ -7,8 +7,8 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
-    fair_locks, feeds, fields, history, lost_disk, memory, messages, once, queues, reliable_queues,
-    search, settings, snapshots, streams,
+    fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison, queues,
+    reliable_queues, search, settings, snapshots, streams,
 };
 
 /// All injected bugs.
@@ -282,6 +282,13 @@ pub const ALL: &[CanarySpec] = &[
     lost_disk::NEW_DISK_KEEPS_INCARNATION,
     lost_disk::NEW_DISK_WITHOUT_MAJORITY,
     lost_disk::BOOTSTRAP_WITHOUT_WAITING,
+    poison::MAJORITY_CANCELS,
+    poison::CANCELLATION_IGNORES_LEARNERS,
+    poison::OLD_HOLD_REPORT_COUNTS,
+    poison::NODE_ON_HOLD_REGISTERS,
+    poison::APPLY_RECORD_ALWAYS_TRUSTED,
+    poison::APPLY_RECORD_LAGS,
+    poison::REPLAY_IGNORES_CANCELLATION,
     CanarySpec::new(
         "cluster-secret-not-stored",
         InjectedBug::Product(Canary::ClusterSecretNotStored),

@@ -23,6 +23,7 @@ mod lost_disk;
 mod memory;
 mod messages;
 mod once;
+mod poison;
 mod queues;
 mod reliable_queues;
 mod search;

@@ -1,13 +1,19 @@
 //! Records the entries that each node applies, and checks immediately that all nodes have the same
 //! entry and the same state at each index.
+//!
+//! Entries with skipped requests count only once the log has cancelled those requests. They then
+//! replace what other processes have recorded, provided that none of those was serving clients.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::entry::cancel::{Cancellations, cancelled_from};
+use steadfast_core::entry::{Op, decode_entry};
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::types::EarlierRuns;
 use steadfast_server::ports::Observer;
 
 use super::corruption::{Corruptions, fake_gateways};
@@ -54,6 +60,10 @@ pub struct Observations {
     pub corruptions: Corruptions,
     /// When each (node, incarnation) last applied an entry.
     pub alive_until: BTreeMap<(u64, u64), Duration>,
+    /// The cancellations that a node has applied.
+    pub cancellations: Cancellations,
+    /// The highest index that a node has reached while it served clients.
+    pub served_index: u64,
 }
 
 impl Observations {
@@ -119,6 +129,22 @@ impl Observations {
         }
     }
 
+    /// Records the entry at `index`, which cancels requests from the entry at `first` on.
+    fn cancel(&mut self, first: u64, index: u64, payload: &[u8]) {
+        if self.cancellations.last_index() >= index {
+            return;
+        }
+        if self.served_index >= first {
+            let text = format!(
+                "entry {index} cancels requests of entry {first}, but a node has served clients from entry {}",
+                self.served_index
+            );
+            self.violations.push(Violation::new("durability", text));
+        }
+        self.cancellations.append(index, payload);
+        self.log.retain(|logged, _| *logged < first);
+    }
+
     fn restored(&mut self, node: u64, index: u64, digest: u128, fakes: &[u64]) {
         // The first restore after a start loads the node's local snapshot.
         let is_install = self.applied.insert(node, (index, digest)).is_some();
@@ -145,12 +171,58 @@ pub struct NodeObserver {
     /// The node id.
     pub node: u64,
     /// The records shared by all observers.
-    pub observations: Rc<RefCell<Observations>>,
-    /// The trace.
-    pub trace: SharedTrace,
+    observations: Rc<RefCell<Observations>>,
+    trace: SharedTrace,
+    is_serving: Cell<bool>,
+    /// The entries since the process began to skip requests that are not cancelled yet.
+    skipped: RefCell<BTreeMap<u64, LogRecord>>,
+    /// Whether the state includes cancelled requests. The node must replace it, or it never
+    /// converges with the others.
+    ran_cancelled: Cell<bool>,
 }
 
 impl NodeObserver {
+    /// Creates the observer of a new process of `node`.
+    pub fn new(node: u64, observations: &Rc<RefCell<Observations>>, trace: &SharedTrace) -> Self {
+        Self {
+            node,
+            observations: Rc::clone(observations),
+            trace: SharedTrace::clone(trace),
+            is_serving: Cell::new(false),
+            skipped: RefCell::default(),
+            ran_cancelled: Cell::new(false),
+        }
+    }
+
+    fn record_entry(&self, index: u64, record: LogRecord, fakes: &[u64]) {
+        let (mut observations, mut skipped) =
+            (self.observations.borrow_mut(), self.skipped.borrow_mut());
+        let first_op = decode_entry(&record.payload).ok().and_then(|(_, mut ops)| ops.next());
+        let has_skip = matches!(first_op, Some(Ok(Op::Skip { .. })));
+        if let Some(from) = cancelled_from(&record.payload) {
+            self.ran_cancelled.set(self.ran_cancelled.get() || skipped.is_empty());
+            observations.cancel(from.index, index, &record.payload);
+            for (index, record) in std::mem::take(&mut *skipped) {
+                observations.applied(self.node, index, record, fakes);
+            }
+        } else if (has_skip || !skipped.is_empty()) && !self.is_serving.get() {
+            skipped.insert(index, record);
+            return;
+        } else if observations.cancellations.covering(index).is_some() {
+            self.ran_cancelled.set(true);
+        }
+        if !self.ran_cancelled.get() {
+            observations.applied(self.node, index, record, fakes);
+        }
+    }
+
+    /// Records that clients can see the node's state, if it serves them.
+    fn record_served(&self) {
+        let mut observations = self.observations.borrow_mut();
+        let applied = observations.applied.get(&self.node).filter(|_| self.is_serving.get());
+        observations.served_index = observations.served_index.max(applied.map_or(0, |it| it.0));
+    }
+
     /// Records the node's contents once the run is ending.
     fn record_final_state(&self, machine: &StateMachine) {
         if self.observations.borrow().closing {
@@ -161,10 +233,16 @@ impl NodeObserver {
 }
 
 impl Observer for NodeObserver {
-    fn opened(&self, incarnation: u64) {
+    fn opened(&self, incarnation: u64) -> EarlierRuns {
         let _untracked = heap::untracked();
         self.observations.borrow_mut().opened(self.node, incarnation);
         record_event(&self.trace, Actor::Node(self.node), EventKind::Opened { incarnation });
+        EarlierRuns::default()
+    }
+
+    fn serving(&self) {
+        self.is_serving.set(true);
+        self.record_served();
     }
 
     fn incarnation_raised(&self, incarnation: u64) {
@@ -189,7 +267,8 @@ impl Observer for NodeObserver {
             revision: machine.revision(),
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
         };
-        self.observations.borrow_mut().applied(self.node, index, record, &fake_gateways(machine));
+        self.record_entry(index, record, &fake_gateways(machine));
+        self.record_served();
         self.record_final_state(machine);
         let event_kind = EventKind::Applied { index, term, bytes: payload.len(), digest };
         record_event(&self.trace, Actor::Node(self.node), event_kind);
@@ -199,7 +278,12 @@ impl Observer for NodeObserver {
         let _untracked = heap::untracked();
         let (index, digest) = (machine.applied_index(), machine.digest());
         let (fakes, now) = (fake_gateways(machine), turmoil::sim_elapsed().unwrap_or_default());
-        self.observations.borrow_mut().restored(self.node, index, digest, &fakes);
+        self.skipped.take();
+        self.ran_cancelled.set(self.observations.borrow().cancellations.covering(index).is_some());
+        if !self.ran_cancelled.get() {
+            self.observations.borrow_mut().restored(self.node, index, digest, &fakes);
+        }
+        self.record_served();
         self.observations.borrow_mut().corruptions.record_restore(self.node, index, &fakes, now);
         self.record_final_state(machine);
         record_event(&self.trace, Actor::Node(self.node), EventKind::Restored { index, digest });

@@ -127,6 +127,8 @@ pub struct Model {
     /// The wall offset at each index where it changed.
     wall_offsets: BTreeMap<u64, i64>,
     position: Position,
+    /// If the current entry has cancelled requests, the number of requests left before them.
+    skip_after: Option<u64>,
     /// The stamp after each index.
     stamps: BTreeMap<u64, u64>,
     /// The first index at which the server reached each revision.
@@ -181,6 +183,7 @@ impl Model {
         let mut executed = Vec::new();
         self.position.0 = index;
         self.closed.clear();
+        self.skip_after = None;
         if let Some(reference) = &self.reference {
             self.digest = Some(reference.borrow_mut().apply(index, payload)?);
         }
@@ -206,7 +209,8 @@ impl Model {
                     Op::Unreachable { node, incarnation, is_unreachable } => {
                         self.set_unreachable(node, incarnation, is_unreachable, &mut executed);
                     }
-                    Op::Bootstrap { .. } | Op::Tick | Op::Level(_) => {}
+                    Op::Skip { after } => self.skip_after = Some(after),
+                    Op::Bootstrap { .. } | Op::Tick | Op::Level(_) | Op::Cancel(_) => {}
                 }
             }
         }
@@ -273,6 +277,20 @@ impl Model {
         self.gateways.iter().filter(|(_, gateway)| gateway.is_unreachable).map(|(node, _)| *node)
     }
 
+    /// Counts the next request of the entry, and returns whether it is cancelled.
+    fn take_cancelled(&mut self) -> bool {
+        let is_cancelled = self.skip_after == Some(0);
+        self.skip_after = self.skip_after.map(|left| left.saturating_sub(1));
+        is_cancelled
+    }
+
+    fn close(&mut self, target: ConnectionId, executed: &mut Vec<ExecutedRequest>) {
+        self.closed.push(target);
+        self.remove_waiters(executed, |blocked| blocked.connection() == target);
+        self.return_jobs_of(|owner| owner == target);
+        self.serve(executed);
+    }
+
     fn proposal(
         &mut self,
         proposal: &entry::Proposal<'_>,
@@ -296,12 +314,11 @@ impl Model {
         for (position, request) in (0..).zip(entry::decode_batch(&batch)) {
             let request = request?;
             self.position.1 += 1;
+            if self.take_cancelled() {
+                continue;
+            }
             if let RequestBody::Unblock { client, .. } = request.body {
-                let target = ConnectionId { client, ..connection_of(proposal, &request) };
-                self.closed.push(target);
-                self.remove_waiters(executed, |blocked| blocked.connection() == target);
-                self.return_jobs_of(|owner| owner == target);
-                self.serve(executed);
+                self.close(ConnectionId { client, ..connection_of(proposal, &request) }, executed);
                 continue;
             }
             let calls = calls(&request.body);

@@ -178,6 +178,8 @@ pub enum Impairment {
 pub enum PlannedMemberChange {
     /// Adds this node.
     Add(u64),
+    /// Adds this node as a learner that is never promoted.
+    AddLearner(u64),
     /// Removes this node.
     Remove(u64),
     /// Replaces one node with another.
@@ -187,6 +189,31 @@ pub enum PlannedMemberChange {
         /// The node to add.
         new: u64,
     },
+}
+
+impl PlannedMemberChange {
+    /// Returns the node that the change adds, and the node that it removes.
+    pub const fn added_and_removed(self) -> (Option<u64>, Option<u64>) {
+        match self {
+            Self::Add(id) | Self::AddLearner(id) => (Some(id), None),
+            Self::Remove(id) => (None, Some(id)),
+            Self::Replace { old, new } => (Some(new), Some(old)),
+        }
+    }
+}
+
+/// A request that kills the nodes that apply it, as one does that exhausts their memory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Poison {
+    /// The nodes that always die in the request.
+    pub nodes: Vec<u64>,
+    /// The nodes that finish the request once, are killed, and die in it from then on.
+    pub after_restart: Vec<u64>,
+    /// The number of new requests between the start of the fault and the marked request.
+    pub after_requests: u64,
+    /// Whether the fault lasts for the rest of the run, even after healing.
+    pub is_permanent: bool,
 }
 
 /// A fault that the simulator can inject.
@@ -322,6 +349,8 @@ pub enum Fault {
         /// The affected node.
         node: Target,
     },
+    /// A request kills nodes, which their supervisors restart.
+    Poison(Poison),
     /// The TCP streams of a node are impaired.
     Streams {
         /// The affected node.
@@ -381,7 +410,7 @@ impl Fault {
     /// Returns the node that the fault affects, or `None` if it affects the whole cluster.
     pub fn target(&self) -> Option<Target> {
         match self {
-            Self::PowerCutAll | Self::ChangeMembership { .. } => None,
+            Self::PowerCutAll | Self::Poison(_) | Self::ChangeMembership { .. } => None,
             Self::Kill { node }
             | Self::Shutdown { node }
             | Self::PowerCut { node, .. }
@@ -442,6 +471,7 @@ impl Fault {
             Self::Wipe { .. } | Self::EmptyMajority { .. } => "wipe",
             Self::RestoreBackup { .. } => "restore-backup",
             Self::Diverge { .. } => "diverge",
+            Self::Poison(_) => "poison",
             Self::Streams { impairment, .. } => match impairment {
                 Impairment::Split(_) | Impairment::Coalesce(_) => "streams-split",
                 Impairment::Rate(_) => "streams-slow",
@@ -487,11 +517,22 @@ impl fmt::Display for PlannedMemberChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Add(id) => write!(f, "an operator adds n{id}"),
+            Self::AddLearner(id) => write!(f, "an operator adds n{id} as a learner"),
             Self::Remove(id) => write!(f, "an operator removes n{id}"),
             Self::Replace { old, new } => {
                 write!(f, "an operator replaces n{old} with n{new}")
             }
         }
+    }
+}
+
+impl fmt::Display for Poison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "a request kills nodes {:?}, and {:?} after a restart",
+            self.nodes, self.after_restart
+        )
     }
 }
 
@@ -571,6 +612,7 @@ impl fmt::Display for Fault {
                 let release = if *next { "next" } else { "current" };
                 write!(f, "{node} will run the {release} release after its next restart")
             }
+            Self::Poison(poison) => poison.fmt(f),
             Self::ChangeMembership { change } => change.fmt(f),
         }
     }

@@ -22,7 +22,7 @@ mod validate;
 
 pub use fault::{
     CutDirection, CutFrom, DiskError, Fault, FileClass, Impairment, PlannedFault,
-    PlannedMemberChange, Target, Trigger,
+    PlannedMemberChange, Poison, Target, Trigger,
 };
 pub use injected_bug::InjectedBug;
 pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};

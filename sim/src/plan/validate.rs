@@ -4,9 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    CutFrom, Fault, FaultClass, Plan, PlannedFault, PlannedMemberChange, Target, Trigger, VERSION,
-};
+use super::{CutFrom, Fault, FaultClass, Plan, PlannedFault, Target, Trigger, VERSION};
 use crate::trace::TracedMessage;
 
 /// An error from parsing or validating a plan.
@@ -168,16 +166,12 @@ fn referenced_nodes(planned: &PlannedFault) -> impl Iterator<Item = u64> {
         Fault::Cut { from: CutFrom::Node(id), .. } => Some(*id),
         _ => None,
     };
-    let changed = match &planned.fault {
-        Fault::ChangeMembership {
-            change: PlannedMemberChange::Add(id) | PlannedMemberChange::Remove(id),
-        } => [Some(*id), None],
-        Fault::ChangeMembership { change: PlannedMemberChange::Replace { old, new } } => {
-            [Some(*old), Some(*new)]
-        }
-        _ => [None; 2],
+    let listed: Vec<Option<u64>> = match &planned.fault {
+        Fault::ChangeMembership { change } => <[_; 2]>::from(change.added_and_removed()).into(),
+        Fault::Poison(it) => it.nodes.iter().chain(&it.after_restart).copied().map(Some).collect(),
+        _ => Vec::new(),
     };
-    [target, trigger_node, other].into_iter().chain(changed).flatten()
+    [target, trigger_node, other].into_iter().chain(listed).flatten()
 }
 
 /// Returns whether `fault` kills the process of `node`, which is blocked in a disk operation. A

@@ -40,7 +40,7 @@ pub(super) fn churn(seed: u64) -> Plan {
             continue;
         };
         match change {
-            PlannedMemberChange::Add(id) => members.push(id),
+            PlannedMemberChange::Add(id) | PlannedMemberChange::AddLearner(id) => members.push(id),
             PlannedMemberChange::Remove(id) => members.retain(|other| *other != id),
             PlannedMemberChange::Replace { old, new } => {
                 members.retain(|other| *other != old);

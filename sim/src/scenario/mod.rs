@@ -47,6 +47,7 @@ mod once;
 mod oversized;
 mod pause_after_restart;
 mod paused_leader_read;
+mod poison;
 mod power_cut_all;
 mod production;
 mod pubsub;
@@ -396,6 +397,11 @@ pub const ALL: &[Scenario] = &[
         name: "no-majority",
         description: "the voters' states diverge, and no majority agrees",
         plan: divergence::no_majority,
+    },
+    Scenario {
+        name: "poison-request",
+        description: "a request kills some or all nodes whenever they apply it",
+        plan: poison::plan,
     },
     Scenario {
         name: "membership-churn",

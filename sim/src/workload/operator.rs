@@ -32,7 +32,7 @@ pub(super) async fn run(
         let mut shared = shared.borrow_mut();
         shared.membership_changes += 1;
         shared.removals_after_heal +=
-            usize::from(shared.healed && !matches!(change, PlannedMemberChange::Add(_)));
+            usize::from(shared.healed && change.added_and_removed().1.is_some());
     }
 }
 
@@ -60,12 +60,10 @@ async fn try_change_on_node(change: PlannedMemberChange, node: u64) -> bool {
         line.is_some_and(|fields| fields.contains("votes=yes"))
     };
     let is_listed = |id: u64| info.contains(&format!("raft_member_{id}:"));
-    let (added, removed) = match change {
-        PlannedMemberChange::Add(id) => (Some(id), None),
-        PlannedMemberChange::Remove(id) => (None, Some(id)),
-        PlannedMemberChange::Replace { old, new } => (Some(new), Some(old)),
-    };
-    if added.is_none_or(is_voter) && !removed.is_some_and(is_listed) {
+    let (added, removed) = change.added_and_removed();
+    let is_learner = matches!(change, PlannedMemberChange::AddLearner(_));
+    let is_added = |id| if is_learner { is_listed(id) } else { is_voter(id) };
+    if added.is_none_or(is_added) && !removed.is_some_and(is_listed) {
         return true;
     }
     let args = match (added, removed) {
@@ -75,6 +73,7 @@ async fn try_change_on_node(change: PlannedMemberChange, node: u64) -> bool {
             if let Some(old) = removed.filter(|old| is_listed(*old)) {
                 command.extend([b"REPLACES".to_vec(), old.to_string().into_bytes()]);
             }
+            command.extend(is_learner.then(|| b"LEARNER".to_vec()));
             command
         }
         (Some(new), _) if !is_voter(new) => return false, // the new member is still catching up

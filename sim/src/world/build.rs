@@ -21,6 +21,7 @@ use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
 use super::expected_exits::RecentDiskError;
+use super::poison::{Poisons, ProcessObserver};
 use super::service::{self, ServiceMonitor};
 use super::stops::CLEAN_EXIT;
 use super::{NodeHandle, World};
@@ -57,6 +58,36 @@ const CLOCK_AHEAD_MS: i64 = 1000;
 /// A setting that gets a different value at each restart, if the node configures it.
 const CHANGING_SETTING: &str = "stream-node-max-entries";
 
+impl NodeHandle {
+    fn new(
+        id: u64,
+        seed: u64,
+        clock: ClockPlan,
+        memory_limit: u64,
+        bug: Option<InjectedBug>,
+    ) -> Self {
+        Self {
+            id,
+            name: format!("n{id}"),
+            image: node_disk(id, seed, bug),
+            clock: node_clock(id, clock, bug),
+            switch: Rc::default(),
+            mounted: Rc::default(),
+            exit_message: Rc::default(),
+            shutdown_signal: Rc::default(),
+            shutdown: None,
+            down_until: None,
+            conditions: NetworkConditions::default(),
+            last_exit: None,
+            disk_error: RecentDiskError::default(),
+            armed: None,
+            next_release: Rc::default(),
+            memory_limit: Rc::new(memory_limit.into()),
+            is_ready: Rc::default(),
+        }
+    }
+}
+
 impl World<'_> {
     /// Creates the world. `configure` returns the configuration of the node with a given id.
     pub(super) fn new(
@@ -67,32 +98,14 @@ impl World<'_> {
     ) -> Self {
         let header = &plan.header;
         let mut sim = network(header);
-        let count = plan.nodes();
-        let initial_members = count - header.spares;
+        let initial_members = plan.nodes() - header.spares;
         let persistence = Arc::new(Mutex::new(PersistenceChecker::default()));
+        let poisons = Rc::default();
         let nodes = (1..)
             .zip(&header.clocks)
             .map(|(id, clock)| {
                 let config = configure(id, plan);
-                let handle = NodeHandle {
-                    id,
-                    name: format!("n{id}"),
-                    image: node_disk(id, header.seed, bug),
-                    clock: node_clock(id, *clock, bug),
-                    switch: Rc::default(),
-                    mounted: Rc::default(),
-                    exit_message: Rc::default(),
-                    shutdown_signal: Rc::default(),
-                    shutdown: None,
-                    down_until: None,
-                    conditions: NetworkConditions::default(),
-                    last_exit: None,
-                    disk_error: RecentDiskError::default(),
-                    armed: None,
-                    next_release: Rc::default(),
-                    memory_limit: Rc::new(config.memory_limit.into()),
-                    is_ready: Rc::default(),
-                };
+                let handle = NodeHandle::new(id, header.seed, *clock, config.memory_limit, bug);
                 let panics = bug == Some(InjectedBug::TaskPanics);
                 let reads_until_panic = panics.then_some(READS_UNTIL_PANIC);
                 let host = HostConfig {
@@ -100,6 +113,7 @@ impl World<'_> {
                     reads_until_panic,
                     is_probed: header.checks_service,
                     config,
+                    poisons: Rc::clone(&poisons),
                 };
                 add_node(&mut sim, &handle, host, recorder, &persistence);
                 handle
@@ -127,6 +141,7 @@ impl World<'_> {
             damaged: BTreeMap::new(),
             backups: Vec::new(),
             fault_counters: FaultCounts::default(),
+            poisons,
             clock_history: ClockHistory::default(),
             service: ServiceMonitor::new(plan),
         };
@@ -331,6 +346,7 @@ struct HostConfig {
     /// Whether a readiness probe runs.
     is_probed: bool,
     config: Config,
+    poisons: Rc<RefCell<Poisons>>,
 }
 
 /// Adds a node that runs the production `run` function with simulated dependencies and can be
@@ -358,11 +374,8 @@ fn add_node(
         let disk = image.mount();
         *mounted.borrow_mut() = Some(disk.clone());
         shared_recorder.observations.borrow_mut().applied.remove(&id);
-        let observer = NodeObserver {
-            node: id,
-            observations: Rc::clone(&shared_recorder.observations),
-            trace: SharedTrace::clone(&shared_recorder.trace),
-        };
+        let checkers = NodeObserver::new(id, &shared_recorder.observations, &shared_recorder.trace);
+        let observer = ProcessObserver::new(checkers, &host.poisons, &disk, &exit_slot);
         let gate = disk.gate().clone();
         let environment = NodeEnvironment {
             seed: host.seed,

@@ -189,6 +189,7 @@ impl World<'_> {
             Fault::ClockJump { ms, .. } => return self.nodes[index].clock.jump(*ms),
             Fault::DiskError { error, .. } => return self.fail_once(index, *error),
             Fault::Diverge { .. } => return self.corrupt_next_entry(index as u64 + 1),
+            Fault::Poison(poison) => return self.poisons.borrow_mut().start(poison, until),
             Fault::Release { next, .. } => return self.nodes[index].next_release.set(*next),
             Fault::EmptyMajority { .. } => return self.detach_other_disks(index, until),
             Fault::Corruption { .. } | Fault::Wipe { .. } | Fault::RestoreBackup { .. } => {
@@ -214,11 +215,7 @@ impl World<'_> {
 
     /// Makes the simulated operator request a membership change.
     fn change_members(&mut self, change: PlannedMemberChange) {
-        let (added, removed) = match change {
-            PlannedMemberChange::Add(id) => (Some(id), None),
-            PlannedMemberChange::Remove(id) => (None, Some(id)),
-            PlannedMemberChange::Replace { old, new } => (Some(new), Some(old)),
-        };
+        let (added, removed) = change.added_and_removed();
         self.members.extend(added);
         if let Some(id) = removed {
             self.members.remove(&id);
@@ -290,6 +287,7 @@ impl World<'_> {
         self.damaged.entry(id).or_default().wiped = true;
         image.lock().wipe();
         self.recorder.observations.borrow_mut().forget_node(id);
+        self.poisons.borrow_mut().lose_record(id);
     }
 
     /// Restarts all nodes except the one at `kept` with empty disks, and schedules the return of
@@ -321,6 +319,7 @@ impl World<'_> {
                 self.damaged.entry(id).or_default().restored = true;
             }
             self.recorder.observations.borrow_mut().forget_node(id);
+            self.poisons.borrow_mut().lose_record(id);
             self.event(Actor::Node(id), EventKind::Stopped("disk restored from a backup".into()));
         }
     }

@@ -44,6 +44,7 @@ mod build;
 mod drive;
 mod expected_exits;
 mod faults;
+mod poison;
 mod restore;
 mod service;
 mod stops;
@@ -148,6 +149,7 @@ struct World<'a> {
     /// Pending restores.
     backups: Vec<faults::Backup>,
     fault_counters: FaultCounts,
+    poisons: Rc<RefCell<poison::Poisons>>,
     clock_history: ClockHistory,
     service: service::ServiceMonitor,
 }
@@ -361,10 +363,16 @@ impl World<'_> {
         }
         let has_fault = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|it| is(&it.fault));
         let is_disturbed = has_fault(|it| {
-            matches!(it, Fault::DiskFull { .. } | Fault::DiskError { .. } | Fault::Diverge { .. })
+            matches!(
+                it,
+                Fault::DiskFull { .. }
+                    | Fault::DiskError { .. }
+                    | Fault::Diverge { .. }
+                    | Fault::Poison(_)
+            )
         });
         let checks_all = header.scenario == scenario::retained_history::NAME
-            || has_fault(|it| matches!(it, Fault::Diverge { .. }));
+            || has_fault(|it| matches!(it, Fault::Diverge { .. } | Fault::Poison(_)));
         let chosen = header.seed / 6 % self.nodes.len() as u64 + 1;
         for node in self.nodes.iter().filter(|node| checks_all || node.id == chosen) {
             let is_intact = !self.damaged.contains_key(&node.id);

@@ -95,6 +95,7 @@ impl World<'_> {
         let mut description = "is killed".to_owned();
         if let StopKind::PowerCut { number, .. } = kind {
             let mut rng = self.fault_rng(number, id);
+            self.poisons.borrow_mut().lose_record(id);
             let lost = image.lock().power_cut(&mut rng);
             let lossy = lost.sectors + lost.directory_ops > 0;
             self.fault_counters.count(fault_counts::POWER_CUTS_LOSSY, u64::from(lossy));
@@ -246,6 +247,7 @@ impl World<'_> {
                 self.removed_members.remove(&id);
             }
             if was_removed
+                || self.poisons.borrow().explains_exit(&exit_message)
                 || disk_error.explains_exit(&exit_message, damage, self.lacks_reserve(index))
             {
                 self.fault_counters.count(fault_counts::SELF_EXITS, 1);

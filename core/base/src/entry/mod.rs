@@ -14,6 +14,8 @@
 //!                  · part u8 (0 whole, 1 more follows, 2 last) · bytes
 //!   6 level        level u32
 //!   7 unreachable  node u64 · incarnation u64 · is unreachable u8
+//!   8 cancel       index u64 · request number u64
+//!   9 skip         request count u64    (never in the log, see `cancel`)
 //! batch    = request*    (the bytes of a whole proposal, or of all parts joined)
 //! request  = length u32 (of what follows) · kind u8 · client u64 · latest u64 · body
 //!   1 command      call
@@ -33,6 +35,8 @@
 //! Tests: `core/tests/machine/properties.rs`, `fuzz`.
 
 pub mod aliases;
+pub mod cancel;
+mod error;
 pub mod name;
 mod once;
 mod requests;
@@ -40,11 +44,13 @@ mod versions;
 
 use alloc::vec::Vec;
 
+pub use error::EntryError;
 pub use once::{OnceId, SETTLE_ONCE, push_once};
 pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
 use aliases::RenamedCommands;
+use cancel::RequestPosition;
 
 use crate::stamp::{Stamp, UnixMillis, WallOffset};
 
@@ -58,47 +64,6 @@ const PROPOSAL_HEADER_BYTES: usize = 26;
 const USERS_TAG: u8 = 255;
 /// The size of a setting's id and value.
 const SETTING_BYTES: usize = 9;
-
-/// An error from decoding an entry. Disk corruption is caught earlier by the log's checksums, so
-/// this error means either that newer software wrote the entry or that there is a bug. The node
-/// must stop, because other nodes may be able to apply the entry.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum EntryError {
-    /// The input ends in the middle of a field, or a length exceeds its container.
-    #[error("the entry is truncated")]
-    Truncated,
-    /// The entry has an unsupported format version.
-    #[error("the entry has format version {0}; this software reads {ENTRY_VERSION}")]
-    UnknownVersion(u8),
-    /// The entry contains an operation of an unknown kind.
-    #[error("the entry contains an operation of unknown kind {0}")]
-    UnknownOp(u8),
-    /// The entry contains a request of an unknown kind.
-    #[error("the entry contains a request of unknown kind {0}")]
-    UnknownRequest(u8),
-    /// The entry activates a semantics level that requires a later release.
-    #[error(
-        "the entry starts semantics level {level}, but this release supports only levels up to \
-         {known}"
-    )]
-    UnsupportedLevel {
-        /// The level that the entry activates.
-        level: u32,
-        /// The highest level that this release supports.
-        known: u32,
-    },
-    /// The entry contains an invalid value.
-    #[error("the entry is malformed: {0}")]
-    Malformed(&'static str),
-    /// The entry does not directly follow the last applied entry.
-    #[error("cannot apply entry {found}: expected entry {expected}")]
-    OutOfOrder {
-        /// The expected index.
-        expected: u64,
-        /// The entry's index.
-        found: u64,
-    },
-}
 
 /// A precondition on one key, recorded by WATCH and sent with EXEC.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -185,6 +150,13 @@ pub enum Op<'a> {
     Level(u32),
     /// A gateway's requests.
     Proposal(Proposal<'a>),
+    /// Cancels the requests from this position up to the previous entry.
+    Cancel(RequestPosition),
+    /// Skips requests of this entry. Their sequence numbers still advance.
+    Skip {
+        /// The number of requests that run before the rest are skipped.
+        after: u64,
+    },
 }
 
 /// A command with its arguments and database.
@@ -699,6 +671,8 @@ impl<'a> EntryReader<'a> {
                 incarnation: body.u64()?,
                 is_unreachable: body.u8()? == 1,
             },
+            8 => Op::Cancel(body.position()?),
+            9 => Op::Skip { after: body.u64()? },
             other => return Err(EntryError::UnknownOp(other)),
         };
         body.end()?;

@@ -1,8 +1,9 @@
 //! The server log identifies a Raft entry that never finishes applying, both while it runs and
-//! after the node is killed in the middle of it.
+//! after the node is killed in the middle of it. After two such kills, its request is cancelled.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use crate::harness::{Node, TempDir, query, wait_for};
 
@@ -17,25 +18,22 @@ fn wait_for_log_line(log: &Path, text: &str) -> String {
     })
 }
 
-/// Waits until the node is replaying an EVAL, and kills it.
-fn kill_while_replaying_script(node: &mut Node, data: &Path) {
-    wait_for("the script is replayed", || {
-        let record = fs::read(data.join("replay-position")).ok()?;
-        record.windows(4).any(|name| name == b"eval").then_some(())
-    });
+/// Starts a stopped node with a new log file, and kills it when it is stuck again.
+fn kill_when_stuck_again(node: &mut Node, log: &Path) {
+    fs::remove_file(log).expect("the log file exists");
+    node.restart();
+    wait_for_log_line(log, "still applying log entry ");
     node.kill();
 }
 
 /// While the entry runs, the node logs it with its command and user, and SIGTERM still stops the
-/// process. After a kill during replay, the next startup prints the command that skips exactly that
-/// request.
+/// process. The second restart cancels that request and the later ones, also for later replays.
 #[test]
-fn an_endless_entry_is_named_and_does_not_block_sigterm() {
+fn an_endless_request_is_named_and_cancelled_after_two_restarts() {
     let dir = TempDir::new();
     let (data, log) = (dir.path().join("data"), dir.path().join("log"));
     let mut node = Node::start(&data, &["--logfile", &log.display().to_string()]);
     let mut client = node.client();
-    assert!(!data.join("replay-position").exists(), "the replay has ended");
     for line in [
         "CONFIG SET script-instructions-max 50000000000",
         "ACL SETUSER alice on nopass ~* +@all",
@@ -43,9 +41,9 @@ fn an_endless_entry_is_named_and_does_not_block_sigterm() {
     ] {
         assert_eq!(query(&mut client, line), "OK");
     }
-    // One write to the socket, so that the three requests share an entry.
+    // One write to the socket, so that the requests share an entry.
     client
-        .send_raw(b"SET a 1\r\nINCR a\r\neval 'while true do end' 0\r\n")
+        .send_raw(b"SET a 1\r\nINCR a\r\neval 'while true do end' 0\r\nINCR a\r\n")
         .expect("the request is sent");
     let slow = wait_for_log_line(&log, "still applying log entry ");
     let index = slow
@@ -64,11 +62,23 @@ fn an_endless_entry_is_named_and_does_not_block_sigterm() {
     assert_eq!(node.exit_code(), Some(1));
     wait_for_log_line(&log, &format!("asked to stop while applying {position}"));
 
-    node.restart();
-    kill_while_replaying_script(&mut node, &data);
-    node.restart();
-    let warning = wait_for_log_line(&log, "the previous start ended");
+    kill_when_stuck_again(&mut node, &log);
+    let warning = wait_for_log_line(&log, "the previous process ended");
     assert!(warning.contains(&position) && warning.contains(&command), "{warning}");
+
+    node.restart();
+    assert!(wait_for_log_line(&log, "cancelled 2 request(s)").contains(&position));
+    assert_eq!(query(&mut node.client(), "INCRBYFLOAT a 10"), "12");
+    assert!(query(&mut node.client(), "INFO stats").contains("cancelled_requests:2"));
+    node.kill();
+
+    // This replay starts before the cancelled requests, and ends before their cancellation.
+    let recovered = dir.path().join("recovered");
+    let mut recover = Command::new(env!("CARGO_BIN_EXE_steadfast"));
+    recover.args(["recover", "--accept-loss", "--to", index, "--dir"]).arg(&data);
+    let output = recover.arg("--output").arg(&recovered).output().expect("the tool runs");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(query(&mut Node::start(&recovered, &[]).client(), "GET a"), "2");
 }
 
 /// If the node was killed during a healthy replay, the next startup warns about the entry and then
@@ -81,20 +91,22 @@ fn a_healthy_replay_withdraws_the_warning() {
     assert_eq!(query(&mut node.client(), "SET key value"), "OK");
     node.kill();
     // Simulate a process that was killed while replaying entry 1, before its first request.
-    fs::write(data.join("replay-position"), [&[1][..], &[0; 111]].concat())
-        .expect("the directory is writable");
+    let mut record = fs::read(data.join("apply-position")).expect("the file exists");
+    record[..16].copy_from_slice(&1_u128.to_le_bytes());
+    fs::write(data.join("apply-position"), record).expect("the directory is writable");
     node.restart();
     assert_eq!(query(&mut node.client(), "GET key"), "value");
-    let warning = wait_for_log_line(&log, "the previous start ended while replaying log entry 1. ");
+    let warning =
+        wait_for_log_line(&log, "the previous process ended while applying log entry 1. ");
     assert!(
         warning.contains("nothing is wrong") && warning.contains("--skip 1 --accept-loss"),
         "{warning}"
     );
-    wait_for_log_line(&log, "the replay got past log entry 1 this time");
+    wait_for_log_line(&log, "the node got past log entry 1 this time");
 
     node.kill();
     fs::remove_file(&log).expect("the log file exists");
     node.restart();
     wait_for_log_line(&log, "Ready to accept connections");
-    assert!(!fs::read_to_string(&log).expect("the log file exists").contains("previous start"));
+    assert!(!fs::read_to_string(&log).expect("the log file exists").contains("previous process"));
 }

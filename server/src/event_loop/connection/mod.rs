@@ -536,7 +536,13 @@ mod tests {
         let (config, status) = (Config::default(), Arc::new(Status::default()));
         let env = Env::new(config, Arc::new(SystemClock), Rc::new(()));
         let raft = RaftHandle::new(&env, status, requests, origin);
-        let mut event_loop = EventLoop::new(env, raft, Rc::new(()), None);
+        let mut event_loop = EventLoop::new(
+            env,
+            raft,
+            Rc::new(()),
+            crate::replica::SkippedRequests::default(),
+            None,
+        );
         // only small requests are accepted during startup
         event_loop.front.lifecycle.finish_start();
         Rc::new(RefCell::new(event_loop))

@@ -160,6 +160,7 @@ const FIELDS: &[MetricMapping] = &[
     ("acl_access_denied_key", "redis_acl_access_denied_key_total", Counter, 1.0),
     ("acl_access_denied_channel", "redis_acl_access_denied_channel_total", Counter, 1.0),
     ("requests_too_late", "steadfast_requests_deadline_exceeded_total", Counter, 1.0),
+    ("cancelled_requests", "steadfast_cancelled_requests_total", Counter, 1.0),
     ("contained_panics", "steadfast_command_panics_total", Counter, 1.0),
     ("scrub_rounds", "steadfast_memory_scrub_rounds_total", Counter, 1.0),
     // ---- Replication and Cluster ----

@@ -22,6 +22,11 @@ pub(in crate::os) fn time_since_boot() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
+/// Returns a value that changes whenever the machine restarts.
+pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
+    fs::read("/proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
+}
+
 /// Returns a file's creation time in nanoseconds, which a copy cannot preserve. Inode numbers are
 /// unsuitable, because some virtual file systems reassign them on each mount.
 pub(in crate::os) fn creation_id(path: &Path) -> io::Result<Option<u128>> {

@@ -16,6 +16,17 @@ pub(in crate::os) fn time_since_boot() -> Duration {
     read_clock(libc::CLOCK_MONOTONIC_RAW)
 }
 
+/// Returns a value that changes whenever the machine restarts.
+pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
+    let mut id = [0_u8; 64];
+    let (name, mut length) = (c"kern.bootsessionuuid".as_ptr(), id.len());
+    // SAFETY: the name ends with a NUL, and the call writes at most `length` bytes to `id`.
+    let status = unsafe {
+        libc::sysctlbyname(name, id.as_mut_ptr().cast(), &raw mut length, std::ptr::null_mut(), 0)
+    };
+    (status == 0).then(|| id.to_vec())
+}
+
 fn read_clock(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one `timespec`.

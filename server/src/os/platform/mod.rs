@@ -6,9 +6,9 @@ mod linux;
 mod macos;
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{creation_id, resource_usage, time_since_boot};
+pub(super) use linux::{boot_id, creation_id, resource_usage, time_since_boot};
 #[cfg(target_os = "macos")]
-pub(super) use macos::{creation_id, resource_usage, time_since_boot};
+pub(super) use macos::{boot_id, creation_id, resource_usage, time_since_boot};
 
 /// The interface with which tokio waits for sockets.
 pub(crate) const MULTIPLEXING_API: &str =

@@ -243,7 +243,8 @@ fn push_op_lines(
             let description = format!("{} bytes of a large request", proposal.bytes.len());
             node_line(proposal.node, &description)
         }
-        Op::Proposal(_) => return,
+        Op::Cancel(from) => OutputLine::new(format!("requests from {from} on cancelled")),
+        Op::Proposal(_) | Op::Skip { .. } => return,
     });
 }
 

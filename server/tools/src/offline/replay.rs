@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use steadfast_core::entry::cancel::Cancellations;
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::snapshot::SnapshotDecoder;
@@ -166,6 +167,11 @@ fn apply(
     let mut sink =
         SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
     let mut rejected_before_skip = None;
+    // An entry after `to` can cancel requests before it. Damage after `to` must not end the replay.
+    let mut cancellations = Cancellations::default();
+    for entry in log.entries(machine.applied_index() + 1..=u64::MAX).map_while(Result::ok) {
+        cancellations.append(entry.index, entry.state_machine_payload());
+    }
     for entry in log.entries(machine.applied_index() + 1..=to) {
         let entry = entry.map_err(ReplayError::ReadEntry)?;
         let index = entry.index;
@@ -176,10 +182,9 @@ fn apply(
         if !sink.pending.is_empty() && rejected_before_skip.is_none() {
             rejected_before_skip = Some(machine.statistics().rejected_oom);
         }
-        // The payload of a membership change is for Raft, not for the state machine.
-        let payload = if entry.kind == 0 { &entry.payload[..] } else { &[] };
+        let payload = cancellations.payload_to_apply(index, entry.state_machine_payload());
         machine
-            .apply(index, payload, &mut lua, &mut sink)
+            .apply(index, &payload, &mut lua, &mut sink)
             .map_err(|source| ReplayError::Apply { index, source })?;
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
             return Err(ReplayError::UnusedSkip { skip: *unused });

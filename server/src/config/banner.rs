@@ -4,7 +4,7 @@
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_replication::storage::Fsync;
 
-use crate::config::{Config, ConsoleAccess};
+use super::{Config, ConsoleAccess};
 
 /// Logs the startup summary and any configuration warnings.
 pub(crate) fn log_banner(config: &Config) {

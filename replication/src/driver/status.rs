@@ -1,0 +1,64 @@
+//! Publishes the node's state in `Status`.
+
+use super::RunningDriver;
+use crate::types::Role;
+
+impl RunningDriver {
+    /// Publishes and logs what a node that is rejoining or on hold is waiting for.
+    pub(super) fn publish_wait_reason(&mut self) {
+        let rejoin = || self.node.is_rejoining().then(|| self.node.rejoin_status());
+        let reason = self.node.hold_status().or_else(rejoin).unwrap_or_default();
+        let had_reason = std::mem::replace(&mut self.has_wait_reason, !reason.is_empty());
+        let has_changed =
+            (had_reason || self.has_wait_reason) && self.status.set_wait_reason(&reason);
+        if has_changed && self.has_wait_reason {
+            tracing::warn!("{reason}");
+        }
+    }
+
+    /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.
+    pub(super) fn publish(&self) -> bool {
+        let (node, status) = (&self.node, &self.status);
+        let changed = node.role() != status.role()
+            || node.leader_id() != status.leader_id()
+            || node.is_sole_leader() != status.sole_voter();
+        assert!(node.term() >= status.term(), "the published term never decreases");
+        assert!(
+            node.commit_index() >= status.commit_index(),
+            "the published commit index never decreases"
+        );
+        status.set_role(node.role());
+        status.set_leader_id(node.leader_id());
+        if node.leader_id() != 0 {
+            status.set_last_leader_id(node.leader_id());
+        }
+        status.set_term(node.term());
+        status.set_commit_index(node.commit_index());
+        // During a repair, the node must accept a snapshot even if its commit index is already
+        // higher.
+        self.links.set_commit_index(if node.winning_checkpoint().is_some() {
+            0
+        } else {
+            node.commit_index()
+        });
+        status.set_last_index(node.last_index());
+        status.set_snapshot_index(node.snapshot_index());
+        status.set_snapshot_bytes(node.snapshot_bytes());
+        status.set_log_bytes(node.log_bytes());
+        status.set_checked_index(node.checked_index());
+        status.set_saving(node.is_taking_snapshot());
+        status.set_sole_voter(node.is_sole_leader());
+        status.set_rejoining(node.is_rejoining());
+        if let Some(level) = node.level().filter(|level| *level != status.level()) {
+            status.set_level(level);
+            self.links.set_level(level);
+        }
+        status.set_lease(node.lease_until());
+        let now = self.clock.monotonic();
+        status.set_time(now, node.log_time_us(now), node.wall_offset());
+        if changed && node.role() == Role::Leader {
+            tracing::info!("node {} is the leader in term {}", self.meta.node_id, node.term());
+        }
+        changed
+    }
+}

@@ -1,0 +1,208 @@
+//! Recovers from a request that kills the nodes that apply it. docs/decisions/crash-loops.md has
+//! the safety argument.
+//!
+//! A node that has died twice in a request starts *on hold*. It takes part in Raft as usual, but its
+//! state machine skips that request and all later ones. Such a state must not leave the process, so
+//! the node does not register, take snapshots or report digests. A hold ends in one of three ways:
+//!
+//! * All members are on hold, and none has shown a client the request's result. The leader logs a
+//!   cancellation, which makes the state without the skipped requests the correct one.
+//! * Another voter has got past the request. Its snapshot replaces the state (`repair.rs`).
+//! * Neither happens in time. The node stops, and its next process tries the request again.
+
+use std::collections::BTreeMap;
+
+use steadfast_base::canary::{Canary, is_injected};
+use steadfast_base::coverage::{self, Mark};
+use steadfast_base::entry::cancel::{RequestPosition, cancelled_from, encode_cancel};
+
+use super::dedup::GatewaySessions;
+use super::io::Output;
+use super::{Node, NodeConfig, NodeError};
+use crate::membership::Membership;
+use crate::types::{Checkpoint, Hold, HoldReport, ReportKind};
+
+/// The interval between a node's reports, in ticks.
+const REPORT_TICKS: u64 = 4;
+/// A member whose last report is this many ticks old no longer counts as on hold.
+const REPORT_EXPIRY_TICKS: u64 = 10 * REPORT_TICKS;
+/// A node waits for this many session timeouts, or two minutes by default. The other members may
+/// need that time to restart twice.
+const WAIT_SESSIONS_MAX: u32 = 6;
+
+/// Why the requests cannot be cancelled.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("node {0} is down or is not on hold")]
+    NotOnHold(u64),
+    #[error("node {0} cannot tell whether a client has seen the result")]
+    MaybeSeen(u64),
+    #[error("node {0} has already applied it while serving clients")]
+    Seen(u64),
+    #[error("the cluster has changed since it was logged")]
+    Superseded,
+}
+
+/// The holds of this node and of its peers.
+#[derive(Default)]
+pub(super) struct Holds {
+    own: Option<Hold>,
+    /// The latest report of each member on hold, including this node, with the tick of its arrival.
+    reports: BTreeMap<u64, (HoldReport, u64)>,
+    /// The checkpoint of a voter that has got past this node's hold.
+    peer_checkpoint: Option<Checkpoint>,
+    /// The ticks for which this node has waited without a leader that could repair it.
+    waited_ticks: u32,
+    /// The index of the last committed cancellation, or 0.
+    cancelled_at: u64,
+}
+
+impl Holds {
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        Self { own: config.hold, cancelled_at: config.cancelled_at, ..Self::default() }
+    }
+
+    /// Returns whether this node may register, which lets it serve clients.
+    pub(super) fn allows_registration(&self) -> bool {
+        self.own.is_none() || is_injected(Canary::NodeOnHoldRegisters)
+    }
+
+    /// Returns whether a snapshot may be taken at the index `applied`. None is taken among cancelled
+    /// requests, so a snapshot that is found there is known to include them.
+    pub(super) const fn allows_snapshot(&self, applied: u64) -> bool {
+        self.own.is_none() && applied >= self.cancelled_at
+    }
+
+    /// Returns the index of the last committed cancellation, or 0.
+    pub(super) const fn cancelled_at(&self) -> u64 {
+        self.cancelled_at
+    }
+
+    /// Records a committed entry.
+    pub(super) fn observe_entry(&mut self, index: u64, payload: &[u8]) {
+        if cancelled_from(payload).is_some() {
+            self.cancelled_at = self.cancelled_at.max(index);
+        }
+    }
+
+    /// Records the checkpoint of another voter. Nodes on hold have no checkpoints.
+    pub(super) fn observe_checkpoint(&mut self, checkpoint: Checkpoint) {
+        if self.own.is_some_and(|own| own.from.index <= checkpoint.index) {
+            self.peer_checkpoint.get_or_insert(checkpoint);
+        }
+    }
+
+    /// Ends this node's hold.
+    pub(super) const fn end(&mut self) {
+        (self.own, self.peer_checkpoint) = (None, None);
+    }
+
+    /// Returns the request from which a log with these members and sessions may be cancelled.
+    fn decide(
+        &self,
+        membership: &Membership,
+        sessions: &GatewaySessions,
+    ) -> Result<RequestPosition, Obstacle> {
+        let registered: BTreeMap<u64, u64> = sessions.incarnations().collect();
+        let mut holds = Vec::new();
+        for id in self.required_members(membership) {
+            let (report, _) = self.reports.get(&id).ok_or(Obstacle::NotOnHold(id))?;
+            // A process that has registered since the report may be serving clients.
+            let is_outdated = registered.get(&id).is_some_and(|it| *it >= report.incarnation);
+            if is_outdated && !is_injected(Canary::OldHoldReportCounts) {
+                return Err(Obstacle::NotOnHold(id));
+            }
+            holds.push((id, report.hold));
+        }
+        let from = holds.iter().map(|(_, hold)| hold.from).max();
+        let last_change = membership.member_list.version().max(self.cancelled_at);
+        let from = from.filter(|from| from.index > last_change).ok_or(Obstacle::Superseded)?;
+        for (id, hold) in holds {
+            if from < hold.unseen_from.ok_or(Obstacle::MaybeSeen(id))? {
+                return Err(Obstacle::Seen(id));
+            }
+        }
+        Ok(from)
+    }
+
+    /// Returns the members that must be on hold. Learners count, because they serve clients too.
+    fn required_members(&self, membership: &Membership) -> Vec<u64> {
+        let all = membership.ids();
+        if is_injected(Canary::MajorityCancels) && self.reports.len() * 2 > all.len() {
+            self.reports.keys().copied().collect()
+        } else if is_injected(Canary::CancellationIgnoresLearners) {
+            membership.voters.clone()
+        } else {
+            all
+        }
+    }
+}
+
+impl Node {
+    /// Describes this node's hold for an operator, or returns `None` if it is not on hold.
+    pub fn hold_status(&self) -> Option<String> {
+        let from = self.holds.own?.from;
+        let decision = self.committed.as_ref().map(|it| self.holds.decide(self.membership(), it));
+        let detail = match decision {
+            _ if self.repair.is_diverged() => "It waits for another node's snapshot".to_owned(),
+            Some(Err(obstacle)) if !self.holds.reports.is_empty() => format!(
+                "The request cannot be cancelled now, because {obstacle}. If that lasts, restart the \
+                 nodes with more memory, or run `steadfast recover` with `--skip {from}` (docs/disaster-recovery.md)"
+            ),
+            _ => "It waits for the request to be cancelled".to_owned(),
+        };
+        Some(format!("this node is on hold, because it cannot apply request {from}. {detail}"))
+    }
+
+    /// Records a peer's report. If this node has got past the peer's hold, it tells the peer so.
+    pub(super) fn on_hold_report(&mut self, peer: u64, report: HoldReport) {
+        self.holds.reports.insert(peer, (report, self.ticks));
+        let newest = self.checkpoints.newest().filter(|_| !self.repair.is_diverged());
+        if let Some(newest) = newest.filter(|it| it.index >= report.hold.from.index) {
+            self.send_report(peer, newest, ReportKind::Digest);
+        }
+    }
+
+    /// Takes the next step of this node's hold. Runs at each tick.
+    pub(super) fn tick_hold(&mut self) {
+        let now = self.ticks;
+        if !is_injected(Canary::OldHoldReportCounts) {
+            self.holds.reports.retain(|_, (_, tick)| now < *tick + REPORT_EXPIRY_TICKS);
+        }
+        // The sessions are unknown until the replay at startup has ended.
+        let Some(hold) = self.holds.own.filter(|_| self.committed.is_some()) else { return };
+        let report = HoldReport { incarnation: self.config.incarnation, hold };
+        self.holds.reports.insert(self.config.node_id, (report, now));
+        if now.is_multiple_of(REPORT_TICKS) {
+            self.outputs.push_back(Output::SendHoldReport(report));
+        }
+        self.propose_cancellation();
+
+        // A cancellation before the checkpoint would have ended the hold by now.
+        let passed = self.holds.peer_checkpoint.take_if(|it| it.index <= self.applied);
+        passed.into_iter().for_each(|checkpoint| self.repair.begin(checkpoint));
+
+        let leader = self.leader_id();
+        let expects_repair = leader != 0 && !self.holds.reports.contains_key(&leader);
+        let is_waiting = !expects_repair && self.applied == self.delivered;
+        self.holds.waited_ticks += u32::from(is_waiting);
+        let waited = self.config.tick * self.holds.waited_ticks;
+        if waited / WAIT_SESSIONS_MAX > self.config.session_time {
+            self.fatal(NodeError::HoldTimedOut(hold.from));
+        }
+    }
+
+    /// On the leader, logs a cancellation if that is safe.
+    fn propose_cancellation(&mut self) {
+        // Otherwise the log could contain a cancellation or a membership change that the decision
+        // does not see.
+        let is_settled = self.delivered == self.last_index() && self.pending_ops.is_empty();
+        let Some(sessions) = self.admitted.as_ref().filter(|_| is_settled) else { return };
+        if let Ok(from) = self.holds.decide(self.membership(), sessions)
+            && from.index <= self.delivered
+        {
+            coverage::reached(Mark::CancellationProposed);
+            self.admit_op(self.config.node_id, encode_cancel(from).into());
+        }
+    }
+}

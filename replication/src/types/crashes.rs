@@ -1,0 +1,31 @@
+//! The data with which a cluster recovers from a request that kills its nodes (`node/hold.rs`).
+
+use steadfast_base::entry::cancel::RequestPosition;
+
+/// What a node knows at startup about its earlier processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EarlierRuns {
+    /// The request in which they have died repeatedly.
+    pub died_in: Option<RequestPosition>,
+    /// They have shown no client the result of this request or of a later one. `None` if the node
+    /// cannot tell, for example after a power failure.
+    pub unseen_from: Option<RequestPosition>,
+}
+
+/// The state of a node that is *on hold*: it skips requests, and serves no clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hold {
+    /// The first request that the node skips.
+    pub from: RequestPosition,
+    /// See [`EarlierRuns::unseen_from`].
+    pub unseen_from: Option<RequestPosition>,
+}
+
+/// The message that a node on hold sends to all members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HoldReport {
+    /// The sender's incarnation, which has not registered.
+    pub incarnation: u64,
+    /// The sender's hold.
+    pub hold: Hold,
+}

@@ -1,0 +1,404 @@
+//! Records which request the event loop is applying, and which results clients may have seen.
+//!
+//! The record is a few atomic words that outlive the process (`os/apply_record.rs`). The watchdog
+//! thread reads them to report a request that does not finish. The next process reads them to
+//! recover from a request that kills the node (docs/decisions/crash-loops.md). A process can be
+//! killed between any two stores.
+
+use std::cell::{Cell, OnceCell};
+use std::fmt;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use steadfast_core::acl::DEFAULT;
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::xxh3::xxh3_64;
+use steadfast_core::entry::cancel::RequestPosition;
+use steadfast_core::entry::{Principal, Request, name};
+use steadfast_core::machine::StateMachine;
+use steadfast_replication::types::EarlierRuns;
+
+use crate::ports::Observer;
+
+/// Longer user names are truncated.
+const USER_BYTES_MAX: usize = 64;
+
+/// Positions of the words in a record. An index of 0 means that no entry is being applied.
+/// Likewise, a request number of 0 means no request, and a user length of 0 means no user. The file
+/// has the same layout, with each word in little-endian order.
+const INDEX: usize = 0;
+const REQUEST: usize = 1;
+const USER_LENGTH: usize = 2;
+const COMMAND: usize = 3;
+const USER: usize = COMMAND + name::ENCODED_BYTES / 8;
+/// The index and number of the request in which a process has died since the node last served.
+const DIED_IN: usize = USER + USER_BYTES_MAX / 8;
+/// The index and number of the first request whose result no client has seen, apart from the
+/// results of the entry that is being applied.
+const UNSEEN_FROM: usize = DIED_IN + 2;
+/// See [`ApplyTracker::checksum`].
+const CHECKSUM: usize = UNSEEN_FROM + 2;
+const WORDS: usize = CHECKSUM + 1;
+
+/// The words in which an [`ApplyTracker`] keeps its state.
+#[derive(Debug, Default)]
+#[repr(transparent)]
+pub struct ApplyRecord([AtomicU64; WORDS]);
+
+impl Clone for ApplyRecord {
+    fn clone(&self) -> Self {
+        Self(self.0.each_ref().map(|word| word.load(Ordering::Acquire).into()))
+    }
+}
+
+impl ApplyRecord {
+    fn get(&self, word: usize) -> u64 {
+        u64::from_le(self.0[word].load(Ordering::Acquire))
+    }
+
+    fn request_at(&self, word: usize) -> Option<RequestPosition> {
+        let (index, number) = (self.get(word), self.get(word + 1));
+        (index > 0 && number > 0).then_some(RequestPosition { index, number })
+    }
+
+    fn set_request(&self, word: usize, request: RequestPosition) {
+        self.set(word, request.index);
+        self.set(word + 1, request.number);
+    }
+
+    #[inline]
+    fn set(&self, word: usize, value: u64) {
+        self.0[word].store(value.to_le(), Ordering::Release);
+    }
+
+    #[inline]
+    fn set_bytes(&self, first_word: usize, bytes: &[u8]) {
+        for (word, bytes) in (first_word..).zip(bytes.as_chunks().0) {
+            self.set(word, u64::from_le_bytes(*bytes));
+        }
+    }
+
+    #[inline(never)]
+    fn set_user(&self, user: &[u8]) {
+        let (mut padded, length) = ([0; USER_BYTES_MAX], user.len().min(USER_BYTES_MAX));
+        padded[..length].copy_from_slice(&user[..length]);
+        self.set_bytes(USER, &padded);
+        self.set(USER_LENGTH, length as u64);
+    }
+
+    /// Returns the entry that is being applied, if there is one.
+    pub(crate) fn position(&self) -> Option<ApplyPosition> {
+        let words = (0..WORDS).map(|word| self.get(word));
+        ApplyPosition::decode(&words.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+    }
+}
+
+/// An entry that is being applied, and the request in it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ApplyPosition {
+    pub(crate) index: u64,
+    /// `None` between the requests of an entry.
+    request: Option<RunningRequest>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct RunningRequest {
+    /// The 1-based position of the request across all batches of the entry, as expected by
+    /// `steadfast recover --skip`.
+    number: u64,
+    command: Vec<u8>,
+    user: Vec<u8>,
+}
+
+impl ApplyPosition {
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let from = |word: usize| bytes.get(8 * word..);
+        let number = |word| Some(u64::from_le_bytes(*from(word)?.first_chunk()?));
+        let user = from(USER)?.get(..usize::try_from(number(USER_LENGTH)?).ok()?)?;
+        let request = RunningRequest {
+            number: number(REQUEST)?,
+            command: name::decode(from(COMMAND)?.first_chunk()?).to_ascii_uppercase(),
+            user: if user.is_empty() { DEFAULT } else { user }.to_vec(),
+        };
+        let index = number(INDEX).filter(|index| *index > 0)?;
+        Some(Self { index, request: Some(request).filter(|request| request.number > 0) })
+    }
+
+    /// Returns instructions for dropping this request from the data directory `dir`, including a
+    /// description of what would be lost.
+    pub(crate) fn how_to_skip(&self, dir: &Path) -> String {
+        let (target, lost) = match &self.request {
+            Some(request) => (
+                format!("{}:{}", self.index, request.number),
+                "this request, which may have been acknowledged",
+            ),
+            None => (
+                self.index.to_string(),
+                "all requests of this entry, which may have been acknowledged",
+            ),
+        };
+        format!(
+            "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} \
+             --accept-loss`. That writes a new data directory without {lost}. In a cluster, stop \
+             ALL nodes and give a --dir for each, or any writes that this node is missing will be \
+             lost (docs/disaster-recovery.md).",
+            dir.display()
+        )
+    }
+}
+
+impl fmt::Display for ApplyPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "log entry {}", self.index)?;
+        let Some(RunningRequest { number, command, user }) = &self.request else { return Ok(()) };
+        write!(f, " (request {number}, command {}, ", command.escape_ascii())?;
+        if user == Principal::INTERNAL.user {
+            f.write_str("sent by the node itself)")
+        } else {
+            write!(f, "user {})", user.escape_ascii())
+        }
+    }
+}
+
+/// The [`Observer`] that keeps an [`ApplyRecord`] up to date, and reads the record that the
+/// previous process has left.
+pub struct ApplyTracker<R> {
+    record: R,
+    identity: Option<u64>,
+    /// The data directory, for messages.
+    dir: PathBuf,
+    /// The number of times that the node has started.
+    run: Cell<u64>,
+    is_serving: Cell<bool>,
+    /// The highest index that the state has reached in this process.
+    applied: Cell<u64>,
+    /// The number of requests in the current entry that have started.
+    requests: Cell<u64>,
+    /// The position at which the previous process ended.
+    ended_at: OnceCell<ApplyPosition>,
+}
+
+impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
+    /// Creates a tracker for the data directory `dir`. `identity` must differ from that of the
+    /// previous process if the record may have lost any of that process's writes. If it is `None`,
+    /// no request is ever cancelled.
+    pub fn new(record: R, identity: Option<u64>, dir: PathBuf) -> Self {
+        Self {
+            record,
+            identity: if is_injected(Canary::ApplyRecordAlwaysTrusted) {
+                Some(0)
+            } else {
+                identity
+            },
+            dir,
+            run: Cell::new(0),
+            is_serving: Cell::new(false),
+            applied: Cell::new(0),
+            requests: Cell::new(0),
+            ended_at: OnceCell::new(),
+        }
+    }
+
+    /// Returns the checksum of `UNSEEN_FROM`. It covers the run, so that a record is not trusted if
+    /// any process has run without it, and tells whether that process was serving clients.
+    fn checksum(&self, run: u64, is_serving: bool, unseen_from: RequestPosition) -> Option<u64> {
+        let words = [self.identity?, run, is_serving.into(), unseen_from.index, unseen_from.number];
+        Some(xxh3_64(words.map(u64::to_le_bytes).as_flattened()))
+    }
+
+    fn set_unseen_from(&self, request: RequestPosition) {
+        let checksum = self.checksum(self.run.get(), self.is_serving.get(), request);
+        self.record.set_request(UNSEEN_FROM, request);
+        self.record.set(CHECKSUM, checksum.unwrap_or(0));
+    }
+
+    /// Returns the first request whose result no earlier process has shown to a client, or `None` if
+    /// the record cannot be trusted.
+    fn read_unseen_from(&self) -> Option<RequestPosition> {
+        let (record, run) = (&self.record, self.run.get().checked_sub(1)?);
+        let stored = record.request_at(UNSEEN_FROM)?;
+        let matches =
+            |is_serving| self.checksum(run, is_serving, stored) == Some(record.get(CHECKSUM));
+        if !matches(true) {
+            return matches(false).then_some(stored);
+        }
+        // During a long script, the replies to the earlier requests of its entry are sent.
+        let after_entry = || RequestPosition::after_entry(record.get(INDEX));
+        Some(stored.max(record.request_at(INDEX).unwrap_or_else(after_entry)))
+    }
+
+    /// Records that the state has reached `index`, before any client can read that state.
+    fn advance_to(&self, index: u64) {
+        let before = self.applied.replace(self.applied.get().max(index));
+        let index = if is_injected(Canary::ApplyRecordLags) { before } else { self.applied.get() };
+        if self.is_serving.get() {
+            self.set_unseen_from(RequestPosition::after_entry(index));
+        }
+    }
+
+    /// Logs where the previous process ended, and what happens next.
+    fn report_end(&self, position: &ApplyPosition, earlier: EarlierRuns) {
+        let may_cancel = earlier.unseen_from.is_some() && earlier.unseen_from <= earlier.died_in;
+        let next = if may_cancel {
+            "That has now happened twice, and no client of this node has seen the result. The node \
+             skips the request until it is cancelled, or until another node has applied it."
+                .to_owned()
+        } else {
+            format!(
+                "Nothing was lost, and if the node just happened to be killed then, nothing is wrong. \
+                 Act only if the node does not serve after three restarts. First try giving it more memory. As a last resort, {}",
+                position.how_to_skip(&self.dir)
+            )
+        };
+        tracing::warn!("the previous process ended while applying {position}. {next}");
+    }
+}
+
+impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
+    fn opened(&self, incarnation: u64) -> EarlierRuns {
+        self.incarnation_raised(incarnation);
+        let (record, unseen_from) = (&self.record, self.read_unseen_from());
+        let last = record.request_at(INDEX);
+        // In a pipeline of expensive requests, memory does not always run out in the same one.
+        let died_in = last.zip(record.request_at(DIED_IN)).and_then(|(last, before)| {
+            let first = last.min(before);
+            (last == before || unseen_from.is_some_and(|unseen| unseen <= first)).then_some(first)
+        });
+        let earlier = EarlierRuns { died_in, unseen_from };
+        match unseen_from {
+            Some(request) => self.set_unseen_from(request),
+            None => record.set(UNSEEN_FROM, 0),
+        }
+        died_in.or(last).into_iter().for_each(|request| record.set_request(DIED_IN, request));
+        if let Some(position) = record.position() {
+            self.report_end(self.ended_at.get_or_init(|| position), earlier);
+        }
+        record.set_request(INDEX, RequestPosition { index: 0, number: 0 });
+        earlier
+    }
+
+    fn incarnation_raised(&self, incarnation: u64) {
+        self.run.set(incarnation >> 32);
+    }
+
+    fn applying(&self, index: u64) {
+        self.requests.set(0);
+        self.record.set(INDEX, index);
+    }
+
+    fn running(&self, request: Option<&Request<'_>>) {
+        let record = &*self.record;
+        let Some(request) = request else { return record.set(REQUEST, 0) };
+        self.requests.set(self.requests.get() + 1);
+        record.set(REQUEST, self.requests.get());
+        record.set_bytes(COMMAND, &name::encode(request));
+        match &request.principal {
+            None => record.set(USER_LENGTH, 0),
+            Some(principal) => record.set_user(principal.user),
+        }
+    }
+
+    fn applied(&self, index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {
+        self.advance_to(index);
+        self.record.set(INDEX, 0);
+    }
+
+    fn restored(&self, machine: &StateMachine) {
+        self.advance_to(machine.applied_index());
+    }
+
+    fn cancelled(&self, requests: u64) {
+        let cause =
+            self.ended_at.get().map_or_else(|| "one of them".to_owned(), ToString::to_string);
+        tracing::error!(
+            "cancelled {requests} request(s), because no node could finish {cause}. They were not \
+             applied, and no client has seen their results. Unless the nodes were stopped by hand, \
+             please report this as a bug."
+        );
+    }
+
+    fn serving(&self) {
+        if self.is_serving.replace(true) {
+            return;
+        }
+        // The registration follows every entry that an earlier process may have applied.
+        self.advance_to(0);
+        self.record.set(DIED_IN, 0);
+        if let Some(ApplyPosition { index, .. }) = self.ended_at.get() {
+            tracing::warn!("the node got past log entry {index} this time: do not skip it");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use steadfast_core::base::stamp::UnixMillis;
+    use steadfast_core::entry::{decode_batch, push_command};
+
+    use super::*;
+
+    type Tracker<'a> = ApplyTracker<&'a ApplyRecord>;
+
+    fn start(record: &ApplyRecord, run: u64, identity: u64) -> (Tracker<'_>, EarlierRuns) {
+        let tracker = ApplyTracker::new(record, Some(identity), PathBuf::new());
+        let earlier = tracker.opened(run << 32);
+        (tracker, earlier)
+    }
+
+    /// Applies the log up to the start of a request.
+    fn run_to(tracker: &Tracker<'_>, index: u64, number: u64) {
+        let mut batch = Vec::new();
+        push_command(&mut batch, 1, UnixMillis(0), 0, &[b"FLUSHDB"]);
+        let request = decode_batch(&batch).flatten().next();
+        tracker.applied(index - 1, 1, &[], &StateMachine::new());
+        tracker.applying(index);
+        (0..number).for_each(|_| tracker.running(request.as_ref()));
+    }
+
+    /// Returns the record of a first run that was killed while it served clients.
+    fn killed_in(index: u64, number: u64) -> ApplyRecord {
+        let record = ApplyRecord::default();
+        let (tracker, _) = start(&record, 1, 7);
+        tracker.serving();
+        run_to(&tracker, index, number);
+        record
+    }
+
+    const fn at(index: u64, number: u64) -> RequestPosition {
+        RequestPosition { index, number }
+    }
+
+    #[test]
+    fn second_death_counts_unless_it_is_in_another_request_that_a_client_has_seen() {
+        for (second, died_in) in
+            [(at(9, 3), Some(at(9, 3))), (at(12, 1), Some(at(9, 3))), (at(9, 2), None)]
+        {
+            let (record, unseen_from) = (killed_in(9, 3), Some(at(9, 3)));
+            let (tracker, earlier) = start(&record, 2, 7);
+            assert_eq!(earlier, EarlierRuns { died_in: None, unseen_from });
+            run_to(&tracker, second.index, second.number);
+            assert_eq!(start(&record, 3, 7).1, EarlierRuns { died_in, unseen_from });
+            assert_eq!(start(&record, 4, 7).1.died_in, None, "a restart ends a hold");
+        }
+    }
+
+    #[test]
+    fn entry_counts_as_seen_after_a_death_between_its_requests() {
+        assert_eq!(start(&killed_in(9, 0), 2, 7).1.unseen_from, Some(at(10, 1)));
+    }
+
+    #[test]
+    fn record_is_not_trusted_after_a_reboot_a_missed_run_or_damage() {
+        for (run, identity, stored_index) in [(2, 8, 9), (3, 7, 9), (2, 7, 8)] {
+            let record = killed_in(9, 3);
+            record.set(UNSEEN_FROM, stored_index);
+            assert_eq!(start(&record, run, identity).1.unseen_from, None);
+            let (tracker, earlier) = start(&record, run + 1, identity);
+            assert_eq!(earlier.unseen_from, None);
+            tracker.serving();
+            run_to(&tracker, 20, 1);
+            assert_eq!(start(&record, run + 2, identity).1.unseen_from, Some(at(20, 1)));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Kills nodes while they apply a marked request, and simulates the memory-mapped file in which a
+//! node records that request.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_core::entry::Request;
+use steadfast_core::entry::cancel::RequestPosition;
+use steadfast_core::machine::StateMachine;
+use steadfast_replication::types::EarlierRuns;
+use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker};
+use steadfast_server::ports::Observer;
+
+use crate::base::heap;
+use crate::check::observer::NodeObserver;
+use crate::plan::Poison;
+use crate::ports::disk::SimDisk;
+
+/// The exit message of a process that a marked request has killed.
+const KILLED_MESSAGE: &str = "killed by a marked request";
+/// The exit messages of a node that needs a restart to recover from such a request.
+const RECOVERY_MESSAGES: [&str; 2] = ["it will try the request again", "to rebuild its state"];
+/// The simulated kernel writes the mapped file to disk once in this many entries.
+const WRITEBACK_ENTRIES: u64 = 50;
+
+/// A [`Poison`] fault that has started.
+struct ActivePoison {
+    poison: Poison,
+    until: Duration,
+    /// The marked request, once it has been chosen.
+    request: Option<RequestPosition>,
+}
+
+/// The file with a node's apply record.
+#[derive(Default)]
+struct RecordFile {
+    cached: Rc<ApplyRecord>,
+    on_disk: ApplyRecord,
+    identity: u64,
+}
+
+/// The marked requests of a run, and the apply record of each node.
+#[derive(Default)]
+pub(super) struct Poisons {
+    active: Vec<ActivePoison>,
+    /// The last request that any node has started.
+    newest: Option<RequestPosition>,
+    files: BTreeMap<u64, RecordFile>,
+}
+
+impl Poisons {
+    /// Starts a fault that ends at `until`, unless it is permanent.
+    pub(super) fn start(&mut self, poison: &Poison, until: Duration) {
+        let until = if poison.is_permanent { Duration::MAX } else { until };
+        self.active.push(ActivePoison { poison: poison.clone(), until, request: None });
+    }
+
+    /// Replaces a node's record with an older one, as a power cut or another disk does.
+    pub(super) fn lose_record(&mut self, node: u64) {
+        let file = self.files.entry(node).or_default();
+        file.cached = Rc::new(file.on_disk.clone());
+        file.identity += 1;
+    }
+
+    /// Returns whether a marked request explains an exit with `message`.
+    pub(super) fn explains_exit(&self, message: &str) -> bool {
+        let is_recovery = RECOVERY_MESSAGES.iter().any(|known| message.contains(known));
+        message == KILLED_MESSAGE || is_recovery && !self.active.is_empty()
+    }
+
+    /// Returns when `node` dies if it starts the request at `position`.
+    fn start_request(&mut self, node: u64, position: RequestPosition) -> Option<Death> {
+        let (is_new, mut death) = (self.newest < Some(position), None);
+        self.newest = self.newest.max(Some(position));
+        for ActivePoison { poison, until, request } in &mut self.active {
+            if is_new && request.is_none() {
+                *request = (poison.after_requests == 0).then_some(position);
+                poison.after_requests = poison.after_requests.saturating_sub(1);
+            }
+            if *request != Some(position) || turmoil::sim_elapsed() >= Some(*until) {
+                continue;
+            }
+            if poison.nodes.contains(&node) {
+                death = Some(Death::Now);
+            } else if poison.after_restart.contains(&node) {
+                poison.nodes.push(node);
+                death.get_or_insert(Death::BeforeNextEntry);
+            }
+        }
+        death
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Death {
+    BeforeNextEntry,
+    Now,
+}
+
+/// The observer of a simulated process. It passes each call to the production tracker and to the
+/// checkers. A killed process runs on until its task yields, but neither of them hears from it.
+pub(super) struct ProcessObserver {
+    tracker: ApplyTracker<Rc<ApplyRecord>>,
+    checkers: NodeObserver,
+    poisons: Rc<RefCell<Poisons>>,
+    disk: SimDisk,
+    exit_message: Rc<RefCell<Option<String>>>,
+    position: Cell<RequestPosition>,
+    death: Cell<Option<Death>>,
+}
+
+impl ProcessObserver {
+    /// Creates the observer of the process that has mounted `disk`.
+    pub(super) fn new(
+        checkers: NodeObserver,
+        poisons: &Rc<RefCell<Poisons>>,
+        disk: &SimDisk,
+        exit_message: &Rc<RefCell<Option<String>>>,
+    ) -> Self {
+        let files = &mut poisons.borrow_mut().files;
+        let file = files.entry(checkers.node).or_default();
+        Self {
+            tracker: ApplyTracker::new(
+                Rc::clone(&file.cached),
+                Some(file.identity),
+                PathBuf::new(),
+            ),
+            checkers,
+            poisons: Rc::clone(poisons),
+            disk: disk.clone(),
+            exit_message: Rc::clone(exit_message),
+            position: Cell::new(RequestPosition::after_entry(0)),
+            death: Cell::new(None),
+        }
+    }
+
+    fn is_alive(&self) -> bool {
+        self.death.get() != Some(Death::Now)
+    }
+
+    fn notify(&self, call: impl Fn(&dyn Observer)) {
+        if self.is_alive() {
+            call(&self.tracker);
+            call(&self.checkers);
+        }
+    }
+
+    fn kill(&self) {
+        self.death.set(Some(Death::Now));
+        self.disk.kill();
+        *self.exit_message.borrow_mut() = Some(KILLED_MESSAGE.to_owned());
+    }
+}
+
+impl Observer for ProcessObserver {
+    fn opened(&self, incarnation: u64) -> EarlierRuns {
+        self.checkers.opened(incarnation);
+        self.tracker.opened(incarnation)
+    }
+
+    fn incarnation_raised(&self, incarnation: u64) {
+        self.notify(|it| it.incarnation_raised(incarnation));
+    }
+
+    fn applying(&self, index: u64) {
+        if self.death.get() == Some(Death::BeforeNextEntry) {
+            self.kill();
+        }
+        if index.is_multiple_of(WRITEBACK_ENTRIES)
+            && let Some(file) = self.poisons.borrow_mut().files.get_mut(&self.checkers.node)
+        {
+            file.on_disk.clone_from(&file.cached);
+        }
+        self.position.set(RequestPosition { index, number: 1 });
+        self.notify(|it| it.applying(index));
+    }
+
+    fn running(&self, request: Option<&Request<'_>>) {
+        self.notify(|it| it.running(request));
+        if request.is_none() || !self.is_alive() {
+            return;
+        }
+        let (_untracked, position) = (heap::untracked(), self.position.get());
+        self.position.set(RequestPosition { number: position.number + 1, ..position });
+        match self.poisons.borrow_mut().start_request(self.checkers.node, position) {
+            Some(Death::Now) => self.kill(),
+            later => self.death.set(later.or_else(|| self.death.get())),
+        }
+    }
+
+    fn serving(&self) {
+        self.notify(|it| it.serving());
+    }
+
+    fn payload_to_apply<'p>(&self, index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
+        self.checkers.payload_to_apply(index, payload)
+    }
+
+    fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
+        self.notify(|it| it.applied(index, term, payload, machine));
+    }
+
+    fn restored(&self, machine: &StateMachine) {
+        self.notify(|it| it.restored(machine));
+    }
+}
