@@ -7,6 +7,7 @@ use super::script_calls::UNKNOWN_IN_SCRIPT;
 use super::{Handler, RunningScript, Txn};
 use crate::acl::{AclCaller, AclContext, AclRequest};
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::INSTRUCTIONS_PER_SECOND;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::aliases::RenamedCommands;
@@ -15,6 +16,10 @@ use crate::script::{CallResult, Script, ScriptEngine, ScriptFailure, ScriptFlags
 use crate::spec::local_commands::{ANY, SELECT};
 use crate::spec::{CommandSpec, Flags};
 use crate::state::Savepoint;
+
+/// A script that any budget stops after this much work counts as having exhausted its work budget.
+/// An endless loop that allocates runs out of memory first, but can take almost as long.
+const WASTED_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND / 20;
 
 /// The state of the running script.
 #[derive(Clone, Copy, Debug, Default)]
@@ -131,6 +136,7 @@ impl Txn<'_> {
             is_full,
         };
         let instructions_max = self.settings().script_instructions_max();
+        let mark = self.state.work().mark();
         let outcome = self.with_engine(|engine, host| work(engine, instructions_max, host));
         let outcome = outcome.unwrap_or_else(|error| Err(ScriptFailure::Error(error)));
         self.db = self.script.db;
@@ -138,7 +144,7 @@ impl Txn<'_> {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => Err(error),
             Err(ScriptFailure::BudgetExceeded(error)) => {
-                if self.state.budget().is_out_of_time() {
+                if self.state.work().instructions_since(mark) > WASTED_INSTRUCTIONS_MAX {
                     self.report_instruction_limit();
                 }
                 if !is_injected(Canary::ScriptNotRolledBack) {

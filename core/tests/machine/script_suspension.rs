@@ -68,3 +68,14 @@ fn an_ordinary_error_suspends_nothing_and_a_restart_ends_a_suspension() {
     cluster.entry(encode_register(OTHER_NODE, 2, ""));
     assert!(!cluster.world.machine.has_suspended_clients());
 }
+
+#[test]
+fn running_out_of_memory_suspends_scripts_only_after_much_work() {
+    let mut cluster = TwoGateways::with_lua();
+    cluster.query("CONFIG SET room-bytes 65536");
+    for (rounds, next) in [(1, ":1"), (20_000_000, NOT_RUN)] {
+        let line = format!("EVAL for\ti=1,{rounds}\tdo\tend\tredis.call('setrange','k',1e8,'x') 0");
+        assert_eq!(code(&cluster.ask(local(1), &line)), "-OOM");
+        assert!(cluster.ask(local(1), COUNT).starts_with(next), "{rounds}");
+    }
+}

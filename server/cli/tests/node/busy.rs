@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use steadfast_core::script::sha1_hex;
 
 use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
+use crate::history::files_with;
 use crate::three_nodes::Cluster;
 
 pub(crate) const FLAGS: [&str; 2] = ["--lua-time-limit", "1"];
@@ -323,7 +324,7 @@ fn a_pipeline_exhausts_the_script_limit_once() {
     for node in &cluster.nodes {
         let mut client = node.client();
         let mut steps = vec![(&*endless, STOPPED), (&endless, NOT_RUN), ("BLPOP q 0.001", "")];
-        steps.extend([(&*endless, NOT_RUN); 700]);
+        steps.extend(std::iter::repeat_n((&*endless, NOT_RUN), 700));
         steps.extend([("SET k v", "OK"), (&read_only, NOT_RUN)]);
         check(&mut client, &steps);
         check(&mut client, &[("EVAL_RO 'return 1' 0", "1"), ("EVAL 'return 2' 0", "2")]);
@@ -345,15 +346,15 @@ fn a_closed_connection_leaves_no_suspension_behind() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
     let mut client = node.client();
-    check(&mut client, &[(&format!("SCRIPT LOAD '{ENDLESS}'"), "")]);
-    let before = node.info("used_memory");
+    let is_resumed = || !files_with(dir.path(), "RESUMESCRIPTS").is_empty();
     // The incomplete request keeps the pipeline from ending.
     client.send_raw(format!("EVAL '{ENDLESS}' 0\r\nPI").as_bytes()).expect("send request");
     assert!(next_reply(&mut client).starts_with(STOPPED));
-    assert_ne!(node.info("used_memory"), before);
+    check(&mut node.client(), &[("INCR n", "1")]);
+    assert!(!is_resumed());
     drop(client);
     wait_for("the suspension is removed", || {
-        query(&mut node.client(), "FLUSHDB");
-        (node.info("used_memory") == before).then_some(())
+        query(&mut node.client(), "INCR n");
+        is_resumed().then_some(())
     });
 }
