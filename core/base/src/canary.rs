@@ -347,6 +347,8 @@ pub enum Canary {
     OnceNoOpNotRecorded,
     /// A request runs although its session has already used a higher number.
     OnceLowerNumberRuns,
+    /// A request runs again if its reply has been erased.
+    OnceErasedRequestRuns,
     /// EXEC is proposed without its session and number.
     OnceIgnoredByExec,
 
@@ -377,6 +379,8 @@ pub enum Canary {
     IndexMissesExpiry,
     /// The search indexes are not updated after a rollback.
     IndexMissesRollback,
+    /// After a snapshot is loaded, a key that a backfill has indexed only in part counts as complete.
+    BackfillForgetsUnfinishedKey,
 
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.

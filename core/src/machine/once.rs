@@ -110,6 +110,9 @@ impl StateMachine {
                     RequestResult::ReplyDiscarded if is_retry => {
                         Some(Reply::Error(REPLY_DISCARDED))
                     }
+                    RequestResult::ReplyErased if is_injected(Canary::OnceErasedRequestRuns) => {
+                        None
+                    }
                     RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),
                     RequestResult::JobPopped(job) if is_retry => {
                         self.take_over_job(&session, &job, source)

@@ -774,6 +774,7 @@ pub const ALL: &[CanarySpec] = &[
     once::SNAPSHOT_LACKS_TABLES,
     once::NO_OP_NOT_RECORDED,
     once::LOWER_NUMBER_RUNS,
+    once::ERASED_REQUEST_RUNS,
     once::IGNORED_BY_EXEC,
     fair_locks::NEWEST_WAITER_FIRST,
     fair_locks::EXPIRY_WAKES_NOBODY,
@@ -786,6 +787,7 @@ pub const ALL: &[CanarySpec] = &[
     feeds::RESUMED_AT_END,
     search::MISSES_EXPIRY,
     search::MISSES_ROLLBACK,
+    search::BACKFILL_FORGETS_KEY,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

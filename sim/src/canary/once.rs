@@ -38,3 +38,11 @@ pub(super) const IGNORED_BY_EXEC: CanarySpec = CanarySpec::new(
 )
 .found_in("once", 10)
 .alone();
+
+pub(super) const ERASED_REQUEST_RUNS: CanarySpec = CanarySpec::new(
+    "once-erased-request-runs",
+    InjectedBug::Product(Canary::OnceErasedRequestRuns),
+    "a ONCE request runs again after a purge has erased its reply",
+    &["once", "replies"],
+)
+.found_in("once", 20);

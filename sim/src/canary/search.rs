@@ -19,3 +19,11 @@ pub(super) const MISSES_ROLLBACK: CanarySpec = CanarySpec::new(
     &["replies", "stale-read"],
 )
 .found_in("search", 10);
+
+pub(super) const BACKFILL_FORGETS_KEY: CanarySpec = CanarySpec::new(
+    "backfill-forgets-unfinished-key",
+    InjectedBug::Product(Canary::BackfillForgetsUnfinishedKey),
+    "after a snapshot is loaded, a partly indexed key counts as complete",
+    &["equal-state"],
+)
+.found_in("search", 100);

@@ -60,7 +60,10 @@ fn group_attempts(operations: &[Operation]) -> Result<Vec<Attempts<'_>>, String>
             attempts.first = operation; // the earlier attempts found no connection
         }
         let Some((reply, at)) = operation.outcome.reply().zip(operation.returned) else { continue };
-        if reply.is_error(TAKEN_OVER) || id.number < *highest && reply.is_error("ERR") {
+        if reply.is_error(TAKEN_OVER)
+            || reply.is_error("NOREPLY")
+            || id.number < *highest && reply.is_error("ERR")
+        {
             continue; // the error concerns only this attempt
         }
         let (result, _) = attempts.result.get_or_insert((reply, at));
@@ -121,7 +124,10 @@ fn check_elements(requests: &[Attempts<'_>]) -> Result<(), String> {
             _ => {}
         }
     }
-    if !is_complete {
+    // After a purge, the result of a push or a pop may be unknown.
+    let mut unknown =
+        requests.iter().filter(|it| it.result.is_none()).flat_map(Attempts::possible_calls);
+    if !is_complete || unknown.any(|call| matches!(slices(call)[..], [b"RPUSH" | b"BLPOP", ..])) {
         return Ok(());
     }
     if let Some(extra) = found.into_iter().find(|element| !pushed.remove(element)) {

@@ -4,13 +4,13 @@
 use super::{ExecutedRequest, Model};
 use crate::history::value::{Argv, Value};
 
-/// Stands for a fencing token in the model's replies.
-const ANY_TOKEN: Value = Value::Int(i64::MIN);
+/// Matches any integer in a reply, such as a fencing token.
+pub(super) const ANY_INTEGER: Value = Value::Int(i64::MIN);
 
 /// Returns whether a client's reply agrees with the reply that the model `expected`.
 pub fn is_expected_reply(actual: &Value, expected: &Value) -> bool {
     match (actual, expected) {
-        (Value::Int(_), expected) if *expected == ANY_TOKEN => true,
+        (Value::Int(_), expected) if *expected == ANY_INTEGER => true,
         (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
             actual.iter().zip(expected).all(|(one, other)| is_expected_reply(one, other))
         }
@@ -27,13 +27,13 @@ impl Model {
     /// Executes `BSETNX`. Returns nil if the command would block.
     pub(super) fn take_fair_lock(&mut self, key: &[u8], value: &[u8], ttl_ms: &[u8]) -> Value {
         if let Some(holder) = self.items.get(key) {
-            return if holder.value == value { ANY_TOKEN } else { Value::Nil };
+            return if holder.value == value { ANY_INTEGER } else { Value::Nil };
         }
         if self.first_lock_waiter(key).is_some_and(|it| Some(it.connection()) != self.caller) {
             return Value::Nil;
         }
         self.set(key, value, &[b"PX", ttl_ms]);
-        ANY_TOKEN
+        ANY_INTEGER
     }
 
     /// Marks a deleted key as ready, if a client waits for it as a lock.

@@ -411,6 +411,9 @@ impl Model {
         let RequestBody::Transaction(transaction) = body else {
             return calls.first().map_or(Value::Nil, |call| self.command(call));
         };
+        if calls.first().is_some_and(|call| call[0] == b"RAFT") {
+            return self.purge_replies(); // a gateway logs it as a transaction
+        }
         if calls.iter().any(|call| self.is_suspended_script(call)) {
             return Value::Error("EXECABORT the script was not run".to_owned());
         }

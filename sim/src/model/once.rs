@@ -3,6 +3,7 @@
 use steadfast_core::entry::{OnceId, RequestBody};
 
 use super::command::error;
+use super::fair_locks::ANY_INTEGER;
 use super::{ExecutedRequest, Model};
 use crate::history::TAKEN_OVER;
 use crate::history::value::Value;
@@ -52,6 +53,15 @@ impl Model {
         } else {
             self.run(body, request, Some(session), executed);
         }
+    }
+
+    /// Executes `RAFT PURGE`, whose reply is a ticket number.
+    pub(super) fn purge_replies(&mut self) -> Value {
+        let replies = self.sessions.values_mut().filter_map(|last| last.reply.as_mut());
+        for reply in replies.filter(|reply| !reply.is_error("CANCELLED")) {
+            *reply = error("NOREPLY the reply was erased");
+        }
+        ANY_INTEGER
     }
 
     /// Records the reply to the last request of a session, if the request has a session.

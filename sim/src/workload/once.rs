@@ -101,6 +101,10 @@ impl WorkloadClient {
     }
 
     async fn resend_finished_request(&mut self) {
+        // The checkers of other workloads need every reply, or the retained history.
+        if self.mix.kinds.len() == 1 && self.rng.chance(2) {
+            self.call(Request::command([b"RAFT", b"PURGE"])).await;
+        }
         let age = self.rng.below(2 * RESENT_MAX as u64).saturating_sub(RESENT_MAX as u64);
         if let Some(request) = self.progress.session.finished.get(age as usize).cloned() {
             self.move_to_random_node();

@@ -45,8 +45,23 @@ impl WorkloadClient {
                 Request::Command([script, self.write_call()].concat())
             }
             52 => recreate_indexes(),
+            53 => self.start_long_backfill(),
             _ => Request::Command(self.random_search()),
         }
+    }
+
+    /// Indexes one document with so many fields that the backfill takes several entries. No client
+    /// searches this index, but its progress and its memory must be equal on all nodes.
+    fn start_long_backfill(&mut self) -> Request {
+        let json = format!(r#"["{}"]"#, "x ".repeat(self.rng.between(400, 800) as usize));
+        let fields = (1..=32).map(|number| format!(" $[0:{number}] AS f{number} TEXT"));
+        let start = "FT.CREATE long ON JSON PREFIX 1 long: SCHEMA".to_owned();
+        let create: String = std::iter::once(start).chain(fields).collect();
+        Request::Transaction(vec![
+            argv([b"FT.DROPINDEX", b"long"]),
+            argv([b"JSON.SET", b"long:0", b"$", json.as_bytes()]),
+            create.split(' ').map(Vec::from).collect(),
+        ])
     }
 
     fn write_call(&mut self) -> Argv {

@@ -141,7 +141,10 @@ impl Replicated {
     /// Creates the empty index for a row of a snapshot. Returns `None` if the row is invalid.
     pub(crate) fn restore_index(&mut self, name: &[u8], row: &Row, budget: &Budget) -> Option<()> {
         let mut row = IndexRow::decode(row)?;
-        let backfill = row.backfill.take();
+        let mut backfill = row.backfill.take();
+        if is_injected(Canary::BackfillForgetsUnfinishedKey) {
+            backfill = backfill.map(|it| Backfill { unfinished: None, ..it });
+        }
         let definition: Vec<_> = core::iter::once(name).chain(row.arguments()).collect();
         let schema = Schema::parse(&definition, &Meter::new(budget, &Work::default())).ok()?;
         self.put_index(name, Some(Index::new(Rc::new(schema), backfill)));
