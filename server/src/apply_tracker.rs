@@ -32,7 +32,7 @@ const REQUEST: usize = 1;
 const USER_LENGTH: usize = 2;
 const COMMAND: usize = 3;
 const USER: usize = COMMAND + name::ENCODED_BYTES / 8;
-/// The index and number of the request in which a process has died since the node last served.
+/// The index and number of the last request in which a process has died since the node last served.
 const DIED_IN: usize = USER + USER_BYTES_MAX / 8;
 /// The index and number of the first request whose result no client has seen, apart from the
 /// results of the entry that is being applied.
@@ -128,18 +128,19 @@ impl ApplyPosition {
     /// Returns instructions for dropping this request from the data directory `dir`, including a
     /// description of what would be lost.
     pub(crate) fn how_to_skip(&self, dir: &Path) -> String {
-        let (target, lost) = match &self.request {
+        let (option, lost) = match &self.request {
             Some(request) => (
-                format!("{}:{}", self.index, request.number),
+                format!("--skip {}:{}", self.index, request.number),
                 "this request, which may have been acknowledged",
             ),
+            // Skipping the entry's requests would not stop the work between them.
             None => (
-                self.index.to_string(),
-                "all requests of this entry, which may have been acknowledged",
+                format!("--to {}", self.index - 1),
+                "this entry and all later ones, which may have been acknowledged",
             ),
         };
         format!(
-            "stop the node and run `steadfast recover --dir {} --output NEW_DIR --skip {target} \
+            "stop the node and run `steadfast recover --dir {} --output NEW_DIR {option} \
              --accept-loss`. That writes a new data directory without {lost}. In a cluster, stop \
              ALL nodes and give a --dir for each, or any writes that this node is missing will be \
              lost (docs/disaster-recovery.md).",
@@ -239,9 +240,10 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
 
     /// Logs where the previous process ended, and what happens next.
     fn report_end(&self, position: &ApplyPosition, earlier: EarlierRuns) {
-        let may_cancel = earlier.unseen_from.is_some() && earlier.unseen_from <= earlier.died_in;
+        let last = earlier.died_in.map(|[last, _]| last);
+        let may_cancel = earlier.unseen_from.is_some() && earlier.unseen_from <= last;
         let next = if may_cancel {
-            "That has now happened twice, and no client of this node has seen the result. The node \
+            "The node has now died twice in a row, and no client of this node has seen the result. The node \
              skips the request until it is cancelled, or until another node has applied it."
                 .to_owned()
         } else {
@@ -261,16 +263,16 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
         let (record, unseen_from) = (&self.record, self.read_unseen_from());
         let last = record.request_at(INDEX);
         // In a pipeline of expensive requests, memory does not always run out in the same one.
-        let died_in = last.zip(record.request_at(DIED_IN)).and_then(|(last, before)| {
-            let first = last.min(before);
-            (last == before || unseen_from.is_some_and(|unseen| unseen <= first)).then_some(first)
+        let deaths = last.zip(record.request_at(DIED_IN));
+        let died_in = deaths.map(<[_; 2]>::from).filter(|[last, before]| {
+            last == before || unseen_from.is_some_and(|unseen| unseen <= *last.min(before))
         });
         let earlier = EarlierRuns { died_in, unseen_from };
         match unseen_from {
             Some(request) => self.set_unseen_from(request),
             None => record.set(UNSEEN_FROM, 0),
         }
-        died_in.or(last).into_iter().for_each(|request| record.set_request(DIED_IN, request));
+        last.into_iter().for_each(|request| record.set_request(DIED_IN, request));
         if let Some(position) = record.position() {
             self.report_end(self.ended_at.get_or_init(|| position), earlier);
         }
@@ -371,9 +373,8 @@ mod tests {
 
     #[test]
     fn second_death_counts_unless_it_is_in_another_request_that_a_client_has_seen() {
-        for (second, died_in) in
-            [(at(9, 3), Some(at(9, 3))), (at(12, 1), Some(at(9, 3))), (at(9, 2), None)]
-        {
+        for (second, counts) in [(at(9, 3), true), (at(12, 1), true), (at(9, 2), false)] {
+            let died_in = counts.then_some([second, at(9, 3)]);
             let (record, unseen_from) = (killed_in(9, 3), Some(at(9, 3)));
             let (tracker, earlier) = start(&record, 2, 7);
             assert_eq!(earlier, EarlierRuns { died_in: None, unseen_from });

@@ -164,7 +164,7 @@ impl StateMachine {
     fn take_cancelled(&mut self) -> bool {
         let Some(left) = self.skip_after else { return false };
         self.skip_after = Some(left.saturating_sub(1));
-        self.statistics.cancelled_requests += u64::from(left == 0);
+        self.skipped_requests += u64::from(left == 0);
         left == 0
     }
 

@@ -296,6 +296,8 @@ pub struct StateMachine {
     earlier_charge: u64,
     /// After an [`Op::Skip`], the number of requests of the current entry that may still run.
     skip_after: Option<u64>,
+    /// The requests that were skipped since the last [`Op::Cancel`].
+    skipped_requests: u64,
     /// Set if an entry failed after it was partly applied.
     failed: Option<EntryError>,
     /// A snapshot that is being written between entries.
@@ -323,6 +325,7 @@ impl From<State> for StateMachine {
             charged_from: Cell::new(0),
             earlier_charge: 0,
             skip_after: None,
+            skipped_requests: 0,
             failed: None,
             snapshot_encoder: None,
             scrub: Scrub::default(),
@@ -395,7 +398,11 @@ impl StateMachine {
                         sink,
                     );
                 }
-                Op::Tick | Op::Cancel(_) => {}
+                Op::Tick => {}
+                Op::Cancel(_) => {
+                    self.statistics.cancelled_requests +=
+                        core::mem::take(&mut self.skipped_requests);
+                }
                 Op::Skip { after } => self.skip_after = Some(after),
                 Op::Level(level) => self.state.raise_level(level),
                 Op::Proposal(proposal) => {

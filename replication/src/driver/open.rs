@@ -166,20 +166,22 @@ async fn recover_node(
     update_secret(&mut meta, &config, &random);
     meta.diverged_from =
         meta.diverged_from.or_else(|| snapshot_with_cancelled_requests(&recovered));
+    let mut summary = LogSummary::default();
+    // A single node does not need the summary. It has no peers to validate, and it becomes the
+    // leader only after it has read the log time from its restored state.
+    if meta.has_peers() {
+        for chunk in store.entries(&recovered.span).map_err(store_error)? {
+            summary.observe(&chunk.map_err(store_error)?);
+        }
+    }
+    // Slow steps come before this one. A process that ends between here and `plan_replay` leaves the
+    // next one unable to tell what clients have seen.
     if is_new || !is_injected(Canary::IncarnationNotSaved) {
         store.save_meta(meta.clone()).await.map_err(store_error)?;
     }
     store.refill_reserve().await.map_err(store_error)?;
     let Recovered { hard_state, snapshot, span, entries, cancellations, .. } = recovered;
     let snapshot = snapshot.map(|(meta, _)| meta);
-    let mut summary = LogSummary::default();
-    // A single node does not need the summary. It has no peers to validate, and it becomes the
-    // leader only after it has read the log time from its restored state.
-    if meta.has_peers() {
-        for chunk in store.entries(&span).map_err(store_error)? {
-            summary.observe(&chunk.map_err(store_error)?);
-        }
-    }
     let replayed = span.last().map(|last| {
         let (terms, bytes) = (span.terms().clone(), span.bytes());
         let replayed = ReplayedEntries { last, terms, bytes, stamp_ms: summary.stamp_ms };
@@ -396,14 +398,14 @@ impl RecoveredNode {
         // A hold cannot undo the requests in a snapshot. That state is repaired instead.
         let in_snapshot = self.cancellations.covering(base).map_or(0, |(_, index)| index);
         let uncommitted = self.cancellations.truncate(self.hard_state.commit.max(in_snapshot));
-        let died_in = earlier.died_in.filter(|request| {
+        let died_in = earlier.died_in.into_iter().flatten().filter(|request| {
             let cancelled = self.cancellations.covering(request.index);
             let is_unseen = earlier.unseen_from.is_some_and(|first| first <= *request);
             (base + 1..=last).contains(&request.index)
                 && cancelled.is_none_or(|(from, _)| *request < from)
                 && (is_unseen || self.meta.has_peers()) // or nothing could end the hold
         });
-        let from = died_in.into_iter().chain(uncommitted).min();
+        let from = died_in.chain(uncommitted).min();
         self.hold = from.map(|from| Hold { from, unseen_from: earlier.unseen_from });
         (self.cancellations.clone(), from)
     }

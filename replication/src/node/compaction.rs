@@ -37,7 +37,10 @@ impl Node {
         }
         let is_long = self.log_bytes > self.snapshot_threshold() || self.no_space;
         let (applied, saved) = (self.applied, self.snapshot_index());
-        is_long && applied > saved || self.snapshot_requested && applied >= saved.max(1)
+        // A new member must get a snapshot instead of cancelled requests, which it would run.
+        let has_cancelled = saved < self.holds.cancelled_at();
+        (is_long || has_cancelled) && applied > saved
+            || self.snapshot_requested && applied >= saved.max(1)
     }
 
     /// Returns the log size in bytes at which this node takes a snapshot. The members' thresholds

@@ -11,6 +11,7 @@
 //! * Neither happens in time. The node stops, and its next process tries the request again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
@@ -26,9 +27,12 @@ use crate::types::{Checkpoint, Hold, HoldReport, ReportKind};
 const REPORT_TICKS: u64 = 4;
 /// A member whose last report is this many ticks old no longer counts as on hold.
 const REPORT_EXPIRY_TICKS: u64 = 10 * REPORT_TICKS;
-/// A node waits for this many session timeouts, or two minutes by default. The other members may
-/// need that time to restart twice.
+/// If the request cannot be cancelled, a node stays on hold for this many session timeouts, or two
+/// minutes by default.
 const WAIT_SESSIONS_MAX: u32 = 6;
+/// The limit while a member is missing, or 15 minutes by default. That member may have to restart
+/// twice, and Kubernetes delays each restart by up to five minutes.
+const MISSING_MEMBER_SESSIONS_MAX: u32 = 45;
 
 /// Why the requests cannot be cancelled.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +43,7 @@ enum Obstacle {
     MaybeSeen(u64),
     #[error("node {0} has already applied it while serving clients")]
     Seen(u64),
-    #[error("the cluster has changed since it was logged")]
+    #[error("a membership change or another cancellation follows it in the log")]
     Superseded,
 }
 
@@ -51,8 +55,9 @@ pub(super) struct Holds {
     reports: BTreeMap<u64, (HoldReport, u64)>,
     /// The checkpoint of a voter that has got past this node's hold.
     peer_checkpoint: Option<Checkpoint>,
-    /// The ticks for which this node has waited without a leader that could repair it.
-    waited_ticks: u32,
+    /// The time for which this node has waited without a leader that could repair it. Each tick is
+    /// divided by the number of session timeouts that was allowed then.
+    waited: Duration,
     /// The index of the last committed cancellation, or 0.
     cancelled_at: u64,
 }
@@ -85,7 +90,7 @@ impl Holds {
         }
     }
 
-    /// Records the checkpoint of another voter. Nodes on hold have no checkpoints.
+    /// Records the checkpoint of another voter. A node has no checkpoints after its hold.
     pub(super) fn observe_checkpoint(&mut self, checkpoint: Checkpoint) {
         if self.own.is_some_and(|own| own.from.index <= checkpoint.index) {
             self.peer_checkpoint.get_or_insert(checkpoint);
@@ -114,7 +119,9 @@ impl Holds {
             }
             holds.push((id, report.hold));
         }
-        let from = holds.iter().map(|(_, hold)| hold.from).max();
+        // Some voter must continue from its own state, because only a voter can repair the others.
+        let of_voters = holds.iter().filter(|(id, _)| membership.voters.contains(id));
+        let from = of_voters.map(|(_, hold)| hold.from).max();
         let last_change = membership.member_list.version().max(self.cancelled_at);
         let from = from.filter(|from| from.index > last_change).ok_or(Obstacle::Superseded)?;
         for (id, hold) in holds {
@@ -142,19 +149,26 @@ impl Node {
     /// Describes this node's hold for an operator, or returns `None` if it is not on hold.
     pub fn hold_status(&self) -> Option<String> {
         let from = self.holds.own?.from;
-        let decision = self.committed.as_ref().map(|it| self.holds.decide(self.membership(), it));
-        let detail = match decision {
+        let detail = match self.obstacle() {
             _ if self.repair.is_diverged() => "It waits for another node's snapshot".to_owned(),
-            Some(Err(obstacle)) if !self.holds.reports.is_empty() => format!(
-                "The request cannot be cancelled now, because {obstacle}. If that lasts, restart the \
-                 nodes with more memory, or run `steadfast recover` with `--skip {from}` (docs/disaster-recovery.md)"
+            Some(obstacle @ Obstacle::NotOnHold(_)) => format!(
+                "The request cannot be cancelled yet, because {obstacle}. Make sure that all members are running"
             ),
-            _ => "It waits for the request to be cancelled".to_owned(),
+            Some(obstacle) => format!(
+                "The request cannot be cancelled, because {obstacle}. Restart the nodes with more memory \
+                 (docs/disaster-recovery.md)"
+            ),
+            None => "It waits for the request to be cancelled".to_owned(),
         };
         Some(format!("this node is on hold, because it cannot apply request {from}. {detail}"))
     }
 
-    /// Records a peer's report. If this node has got past the peer's hold, it tells the peer so.
+    fn obstacle(&self) -> Option<Obstacle> {
+        let sessions = self.committed.as_ref().filter(|_| !self.holds.reports.is_empty())?;
+        self.holds.decide(self.membership(), sessions).err()
+    }
+
+    /// Records a peer's report. If this node has got past the peer's hold, it sends its newest checkpoint.
     pub(super) fn on_hold_report(&mut self, peer: u64, report: HoldReport) {
         self.holds.reports.insert(peer, (report, self.ticks));
         let newest = self.checkpoints.newest().filter(|_| !self.repair.is_diverged());
@@ -185,9 +199,14 @@ impl Node {
         let leader = self.leader_id();
         let expects_repair = leader != 0 && !self.holds.reports.contains_key(&leader);
         let is_waiting = !expects_repair && self.applied == self.delivered;
-        self.holds.waited_ticks += u32::from(is_waiting);
-        let waited = self.config.tick * self.holds.waited_ticks;
-        if waited / WAIT_SESSIONS_MAX > self.config.session_time {
+        let sessions_max = match self.obstacle() {
+            None | Some(Obstacle::NotOnHold(_)) => MISSING_MEMBER_SESSIONS_MAX,
+            Some(_) => WAIT_SESSIONS_MAX,
+        };
+        if is_waiting {
+            self.holds.waited += self.config.tick / sessions_max;
+        }
+        if self.holds.waited > self.config.session_time {
             self.fatal(NodeError::HoldTimedOut(hold.from));
         }
     }

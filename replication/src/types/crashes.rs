@@ -5,8 +5,8 @@ use steadfast_base::entry::cancel::RequestPosition;
 /// What a node knows at startup about its earlier processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EarlierRuns {
-    /// The request in which they have died repeatedly.
-    pub died_in: Option<RequestPosition>,
+    /// If they have died twice without serving in between, the requests in which they have died.
+    pub died_in: Option<[RequestPosition; 2]>,
     /// They have shown no client the result of this request or of a later one. `None` if the node
     /// cannot tell, for example after a power failure.
     pub unseen_from: Option<RequestPosition>,

@@ -266,9 +266,8 @@ impl<'a> History<'a> {
         let snapshots = self.reader.snapshots();
         let newest = snapshots.last().map_or(0, |newest| newest.index);
         let start = found.runs.first().filter(|run| run.first == 0).map(|run| (0, run.first_ms));
-        for (base, saved_ms) in
-            start.into_iter().chain(snapshots.iter().map(|it| (it.index, it.saved_ms)))
-        {
+        let usable = snapshots.iter().filter(|it| self.cancellations.covering(it.index).is_none());
+        for (base, saved_ms) in start.into_iter().chain(usable.map(|it| (it.index, it.saved_ms))) {
             if let Some(range) = self.ranges.last_mut().filter(|range| base <= range.last) {
                 range.bases.push(base);
                 continue;

@@ -54,8 +54,6 @@ impl Replica {
     pub(super) fn report_cancellation(&mut self) {
         self.observer.cancelled(self.machine.statistics().cancelled_requests);
         self.raft.send(DriverRequest::HoldEnded);
-        // A new member must get a snapshot, because it would run the cancelled requests.
-        self.request_snapshot();
     }
 
     /// Ends the hold if a snapshot has taken the state past it.

@@ -45,9 +45,11 @@ fn kills(builder: &mut PlanBuilder, nodes: Vec<u64>) -> Poison {
 
 /// Adds a fault that ends after `FATAL_MS`. Usually an operator then restarts the nodes.
 fn add_temporary(builder: &mut PlanBuilder, poison: Poison) {
+    // The hold lasts much longer if a member is missing.
+    let may_time_out = !poison.after_restart.is_empty();
     let poison = Poison { is_permanent: false, ..poison };
     builder.add(Trigger::At(START_MS), FATAL_MS, Fault::Poison(poison));
-    if builder.rng.chance(10) {
+    if may_time_out && builder.rng.chance(25) {
         builder.header.heal_ms += HOLD_MS;
         return;
     }
@@ -85,6 +87,11 @@ fn all_die(builder: &mut PlanBuilder) {
         builder.add(Trigger::At(START_MS), 0, Fault::Poison(earlier));
     } else if percent < 50 {
         builder.add(Trigger::At(START_MS + FATAL_MS), 0, Fault::Poison(poison));
+        builder.header.heal_ms += FATAL_MS;
+    } else if percent < 75 {
+        // A client retries at once, before all nodes serve again.
+        let after_requests = poison.after_requests + builder.rng.between(1, 4);
+        builder.add(Trigger::At(START_MS), 0, Fault::Poison(Poison { after_requests, ..poison }));
         builder.header.heal_ms += FATAL_MS;
     }
     add_delays(builder);

@@ -11,7 +11,7 @@ use core::fmt;
 
 use super::{EntryError, EntryReader, HEADER_BYTES, Op, decode_entry, encode_op};
 
-/// The place of a request in the log. It is displayed as `INDEX:NUMBER`.
+/// The position of a request in the log. It is displayed as `INDEX:NUMBER`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RequestPosition {
     /// The index of the entry.

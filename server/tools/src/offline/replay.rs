@@ -134,8 +134,20 @@ pub(crate) fn replay(
     let usable = ranges.iter().filter(|range| *range.start() <= latest_start && to <= *range.end());
     let mut failure = None;
     for start in usable.map(|range| *range.start()) {
+        // An entry after `to` can cancel requests before it. Damage after `to` must not end the replay.
+        let mut cancellations = Cancellations::default();
+        for entry in log.entries(start + 1..=u64::MAX).map_while(Result::ok) {
+            cancellations.append(entry.index, entry.state_machine_payload());
+        }
+        if cancellations.covering(start).is_some() {
+            continue; // the snapshot includes cancelled requests
+        }
         match restore(log, start) {
-            Ok(machine) => return with_watchdog(|current| apply(log, machine, to, skips, current)),
+            Ok(machine) => {
+                return with_watchdog(|current| {
+                    apply(log, machine, to, skips, &cancellations, current)
+                });
+            }
             Err(source) => failure = Some(ReplayError::Snapshot { index: start, source }),
         }
     }
@@ -161,17 +173,13 @@ fn apply(
     mut machine: StateMachine,
     to: u64,
     skips: &BTreeSet<Skip>,
+    cancellations: &Cancellations,
     current: &CurrentRequest,
 ) -> Result<ReplayResult, ReplayError> {
     let mut lua = LuaSandbox::new();
     let mut sink =
         SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
     let mut rejected_before_skip = None;
-    // An entry after `to` can cancel requests before it. Damage after `to` must not end the replay.
-    let mut cancellations = Cancellations::default();
-    for entry in log.entries(machine.applied_index() + 1..=u64::MAX).map_while(Result::ok) {
-        cancellations.append(entry.index, entry.state_machine_payload());
-    }
     for entry in log.entries(machine.applied_index() + 1..=to) {
         let entry = entry.map_err(ReplayError::ReadEntry)?;
         let index = entry.index;
