@@ -229,8 +229,8 @@ impl ScriptHost for CompilerHost<'_> {
         self.host.release(bytes);
     }
 
-    fn report_instruction_limit(&mut self) {
-        self.host.report_instruction_limit();
+    fn report_exhausted_budget(&mut self) {
+        self.host.report_exhausted_budget();
     }
 
     fn poll(&mut self) -> Result<(), ReplyError> {

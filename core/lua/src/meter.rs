@@ -73,7 +73,7 @@ impl<'h> Meter<'h> {
             self.host.borrow_mut().release(reserved);
         }
         if self.instructions() > self.instructions_max {
-            self.host.borrow_mut().report_instruction_limit();
+            self.host.borrow_mut().report_exhausted_budget();
         }
         match outcome {
             Ok(_) if self.instructions() > self.instructions_max => Err(OUT_OF_INSTRUCTIONS),

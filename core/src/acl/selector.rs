@@ -269,7 +269,12 @@ impl Selector {
 
     /// Estimates the work of matching a key or a prefix against all key patterns.
     pub(super) fn work_to_match(&self, key: &[u8]) -> usize {
-        32 + self.keys.iter().map(|it| 32 + glob::work(&it.pattern, key.len())).sum::<usize>()
+        RULE_WORK
+            + self
+                .keys
+                .iter()
+                .map(|it| RULE_WORK + glob::work(&it.pattern, key.len()))
+                .sum::<usize>()
     }
 
     /// Returns whether a single pattern that ends with `*` allows all keys with a prefix.

@@ -26,7 +26,7 @@ pub(crate) const EDIT_BYTES: usize = 1280;
 
 /// How many copies of a key's name can exist while the key expires, is evicted or gets a job back.
 pub(crate) const NAME_COPIES: usize = 5;
-/// The memory that work between requests may use for one item. It is always free, because it is less
+/// The memory that work between requests may use for one item. It is less
 /// than the part of the headroom that stored data cannot take (`state/memory.rs`).
 const DUE_BYTES_MAX: usize = 5 << 20;
 

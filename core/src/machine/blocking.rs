@@ -34,6 +34,12 @@ use crate::types::value::TypeName;
 
 const UNBLOCKED: ReplyError =
     ReplyError::from_static("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+const TOO_EXPENSIVE: ReplyError = ReplyError::from_static(
+    "ERR the commands that are blocked on this key take too long to retry; this one was not applied. \
+     Block on fewer or shorter keys",
+);
+/// The work after which the remaining waiters are served in a later entry.
+const SERVING_INSTRUCTIONS_MAX: u64 = EXCESS_MAX / BYTES_PER_INSTRUCTION;
 /// How many copies of a key are made to find its waiters.
 const LOOKUP_COPIES: usize = 2;
 
@@ -87,13 +93,12 @@ impl StateMachine {
         // A retry checks all of a waiter's keys, so a waiter is not retried again unless another
         // waiter has been served in between.
         let mut retried = BTreeSet::new();
-        let (mut first, mut instructions, mut has_served) = (Some(first), 0, false);
+        let (mut first, mut instructions) = (Some(first), 0);
         while let Some((db, key)) = first.take().or_else(|| self.state.next_ready()) {
             self.state.charge_due_item(LOOKUP_COPIES * key.len());
             let mut from = 0;
             while let Some((waiter_id, kind)) = self.next_to_serve(db, &key, from) {
-                // The next entry starts with the first waiter again, so this one must make progress.
-                if has_served && instructions >= EXCESS_MAX / BYTES_PER_INSTRUCTION {
+                if instructions >= SERVING_INSTRUCTIONS_MAX {
                     let now = self.state.stamp.time.0;
                     self.state.waiters_mut().set_retry_at(waiter_id, now);
                 } else if self.awaits_type(waiter_id, kind)
@@ -101,7 +106,6 @@ impl StateMachine {
                     && self.serve(waiter_id, &mut instructions, rng, sandbox, sink)
                 {
                     retried.clear();
-                    has_served = true;
                 }
                 let is_last = kind == Some(TypeName::Stream) && is_injected(Canary::OneReaderWoken);
                 from = if is_last { u64::MAX } else { waiter_id + 1 };
@@ -230,6 +234,10 @@ impl StateMachine {
         };
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
+            // The next entry starts with the first waiter again, so this one must make progress.
+            Ok(Blocking::Wait(_)) if *instructions >= SERVING_INSTRUCTIONS_MAX => {
+                Reply::Error(TOO_EXPENSIVE)
+            }
             Ok(Blocking::Wait(wait)) => {
                 self.state.waiters_mut().set_retry_at(waiter_id, to_waiter_time(wait.retry_at));
                 return false;

@@ -47,7 +47,7 @@ impl StateMachine {
         jobs
     }
 
-    fn return_job(&mut self, row_key: &[u8], sink: &mut dyn Sink) {
+    pub(super) fn return_job(&mut self, row_key: &[u8], sink: &mut dyn Sink) {
         self.state.assert_committed();
         match self.state.return_job(row_key) {
             Some(JobDestination::Queue) => {

@@ -40,7 +40,7 @@ const REPLY_DISCARDED: ReplyError = ReplyError::from_static(
 );
 const REPLY_ERASED: ReplyError = ReplyError::from_static(
     "NOREPLY the ONCE request has already run, but its reply or error was erased by a purge or a \
-     change of the user's permissions. Do not repeat it with a higher number",
+     change of the user's permissions. Check its result before you repeat it with a higher number",
 );
 const TAKEN_OVER: ReplyError = ReplyError::from_static(
     "UNKNOWN another attempt of this ONCE request has taken its place. Repeat the request with the \

@@ -7,6 +7,8 @@ use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::commands::resolve;
 use crate::entry::{Call, Request, RequestBody};
+use crate::state::tables::TableId;
+use crate::state::tables::jobs::sort_for_return;
 
 impl StateMachine {
     /// Accounts for a request that [`Sink::should_skip`] has excluded. Each skipped write still
@@ -31,8 +33,10 @@ impl StateMachine {
 
     /// Returns all pending jobs to their queues, so that a copy of the keys includes them.
     pub fn return_all_jobs(&mut self, sink: &mut dyn Sink) {
-        let nodes: Vec<u64> = self.state.gateways.iter().map(|(node, _)| node).collect();
-        nodes.into_iter().for_each(|node| self.return_jobs_of(node, None, sink));
+        let mut jobs: Vec<_> =
+            self.state.tables.get(TableId::PendingJobs).keys().cloned().collect();
+        sort_for_return(&mut jobs);
+        jobs.iter().for_each(|job| self.return_job(job, sink));
     }
 
     /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users

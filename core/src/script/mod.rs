@@ -67,8 +67,8 @@ pub trait ScriptHost {
     fn poll(&mut self) -> Result<(), ReplyError> {
         Ok(())
     }
-    /// Called when a run or a compilation has exceeded its instruction limit.
-    fn report_instruction_limit(&mut self) {}
+    /// Called when a run or a compilation has exceeded its instruction limit, or a long run its memory.
+    fn report_exhausted_budget(&mut self) {}
     /// `redis.log`: `level` is 0 (debug) to 3 (warning). Must not change the state.
     fn log(&mut self, _level: u8, _message: &[u8]) {}
     /// Returns the bytes that [`Self::reserve`] can still grant. For a logged script, the result is

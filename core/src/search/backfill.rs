@@ -34,12 +34,12 @@ pub(crate) struct Backfill {
     /// A key that takes several steps, and the number of its fields that are indexed.
     pub(crate) unfinished: Option<(Rc<[u8]>, usize)>,
     /// Set if the last step did not fit in memory.
-    pub(crate) shortage: Option<Shortage>,
+    pub(crate) shortage: Option<MemoryConditions>,
 }
 
 /// The conditions that decide whether a step of a backfill fits in memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shortage {
+pub(crate) struct MemoryConditions {
     pub(crate) free_bytes: u64,
     /// The size of the key that the step has to index.
     pub(crate) key_bytes: u64,
@@ -47,10 +47,10 @@ pub(crate) struct Shortage {
     pub(crate) eviction_scope: u64,
 }
 
-impl Shortage {
+impl MemoryConditions {
     /// Returns whether a step that has failed under these conditions is likely to fail `now` too. A
     /// failure can be expensive, so small improvements do not count.
-    pub(crate) const fn persists(self, now: Self) -> bool {
+    pub(crate) const fn persist(self, now: Self) -> bool {
         now.free_bytes - now.free_bytes / 16 <= self.free_bytes
             && now.key_bytes >= self.key_bytes - self.key_bytes / 16
             && now.eviction_scope <= self.eviction_scope
@@ -85,7 +85,7 @@ impl Index {
         }
     }
 
-    /// Returns the key at which the backfill stands, if that key has to be indexed.
+    /// Returns the backfill's current key, if that key has to be indexed.
     pub(crate) fn backfill_key(&self, keyspace: &Keyspace) -> Option<Location> {
         let progress = self.backfill()?;
         let location = if let Some((key, _)) = &progress.unfinished {

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use super::State;
 use super::undo::Undo;
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::DUE_WORK_MAX;
 use crate::base::glob;
 use crate::base::reply::Reply;
 use crate::base::xxh3::{xxh3_64, xxh3_128};
@@ -281,11 +282,15 @@ impl State {
 
     /// Queues a keyspace notification. If it would push the request's notifications over their
     /// limit, this notification and all later ones are dropped, and their receivers are marked as
-    /// having missed a message. If matching the channel would take too long, all clients with a pattern
-    /// subscription count as its receivers, and miss it.
+    /// having missed a message. If matching the channel would take too long, it is dropped too, and
+    /// the expensive patterns count as matches.
     pub(super) fn publish_notification(&mut self, channel: &[u8], payload: &[u8]) {
         if !self.can_match_notification(channel) {
-            return self.drop_notification(channel, |_| true);
+            let share = DUE_WORK_MAX as usize / self.subscriptions.count(SubscriptionKind::Pattern);
+            self.work().add_bytes(DUE_WORK_MAX as usize);
+            return self.drop_notification(channel, |pattern| {
+                glob::work(pattern, channel.len()) > share || glob::matches(pattern, channel)
+            });
         }
         let (named, matched) = self.subscriptions.receivers(false, channel);
         self.charge_matching(channel);

@@ -145,7 +145,7 @@ impl Txn<'_> {
             Err(ScriptFailure::Error(error)) => Err(error),
             Err(ScriptFailure::BudgetExceeded(error)) => {
                 if self.state.work().instructions_since(mark) > WASTED_INSTRUCTIONS_MAX {
-                    self.report_instruction_limit();
+                    self.report_exhausted_budget();
                 }
                 if !is_injected(Canary::ScriptNotRolledBack) {
                     self.roll_back_script();
@@ -209,7 +209,7 @@ impl ScriptHost for Txn<'_> {
         if self.is_local() { polled } else { Ok(()) }
     }
 
-    fn report_instruction_limit(&mut self) {
+    fn report_exhausted_budget(&mut self) {
         self.state.replace_script_exhausted(true);
     }
 

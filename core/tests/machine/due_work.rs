@@ -50,6 +50,7 @@ fn subscribers_are_told_about_a_notification_that_is_too_expensive_to_match() {
     world.query(&format!("SET {} v EX 1", "k".repeat(100_000)));
     expensive_notifications("x").iter().for_each(|line| drop(world.run_as(9, line)));
     world.run_as(8, "SUBSCRIBE unrelated");
+    world.run_as(7, "PSUBSCRIBE unrelated.*");
     assert_eq!(ticks(&mut world)[0].unsubscribed, [9]);
     assert_eq!(world.machine.key_count(0), 0);
 }
@@ -80,6 +81,23 @@ fn serving_continues_in_later_entries_and_keeps_the_order() {
 }
 
 #[test]
+fn retries_that_find_no_data_are_bounded_too() {
+    let mut world = World::new();
+    let read = format!("XREAD BLOCK 0 STREAMS k {} 9-0 0", "k".repeat(100_000));
+    (1..=8).for_each(|client| drop(world.run_as(client, &read)));
+    world.run_as(9, "XREAD BLOCK 0 STREAMS k 0");
+    world
+        .query(&format!("ACL SETUSER allchannels default resetkeys ~k*{}", numbered("~*a*", 3000)));
+    let served = world.run_as(10, "XADD k 1-0 field value").served;
+    assert!(
+        matches!(&served[..], [(.., reply)] if reply.contains("too long to retry")),
+        "{served:?}"
+    );
+    let mut later = ticks(&mut world).into_iter().flat_map(|tick| tick.served);
+    assert!(later.any(|(.., reply)| !reply.starts_with('-')));
+}
+
+#[test]
 fn the_jobs_of_a_restarted_node_return_over_several_entries() {
     let (mut cluster, queue, jobs) = (TwoGateways::new(), "q".repeat(3000), numbered("job", 20));
     cluster.query("QUEUE SET q*");
@@ -89,8 +107,13 @@ fn the_jobs_of_a_restarted_node_return_over_several_entries() {
     cluster.entry(encode_register(OTHER_NODE, 2, ""));
     // A new client with the same id must not be able to acknowledge a job.
     assert!(!cluster.world.machine.holds_job(Subscriber { node: OTHER_NODE, client: 1 }));
+    // The offline tools apply no further entry.
+    let mut offline = cluster.world.restored(1 << 20);
+    offline.machine.return_all_jobs(&mut Recorded::default());
     assert!(ticks(&mut cluster.world).len() > 1);
-    assert_eq!(cluster.world.read(&format!("LRANGE {queue} 0 -1")), format!("[{}]", jobs.trim()));
+    for world in [offline, cluster.world] {
+        assert_eq!(world.read(&format!("LRANGE {queue} 0 -1")), format!("[{}]", jobs.trim()));
+    }
 }
 
 /// Stored data leaves 8 MiB of the headroom free. Any further memory must be part of the item's size.

@@ -16,7 +16,7 @@ class OutcomeUnknownError(exceptions.ConnectionError):
 
 
 class ReplyLostError(exceptions.ResponseError):
-    """The request has run once, but its reply was lost and the cluster has not kept it."""
+    """The request has run once, but its reply or error was lost and the cluster has not kept it."""
 
 
 def is_temporary(error: Exception) -> bool:

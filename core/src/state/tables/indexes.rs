@@ -19,7 +19,7 @@ use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
-use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill, Shortage};
+use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill, MemoryConditions};
 use crate::search::index::{DocumentUndo, Index};
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
@@ -54,7 +54,7 @@ impl<'a> IndexRow<'a> {
         };
         let shortage = match fields.number()? {
             0 => None,
-            key_bytes => Some(Shortage {
+            key_bytes => Some(MemoryConditions {
                 key_bytes,
                 free_bytes: fields.number()?,
                 eviction_scope: fields.number()?,
@@ -100,12 +100,16 @@ impl Replicated {
     }
 
     /// Returns the current conditions for indexing the key at `location`.
-    fn shortage(&self, location: Location) -> Shortage {
+    fn memory_conditions(&self, location: Location) -> MemoryConditions {
         let (limits, policy) = (self.limits(), self.settings().policy());
-        Shortage {
+        MemoryConditions {
             free_bytes: limits.total_max - limits.stored,
             key_bytes: self.keyspace.item(location).used_bytes(),
-            eviction_scope: 2 * u64::from(policy.evicts()) - u64::from(policy.is_volatile()),
+            eviction_scope: match (policy.evicts(), policy.is_volatile()) {
+                (false, _) => 0,
+                (true, true) => 1,
+                (true, false) => 2,
+            },
         }
     }
 
@@ -113,7 +117,7 @@ impl Replicated {
     pub(crate) fn is_backfill_paused(&self, index: &Index) -> bool {
         index.backfill_key(&self.keyspace).is_some_and(|location| {
             let shortage = index.backfill().and_then(|it| it.shortage);
-            shortage.is_some_and(|it| it.persists(self.shortage(location)))
+            shortage.is_some_and(|it| it.persist(self.memory_conditions(location)))
                 || self.is_full() && !self.is_eviction_behind()
         })
     }
@@ -261,7 +265,7 @@ impl State {
     }
 
     fn index_names(&self) -> Vec<Arc<[u8]>> {
-        self.tables.get(TableId::Indexes).rows.keys().cloned().collect()
+        self.tables.get(TableId::Indexes).keys().cloned().collect()
     }
 
     /// Drops all indexes, as RediSearch does when their database is flushed.
@@ -315,7 +319,7 @@ impl State {
         has_key && self.indexes.get(name).is_some_and(|index| self.can_continue_backfill(index))
     }
 
-    /// Indexes the key at which a backfill stands, or some of its fields. Returns the progress to pass
+    /// Indexes the current key of a backfill, or some of its fields. Returns the progress to pass
     /// to [`Self::set_backfill`], or `None` if there is no such key or the budget is exceeded.
     pub(crate) fn step_backfill(&mut self, name: &[u8]) -> Option<Backfill> {
         let before = self.held_bytes();
@@ -342,7 +346,7 @@ impl State {
     /// Returns the progress to set if a backfill must pause until the current conditions have improved.
     pub(crate) fn paused_backfill(&self, name: &[u8]) -> Option<Backfill> {
         let index = self.indexes.get(name)?;
-        let shortage = Some(self.shortage(index.backfill_key(&self.keyspace)?));
+        let shortage = Some(self.memory_conditions(index.backfill_key(&self.keyspace)?));
         Some(Backfill { shortage, ..index.backfill()?.clone() })
     }
 

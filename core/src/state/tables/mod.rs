@@ -125,6 +125,10 @@ impl Table {
         rows.take_while(move |(key, _)| key.starts_with(prefix))
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<[u8]>> {
+        self.rows.keys()
+    }
+
     /// Returns the keys of the rows whose deadline is at most `now`, earliest first.
     pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = &Arc<[u8]>> {
         self.deadlines.iter().take_while(move |(at, _)| *at <= now).map(|(_, key)| key)

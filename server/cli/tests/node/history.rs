@@ -352,7 +352,7 @@ fn a_purged_leader_sends_no_deleted_data_to_a_lagging_follower() {
     }
     for node in running {
         let message = run(&format!("history purge -p {}", node.port)).0;
-        assert!(message.contains("until they are acknowledged: 1."), "{message}");
+        assert!(message.contains("1 pending job(s) remain"), "{message}");
     }
     assert!(!query(&mut client, "SLOWLOG GET -1").contains("4111-1111"));
     cluster.nodes[lagging].restart();

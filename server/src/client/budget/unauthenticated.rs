@@ -69,7 +69,8 @@ impl Budget {
     }
 
     pub(super) fn unauthenticated_bytes_max(&self) -> usize {
-        ALLOWANCE_BYTES + self.available() / 2
+        // Apply may take the unused part of the data capacity at any time.
+        ALLOWANCE_BYTES + self.available().min(self.guaranteed) / 2
     }
 }
 

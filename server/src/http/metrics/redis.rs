@@ -258,7 +258,7 @@ pub(in crate::http) fn add(families: &mut MetricFamilies, info: &str) {
     families.add("redis_instance_info", Gauge, "Information about this server", &labels, 1.0);
 }
 
-/// Adds the error counts. A code that a script has made up counts as `ERR`, because it may contain
+/// Adds the error counts. A custom error code from a script counts as `ERR`, because it may contain
 /// stored data, and the metrics need no password.
 fn add_errors(families: &mut MetricFamilies, lines: &BTreeMap<&str, &str>) {
     let mut counts: BTreeMap<&str, f64> = BTreeMap::new();

@@ -56,7 +56,7 @@ pub(super) fn run(args: &PurgeArgs) -> Result<String, Box<dyn Error>> {
     })?;
     let jobs = match info.text("queue_pending_jobs") {
         "0" => String::new(),
-        count => format!(" Pending jobs were kept until they are acknowledged: {count}."),
+        count => format!(" {count} pending job(s) remain until they are acknowledged."),
     };
     Ok(format!(
         "purged {node}: it now has one snapshot of the current data, and the log after it. Its slow \
