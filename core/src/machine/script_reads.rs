@@ -64,6 +64,8 @@ pub struct FinishedScript {
     pub touched: TrackedKeys,
     /// The script's calls that ACL rules denied.
     pub denials: Vec<Denial>,
+    /// Whether the script has exhausted its work budget.
+    pub is_exhausted: bool,
 }
 
 /// Returns whether a logged command is read-only, in which case only the client's node has to run
@@ -117,7 +119,7 @@ impl StateMachine {
         let earlier_touches = core::mem::take(&mut self.state.local.tracking);
         self.set_key_tracking(tracks_keys);
         let reply = self.execute_local_script(read, 0, sandbox).unwrap_or_else(Reply::Error);
-        self.state.replace_script_exhausted(false); // must not affect the next logged request
+        let is_exhausted = self.state.replace_script_exhausted(false);
         let touched = core::mem::replace(&mut self.state.local.tracking, earlier_touches).take();
         let report = core::mem::take(&mut self.state.local.script_report);
         if let Some(stamp) = self.state.local.overdue() {
@@ -125,7 +127,7 @@ impl StateMachine {
             return ScriptReadOutcome::AwaitStamp(stamp);
         }
         let denials = self.state.take_denials(earlier_denials);
-        ScriptReadOutcome::Done(FinishedScript { reply, report, touched, denials })
+        ScriptReadOutcome::Done(FinishedScript { reply, report, touched, denials, is_exhausted })
     }
 
     /// Runs a script on this replica only. `earlier_bytes` is the memory still held by earlier

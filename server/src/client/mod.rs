@@ -227,7 +227,7 @@ impl Client {
         Some(self.last_write.get())
     }
 
-    /// Records that the state machine has suspended the client's scripts.
+    /// Rejects the read-only scripts that the client has in flight.
     pub(crate) fn suspend_scripts(&self) {
         self.scripts_suspended_until.set(u64::MAX);
         self.replies.borrow_mut().wake();

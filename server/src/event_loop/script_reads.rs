@@ -64,9 +64,18 @@ impl EventLoop {
             }
         }
         match outcome {
-            ScriptReadOutcome::Done(FinishedScript { reply, touched, denials, .. }) => {
+            ScriptReadOutcome::Done(FinishedScript {
+                reply,
+                touched,
+                denials,
+                is_exhausted,
+                ..
+            }) => {
                 self.log_denials(denials);
                 let is_answered = answer_head(client, applied, reply);
+                if is_exhausted {
+                    client.suspend_scripts();
+                }
                 if is_answered && tracks_keys {
                     let (tracking, cx) = self.front.split_tracking(self.replica.machine());
                     tracking.record_script(&cx, client.id, &touched);
@@ -120,7 +129,12 @@ impl EventLoop {
                     report: ScriptReport::default(),
                     touched: TrackedKeys::default(),
                     denials: Vec::new(),
+                    is_exhausted: false,
                 })
+            }
+            // As in Redis, a kill stops only one script.
+            (ScriptReadOutcome::Done(script), Some(_)) => {
+                ScriptReadOutcome::Done(FinishedScript { is_exhausted: false, ..script })
             }
             (outcome, _) => outcome,
         }

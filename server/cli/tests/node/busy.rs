@@ -329,6 +329,8 @@ fn a_pipeline_exhausts_the_script_limit_once() {
         check(&mut client, &steps);
         check(&mut client, &[("EVAL_RO 'return 1' 0", "1"), ("EVAL 'return 2' 0", "2")]);
 
+        check(&mut client, &[(&read_only, STOPPED), (&read_only, NOT_RUN)]);
+
         // Only the client's node has this script, and the writes take its calls into the log.
         let body = "repeat until false";
         check(&mut client, &[(&format!("EVAL_RO '{body}' 0"), STOPPED)]);
