@@ -5,7 +5,7 @@
 //! recover from a request that kills the node (docs/decisions/crash-loops.md). A process can be
 //! killed between any two stores.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -176,8 +176,8 @@ pub struct ApplyTracker<R> {
     applied: Cell<u64>,
     /// The number of requests in the current entry that have started.
     requests: Cell<u64>,
-    /// The position at which the previous process ended.
-    ended_at: OnceCell<ApplyPosition>,
+    /// The position at which the previous process ended, until the outcome has been logged.
+    ended_at: Cell<Option<ApplyPosition>>,
 }
 
 impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
@@ -197,7 +197,7 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
             is_serving: Cell::new(false),
             applied: Cell::new(0),
             requests: Cell::new(0),
-            ended_at: OnceCell::new(),
+            ended_at: Cell::new(None),
         }
     }
 
@@ -274,7 +274,8 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
         }
         last.into_iter().for_each(|request| record.set_request(DIED_IN, request));
         if let Some(position) = record.position() {
-            self.report_end(self.ended_at.get_or_init(|| position), earlier);
+            self.report_end(&position, earlier);
+            self.ended_at.set(Some(position));
         }
         record.set_request(INDEX, RequestPosition { index: 0, number: 0 });
         earlier
@@ -312,7 +313,7 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
 
     fn cancelled(&self, requests: u64) {
         let cause =
-            self.ended_at.get().map_or_else(|| "one of them".to_owned(), ToString::to_string);
+            self.ended_at.take().map_or_else(|| "one of them".to_owned(), |it| it.to_string());
         tracing::error!(
             "cancelled {requests} request(s), because no node could finish {cause}. They were not \
              applied, and no client has seen their results. Unless the nodes were stopped by hand, \
@@ -327,7 +328,7 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
         // The registration follows every entry that an earlier process may have applied.
         self.advance_to(0);
         self.record.set(DIED_IN, 0);
-        if let Some(ApplyPosition { index, .. }) = self.ended_at.get() {
+        if let Some(ApplyPosition { index, .. }) = self.ended_at.take() {
             tracing::warn!("the node got past log entry {index} this time: do not skip it");
         }
     }

@@ -43,8 +43,10 @@ enum Obstacle {
     MaybeSeen(u64),
     #[error("node {0} has already applied it while serving clients")]
     Seen(u64),
-    #[error("a membership change or another cancellation follows it in the log")]
-    Superseded,
+    #[error("the membership has changed since it was logged")]
+    MembershipChanged,
+    #[error("a cancellation already follows it in the log")]
+    AlreadyCancelled,
 }
 
 /// The holds of this node and of its peers.
@@ -122,8 +124,11 @@ impl Holds {
         // Some voter must continue from its own state, because only a voter can repair the others.
         let of_voters = holds.iter().filter(|(id, _)| membership.voters.contains(id));
         let from = of_voters.map(|(_, hold)| hold.from).max();
-        let last_change = membership.member_list.version().max(self.cancelled_at);
-        let from = from.filter(|from| from.index > last_change).ok_or(Obstacle::Superseded)?;
+        let from =
+            from.filter(|from| from.index > self.cancelled_at).ok_or(Obstacle::AlreadyCancelled)?;
+        if from.index <= membership.member_list.version() {
+            return Err(Obstacle::MembershipChanged);
+        }
         for (id, hold) in holds {
             if from < hold.unseen_from.ok_or(Obstacle::MaybeSeen(id))? {
                 return Err(Obstacle::Seen(id));
@@ -151,6 +156,9 @@ impl Node {
         let from = self.holds.own?.from;
         let detail = match self.obstacle() {
             _ if self.repair.is_diverged() => "It waits for another node's snapshot".to_owned(),
+            None | Some(Obstacle::AlreadyCancelled) => {
+                "It waits for the request to be cancelled".to_owned()
+            }
             Some(obstacle @ Obstacle::NotOnHold(_)) => format!(
                 "The request cannot be cancelled yet, because {obstacle}. Make sure that all members are running"
             ),
@@ -158,7 +166,6 @@ impl Node {
                 "The request cannot be cancelled, because {obstacle}. Restart the nodes with more memory \
                  (docs/disaster-recovery.md)"
             ),
-            None => "It waits for the request to be cancelled".to_owned(),
         };
         Some(format!("this node is on hold, because it cannot apply request {from}. {detail}"))
     }

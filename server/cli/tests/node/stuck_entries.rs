@@ -99,7 +99,7 @@ fn a_healthy_replay_withdraws_the_warning() {
     let warning =
         wait_for_log_line(&log, "the previous process ended while applying log entry 1. ");
     assert!(
-        warning.contains("nothing is wrong") && warning.contains("--skip 1 --accept-loss"),
+        warning.contains("nothing is wrong") && warning.contains("--to 0 --accept-loss"),
         "{warning}"
     );
     wait_for_log_line(&log, "the node got past log entry 1 this time");

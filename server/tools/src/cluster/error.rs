@@ -10,7 +10,7 @@ use thiserror::Error;
 /// An error from inspecting or changing the cluster.
 #[derive(Debug, Error)]
 pub(super) enum ClusterError {
-    #[error("{address} is not serving yet and does not accept logins: {reason}. Try another node.")]
+    #[error("{address} is not serving yet: {reason}. Try another node.")]
     Loading { address: String, reason: String },
     #[error("cannot get the node list from {address}: {source}")]
     NoNodeList { address: String, source: io::Error },
