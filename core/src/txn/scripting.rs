@@ -7,7 +7,7 @@ use super::script_calls::UNKNOWN_IN_SCRIPT;
 use super::{Handler, RunningScript, Txn};
 use crate::acl::{AclCaller, AclContext, AclRequest};
 use crate::base::canary::{Canary, is_injected};
-use crate::base::cost::INSTRUCTIONS_PER_SECOND;
+use crate::base::cost::{BYTES_PER_INSTRUCTION, EXCESS_MAX, INSTRUCTIONS_PER_SECOND};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::aliases::RenamedCommands;
@@ -140,11 +140,18 @@ impl Txn<'_> {
         let outcome = self.with_engine(|engine, host| work(engine, instructions_max, host));
         let outcome = outcome.unwrap_or_else(|error| Err(ScriptFailure::Error(error)));
         self.db = self.script.db;
+        let instructions = self.state.work().instructions_since(mark);
         let reply = match outcome {
             Ok(reply) => Ok(reply),
-            Err(ScriptFailure::Error(error)) => Err(error),
+            Err(ScriptFailure::Error(error)) => {
+                // A command's own work limit can end an endless script before the script's limit does.
+                if instructions >= EXCESS_MAX / BYTES_PER_INSTRUCTION {
+                    self.report_exhausted_budget();
+                }
+                Err(error)
+            }
             Err(ScriptFailure::BudgetExceeded(error)) => {
-                if self.state.work().instructions_since(mark) > WASTED_INSTRUCTIONS_MAX {
+                if instructions > WASTED_INSTRUCTIONS_MAX {
                     self.report_exhausted_budget();
                 }
                 if !is_injected(Canary::ScriptNotRolledBack) {

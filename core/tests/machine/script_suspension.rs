@@ -79,3 +79,12 @@ fn running_out_of_memory_suspends_scripts_only_after_much_work() {
         assert!(cluster.ask(local(1), COUNT).starts_with(next), "{rounds}");
     }
 }
+
+#[test]
+fn the_work_limit_of_a_call_suspends_scripts() {
+    let mut cluster = TwoGateways::with_lua();
+    cluster.query(&format!("JSON.SET j $ [0{}]", ",0".repeat(1000)));
+    let line = "EVAL redis.call('json.get','j','$[?($[?($[?(@==1)])])]') 0";
+    assert!(cluster.ask(local(1), line).contains("two seconds of work"));
+    assert!(cluster.ask(local(1), COUNT).starts_with(NOT_RUN));
+}
