@@ -9,6 +9,8 @@ use super::CanarySpec;
 const FIRST_SEEDS: &[(&str, u64)] = &[
     ("reply-before-apply", 76),
     ("ghost-waiters", 11),
+    ("apply-record-lags", 27),
+    ("replay-ignores-cancellation", 24),
     ("cancellation-ignores-learners", 30),
     ("old-hold-report-counts", 15),
     ("history-keeps-diverged", 124),

@@ -56,6 +56,6 @@ pub(super) const REPLAY_IGNORES_CANCELLATION: CanarySpec = CanarySpec::new(
     "replay-ignores-cancellation",
     InjectedBug::Product(Canary::ReplayIgnoresCancellation),
     "the replay at startup runs cancelled requests",
-    &["progress", "availability"],
+    &["no-unexpected-exit"],
 )
 .found_in("poison-request", 200);

@@ -210,6 +210,8 @@ pub struct Poison {
     pub nodes: Vec<u64>,
     /// The nodes that finish the request once, are killed, and die in it from then on.
     pub after_restart: Vec<u64>,
+    /// The nodes that are killed once more, just after they have applied the cancellation.
+    pub after_cancellation: Vec<u64>,
     /// The number of new requests between the start of the fault and the marked request.
     pub after_requests: u64,
     /// Whether the fault lasts for the rest of the run, even after healing.

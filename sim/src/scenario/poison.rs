@@ -40,7 +40,13 @@ fn all_nodes(builder: &PlanBuilder) -> Vec<u64> {
 /// Returns a permanent fault that kills `nodes` in one of the next requests.
 fn kills(builder: &mut PlanBuilder, nodes: Vec<u64>) -> Poison {
     let after_requests = builder.rng.below(6);
-    Poison { nodes, after_restart: Vec::new(), after_requests, is_permanent: true }
+    Poison {
+        nodes,
+        after_restart: Vec::new(),
+        after_cancellation: Vec::new(),
+        after_requests,
+        is_permanent: true,
+    }
 }
 
 /// Adds a fault that ends after `FATAL_MS`. Usually an operator then restarts the nodes.
@@ -78,7 +84,8 @@ fn add_delays(builder: &mut PlanBuilder) {
 
 /// All nodes die, one of them perhaps in an earlier request. This happens once or twice.
 fn all_die(builder: &mut PlanBuilder) {
-    let poison = kills(builder, all_nodes(builder));
+    let mut poison = kills(builder, all_nodes(builder));
+    poison.after_cancellation.extend(poison.nodes.iter().filter(|_| builder.rng.chance(30)));
     builder.add(Trigger::At(START_MS), 0, Fault::Poison(poison.clone()));
     let percent = builder.rng.below(100);
     if percent < 30 {

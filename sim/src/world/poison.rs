@@ -4,12 +4,13 @@
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::entry::Request;
-use steadfast_core::entry::cancel::RequestPosition;
+use steadfast_core::entry::cancel::{RequestPosition, cancelled_from};
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::types::EarlierRuns;
 use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker};
@@ -41,6 +42,8 @@ struct RecordFile {
     cached: Rc<ApplyRecord>,
     on_disk: ApplyRecord,
     identity: u64,
+    /// The requests of the last cancellation that the node has applied from its current disk.
+    cancelled: Option<Range<RequestPosition>>,
 }
 
 /// The marked requests of a run, and the apply record of each node.
@@ -64,12 +67,26 @@ impl Poisons {
         let file = self.files.entry(node).or_default();
         file.cached = Rc::new(file.on_disk.clone());
         file.identity += 1;
+        file.cancelled = None;
     }
 
     /// Returns whether a marked request explains an exit with `message`.
     pub(super) fn explains_exit(&self, message: &str) -> bool {
         let is_recovery = RECOVERY_MESSAGES.iter().any(|known| message.contains(known));
         message == KILLED_MESSAGE || is_recovery && !self.active.is_empty()
+    }
+
+    /// Records that `node` has applied a cancellation, and returns when it dies.
+    fn cancel(&mut self, node: u64, requests: Range<RequestPosition>) -> Option<Death> {
+        self.files.entry(node).or_default().cancelled = Some(requests);
+        let nodes = &mut self.active.last_mut()?.poison.after_cancellation;
+        nodes.remove(nodes.iter().position(|id| *id == node)?);
+        Some(Death::BeforeNextEntry)
+    }
+
+    fn is_cancelled(&self, node: u64, position: RequestPosition) -> bool {
+        let cancelled = self.files.get(&node).and_then(|file| file.cancelled.as_ref());
+        cancelled.is_some_and(|requests| requests.contains(&position))
     }
 
     /// Returns when `node` dies if it starts the request at `position`.
@@ -149,10 +166,10 @@ impl ProcessObserver {
         }
     }
 
-    fn kill(&self) {
+    fn kill(&self, message: &str) {
         self.death.set(Some(Death::Now));
         self.disk.kill();
-        *self.exit_message.borrow_mut() = Some(KILLED_MESSAGE.to_owned());
+        *self.exit_message.borrow_mut() = Some(message.to_owned());
     }
 }
 
@@ -168,7 +185,7 @@ impl Observer for ProcessObserver {
 
     fn applying(&self, index: u64) {
         if self.death.get() == Some(Death::BeforeNextEntry) {
-            self.kill();
+            self.kill(KILLED_MESSAGE);
         }
         if index.is_multiple_of(WRITEBACK_ENTRIES)
             && let Some(file) = self.poisons.borrow_mut().files.get_mut(&self.checkers.node)
@@ -186,8 +203,11 @@ impl Observer for ProcessObserver {
         }
         let (_untracked, position) = (heap::untracked(), self.position.get());
         self.position.set(RequestPosition { number: position.number + 1, ..position });
+        if self.poisons.borrow().is_cancelled(self.checkers.node, position) {
+            return self.kill(&format!("it ran request {position}, which its own log cancels"));
+        }
         match self.poisons.borrow_mut().start_request(self.checkers.node, position) {
-            Some(Death::Now) => self.kill(),
+            Some(Death::Now) => self.kill(KILLED_MESSAGE),
             later => self.death.set(later.or_else(|| self.death.get())),
         }
     }
@@ -202,6 +222,10 @@ impl Observer for ProcessObserver {
 
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         self.notify(|it| it.applied(index, term, payload, machine));
+        if let Some(from) = cancelled_from(payload).filter(|_| self.death.get().is_none()) {
+            let requests = from..RequestPosition { index, number: 0 };
+            self.death.set(self.poisons.borrow_mut().cancel(self.checkers.node, requests));
+        }
     }
 
     fn restored(&self, machine: &StateMachine) {
