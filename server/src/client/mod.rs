@@ -122,6 +122,7 @@ impl Client {
     /// longer fits in the budget.
     pub(crate) fn charge_session(&self) {
         let bytes = self.session.borrow().memory_bytes(&[]);
+        self.account.set_queued(self.session.borrow().multi_bytes());
         if !self.is_closed() && !self.account.set_session(bytes) {
             self.replies.borrow_mut().evict();
         }

@@ -375,10 +375,9 @@ impl Session {
         let more: usize = more_keys.iter().map(|key| key.len() + ARG_OVERHEAD_BYTES).sum();
         let watched =
             2 * (self.watched.bytes + more) + WATCH_BYTES * (self.watched.len() + more_keys.len());
-        let multi = self.multi.as_ref().map_or(0, Multi::memory_bytes);
         let names = self.name.len() + self.library.len() + self.library_version.len();
         let prefixes = self.tracking.as_ref().map_or(0, |mode| mode.prefix_bytes);
-        watched + multi + 4 * names + self.events.memory_bytes() + prefixes
+        watched + self.multi_bytes() + 4 * names + self.events.memory_bytes() + prefixes
     }
 
     /// Implements MULTI.
@@ -422,6 +421,9 @@ impl Session {
         let Some(multi) = &mut self.multi else {
             return Reply::Error(errors::EXEC_WITHOUT_MULTI);
         };
+        if multi.failed {
+            return Reply::status("QUEUED"); // as in Redis, the command is not stored
+        }
         multi.bytes += argv.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
         let error = if multi.calls.count() >= QUEUED_CALLS_MAX
             || multi.bytes + self.watched.bytes > bytes_max
@@ -434,9 +436,20 @@ impl Session {
         } else {
             errors::NO_MEMORY_FOR_REQUEST
         };
-        // EXEC will be rejected, so the queued commands can be freed.
-        *multi = Multi { bytes: multi.bytes, failed: true, ..Multi::default() };
+        self.abort_multi();
         Reply::Error(error)
+    }
+
+    /// Like [`Self::fail_multi`], but also frees the queued commands.
+    pub fn abort_multi(&mut self) {
+        if let Some(multi) = &mut self.multi {
+            *multi = Multi { failed: true, ..Multi::default() };
+        }
+    }
+
+    /// Returns the memory of the open transaction, in bytes.
+    pub fn multi_bytes(&self) -> usize {
+        self.multi.as_ref().map_or(0, Multi::memory_bytes)
     }
 
     /// Marks the open transaction as failed, so that EXEC is rejected.

@@ -77,6 +77,7 @@ impl EventLoop {
         self.backpressure.unpark(replica, front);
         self.budget().check_uploads(waited, self.config().request_timeout() / 10);
         self.budget().limit_unauthenticated();
+        self.budget().resume_unauthenticated(TICK_EVERY);
         self.update_budget();
         self.expire_memory_waits(waited);
         self.replica.check_session(&self.front, now);

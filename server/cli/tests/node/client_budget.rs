@@ -1,6 +1,7 @@
 //! All clients of a node share a memory budget. If a request would exceed the budget, the request
 //! waits or fails with OOM, or a connection is closed.
 
+use std::sync::Barrier;
 use std::thread;
 
 use steadfast_core::base::reply::Reply;
@@ -176,6 +177,31 @@ fn a_stalled_transaction_gives_up_its_memory() {
     assert_eq!(query(&mut stalled, "SET k v"), "QUEUED");
     assert!(query(&mut stalled, "EXEC").starts_with("-EXECABORT"));
     assert_eq!(query(&mut stalled, "EXISTS k"), "0");
+}
+
+/// Together the transactions need several times the budget, so they must finish one after another.
+#[test]
+fn concurrent_transactions_do_not_wait_for_each_other() {
+    let dir = TempDir::new();
+    let node = start(&dir, &["--request-timeout", "60m"]);
+    fill(&mut node.client());
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$10000\r\n{}\r\n", "v".repeat(10_000));
+    let half = set.repeat(50);
+    let started = Barrier::new(24);
+    thread::scope(|scope| {
+        for mut client in [(); 24].map(|()| node.client()) {
+            let (half, started) = (&half, &started);
+            scope.spawn(move || {
+                assert_eq!(query(&mut client, "MULTI"), "OK");
+                started.wait();
+                for _ in 0..2 {
+                    client.send_raw(half.as_bytes()).expect("send request");
+                    (0..50).for_each(|_| assert_eq!(next_reply(&mut client), "QUEUED"));
+                }
+                assert_eq!(query(&mut client, "EXEC").matches("OK").count(), 100);
+            });
+        }
+    });
 }
 
 /// Data that has not arrived neither delays other clients nor evicts keys. The slow requests still

@@ -63,6 +63,10 @@ pub(crate) struct Account {
     /// The memory charged for the open transaction, the watched keys and the client's names, or for
     /// a dump in progress.
     session: Cell<usize>,
+    /// The part of `session` that belongs to the open transaction.
+    queued: Cell<usize>,
+    /// When the first command of that transaction was queued.
+    queued_at: Cell<Duration>,
     /// Memory that was granted to the client while it was waiting. It stays reserved until the
     /// client's task is next polled.
     granted: Cell<usize>,
@@ -98,6 +102,8 @@ impl Account {
             input: Cell::new(0),
             output: Cell::new(0),
             session: Cell::new(0),
+            queued: Cell::new(0),
+            queued_at: Cell::default(),
             granted: Cell::new(0),
             need: Cell::new(None),
             decision: Cell::new(None),
@@ -135,6 +141,19 @@ impl Account {
         self.pool.get() == Pool::Unauthenticated
     }
 
+    /// Returns whether this unauthenticated client may read now. If not, it is woken later.
+    pub(crate) fn admit_unauthenticated_read(&self) -> bool {
+        self.budget.unauthenticated.admit_read(self.id)
+    }
+
+    /// Records that `input` was read from the socket.
+    #[inline]
+    pub(crate) fn record_read(&self, input: &[u8]) {
+        if self.is_unauthenticated() && !input.is_empty() {
+            self.budget.unauthenticated.record_read(self.id, input);
+        }
+    }
+
     /// Returns true if the connection must close because too many have not logged in.
     pub(crate) fn is_displaced(&self) -> bool {
         self.is_displaced.get()
@@ -154,6 +173,7 @@ impl Account {
 
     fn release_all(&self) {
         let budget = &self.budget;
+        self.queued.set(0);
         self.release_input(0);
         let others = budget.connection_bytes.get().checked_sub(self.connection.get());
         budget
@@ -169,6 +189,32 @@ impl Account {
     #[inline]
     pub(crate) fn input(&self) -> usize {
         self.input.get()
+    }
+
+    /// Records how much of the session charge belongs to the open transaction.
+    pub(crate) fn set_queued(&self, bytes: usize) {
+        if self.queued.replace(bytes) == 0 {
+            self.queued_at.set(self.budget.clock.get());
+        }
+    }
+
+    /// Returns when the open transaction, or else the partially received request, began.
+    pub(super) fn upload_started_at(&self) -> Duration {
+        if self.queued.get() > 0 {
+            self.queued_at.get()
+        } else {
+            self.or_new(self.upload.get()).started_at()
+        }
+    }
+
+    /// Returns the bytes charged for input and for the open transaction.
+    pub(super) fn upload_bytes(&self) -> usize {
+        self.input() + self.queued.get()
+    }
+
+    /// Returns true if the open transaction is larger than one read from the socket.
+    pub(crate) fn has_large_transaction(&self) -> bool {
+        self.queued.get() > 2 * READ_BYTES
     }
 
     /// Raises the input charge to `total` if that is possible without waiting. Returns true on
@@ -209,7 +255,8 @@ impl Account {
         self.upload.set(None);
         self.recharge(&self.input, total);
         if self.is_uploader() {
-            self.budget.uploader.set(None);
+            // A transaction must be able to finish, like a single request.
+            self.budget.uploader.set(self.has_large_transaction().then_some((self.id, total)));
         }
     }
 
@@ -241,8 +288,7 @@ impl Account {
     /// Returns how long the open transaction, or else the partially received request, has waited
     /// for the client without progress. Returns `None` if it began within the full stall timeout.
     pub(super) fn stall(&self) -> Option<Duration> {
-        let started_at = self.transaction.get().or_else(|| self.upload.get())?.started_at();
-        if self.budget.clock.get() < started_at + self.budget.stall_timeout.get() {
+        if self.budget.clock.get() < self.upload_started_at() + self.budget.stall_timeout.get() {
             return None;
         }
         let transaction = self.transaction.get().map(UploadProgress::sampled_stall);

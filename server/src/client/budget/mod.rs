@@ -315,6 +315,7 @@ impl Budget {
             InputClass::Small => self.limit() / 4 * 3,
             InputClass::Ordinary => self.limit() / 2,
             InputClass::Oversized => 0,
+            InputClass::Optional => return used <= self.limit() / 2,
         };
         match self.uploader.get() {
             Some((uploader, bytes)) => uploader == id || used - bytes <= shared,

@@ -158,3 +158,17 @@ fn transaction_gets_the_memory_of_a_stalled_upload() {
     }
     assert!(!uploader.account.pause_upload(7 * MIB, 7 * MIB));
 }
+
+#[test]
+fn unauthenticated_input_is_throttled_except_for_logins() {
+    let (budget, clients) = budget::<2>(0);
+    let [sender, new] = clients.each_ref().map(|client| &client.account);
+    [sender, new].iter().for_each(|account| account.await_login(None));
+    let reads = |account: &Account| {
+        let admitted = (0..1000).take_while(|_| account.admit_unauthenticated_read());
+        admitted.inspect(|_| account.record_read(&[b'\n'; 100])).count()
+    };
+    assert_eq!([reads(sender), reads(new)], [81, 1]);
+    budget.resume_unauthenticated(Duration::from_millis(500));
+    assert_eq!([reads(sender), reads(new)], [40, 0]);
+}

@@ -13,7 +13,6 @@ use steadfast_core::entry::INTERNAL_CLIENT;
 
 use super::{Budget, MemoryRequest};
 use crate::client::Client;
-use crate::client::session::Multi;
 
 /// A request makes progress when the received part grows by its size divided by this value.
 const PROGRESS_DIVISOR: usize = 32;
@@ -31,6 +30,9 @@ pub(crate) enum InputClass {
     Ordinary,
     /// Needs keys to be evicted as it arrives, so it must be the one request that uses the rest.
     Oversized,
+    /// Is not needed to finish a request, and may be held for long behind a blocked command. Shares the
+    /// first half of the budget.
+    Optional,
 }
 
 /// How long a partially received request has waited for its client. Time during which the client
@@ -116,8 +118,10 @@ impl Budget {
         let halvings = if now > expired_at + timeout { 0 } else { halvings };
         if self.has_waiters() && self.reclaim_for_waiters(timeout / (1 << halvings)) {
             self.last_expiry.set(((halvings + 1).min(HALVINGS_MAX), now));
-            // The newest waiter is the least likely to have stalled as well.
-            self.waiters.borrow_mut().rotate_right(1);
+            // The newest request is the least likely to have stalled as well.
+            let started_at =
+                |id: &u64| Reverse(self.client(*id).map(|it| it.account.upload_started_at()));
+            self.waiters.borrow_mut().make_contiguous().sort_by_cached_key(started_at);
         }
     }
 
@@ -143,8 +147,8 @@ impl Budget {
             .filter_map(|client| {
                 // The client whose command is running has not stalled.
                 drop(client.replies.try_borrow_mut().ok()?);
-                let queued = queued_bytes(client.session.try_borrow_mut().ok()?.multi.as_ref());
-                Some((client.account.input() + queued, client))
+                drop(client.session.try_borrow_mut().ok()?);
+                Some((client.account.upload_bytes(), client))
             })
             .filter(|(bytes, _)| *bytes >= RECLAIMED_BYTES_MIN)
             .collect();
@@ -175,22 +179,18 @@ impl Budget {
     /// the others keep their buffers. Ignores a request whose data has mostly not arrived.
     fn bytes_for_progress(&self) -> Option<usize> {
         let waiters = self.waiting_clients();
-        let (client, need) = waiters.iter().max_by_key(|(client, _)| client.account.input())?;
-        let buffers: usize = waiters.iter().map(|(client, _)| client.account.input()).sum();
+        let (client, need) =
+            waiters.iter().max_by_key(|(client, _)| client.account.upload_bytes())?;
+        let buffers: usize = waiters.iter().map(|(client, _)| client.account.upload_bytes()).sum();
         let connections = self.connection_bytes.get().saturating_sub(self.unauthenticated_bytes());
-        let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.input());
+        let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.upload_bytes());
         has_arrived.then(|| buffers + connections + self.tracking_bytes.get() + need.extra())
     }
 }
 
-fn queued_bytes(multi: Option<&Multi>) -> usize {
-    multi.map_or(0, Multi::memory_bytes)
-}
-
 /// Measures the progress of a client's open transaction, unless the client waits for the node.
 fn sample_transaction(client: &Client) {
-    let (queued, replies) =
-        (queued_bytes(client.session.borrow().multi.as_ref()), client.replies.borrow());
+    let (queued, replies) = (client.session.borrow().multi_bytes(), client.replies.borrow());
     let is_delayed = client.account.is_stalled()
         || replies.is_parked()
         || !replies.is_empty()
@@ -203,8 +203,8 @@ fn sample_transaction(client: &Client) {
 fn expire(clients: Vec<(usize, Rc<Client>)>, mut bytes: usize) {
     for (size, client) in clients {
         let mut session = client.session.borrow_mut();
-        if queued_bytes(session.multi.as_ref()) >= RECLAIMED_BYTES_MIN {
-            session.multi = Some(Multi { failed: true, ..Multi::default() });
+        if session.multi_bytes() >= RECLAIMED_BYTES_MIN {
+            session.abort_multi();
             drop(session);
             client.charge_session();
         }

@@ -59,10 +59,11 @@ pub(super) fn reject_request(
     let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
     let mut session = client.session.borrow_mut();
     session.begin_command();
-    session.fail_multi();
+    session.abort_multi();
     session.watch_failed |= real.as_deref().unwrap_or(name).eq_ignore_ascii_case(b"WATCH");
     let protocol = session.reply_protocol();
     drop(session);
+    client.charge_session();
     let mut replies = client.replies.borrow_mut();
     replies.reply(protocol, &Reply::Error(error.clone()));
     replies.take_error(); // the error is not attributed to any command
@@ -98,13 +99,19 @@ fn reserve_space<'r>(
     let is_one_request = reason == ReadReason::NextRequest;
     if account.is_unauthenticated() {
         // The commands that follow a login stay in the socket until the login has succeeded.
-        let may_read = is_one_request || unread < FREE_INPUT_BYTES;
+        let may_read =
+            (is_one_request || unread < FREE_INPUT_BYTES) && account.admit_unauthenticated_read();
         return may_read
             .then(|| reader.space_up_to(unread.max(FREE_INPUT_BYTES)))
             .ok_or(MemoryDecision::Wait);
     }
     account.resume_upload();
-    let (mut needed, mut class) = (reader.needed_bytes(is_one_request), InputClass::Ordinary);
+    let mut needed = reader.needed_bytes(is_one_request);
+    let mut class = if unread == 0 || reason == ReadReason::UntilClosed {
+        InputClass::Optional
+    } else {
+        InputClass::Ordinary
+    };
     // A read needs no reservation if it is tiny, or neither grows the buffer nor ends the request.
     let mut free_bytes = FREE_INPUT_BYTES.saturating_sub(unread);
     if is_one_request && unread > 0 {
@@ -119,7 +126,7 @@ fn reserve_space<'r>(
         if budget.is_oversized(needed) {
             (needed, class) =
                 (needed.min(2 * reader.held_bytes_after_read()), InputClass::Oversized);
-        } else if expected <= SMALL_REQUEST_BYTES_MAX {
+        } else if expected <= SMALL_REQUEST_BYTES_MAX && !account.has_large_transaction() {
             (needed, class) = (needed.max(2 * expected), InputClass::Small);
         }
     }
@@ -174,6 +181,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
         let bytes = buffer.filled().len();
+        account.record_read(buffer.filled());
         reader.filled += bytes;
         if bytes > 0 {
             self.traffic.receive(bytes);
