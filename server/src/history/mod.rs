@@ -279,10 +279,22 @@ impl<'a> History<'a> {
             // older snapshots are therefore used only if the voters have confirmed a later state.
             if base == 0 || newest <= last || self.state_digests.range(base..=last).next().is_some()
             {
+                let (last, last_ms) =
+                    if newest <= last { (last, last_ms) } else { self.last_recorded(base, last) };
                 let last_ms = last_ms.max(first_ms);
                 self.ranges.push(Range { first: base, last, first_ms, last_ms, bases: vec![base] });
             }
         }
+    }
+
+    /// Returns the index and the time of the last entry up to `last` that has a digest, or `base` if
+    /// there is none. The requests after it may have been cancelled by an entry that is missing here.
+    fn last_recorded(&self, base: u64, last: u64) -> (u64, u64) {
+        let digests =
+            [&self.state_digests, &self.flush_digests].map(|it| it.range(base..=last).next_back());
+        let index = digests.into_iter().flatten().map(|(index, _)| *index).max().unwrap_or(base);
+        let entries = self.entries_after(index.saturating_sub(1)).map_while(Result::ok);
+        (index, entries.take_while(|it| it.index <= last).find_map(|it| it.wall_ms()).unwrap_or(0))
     }
 
     fn range_of(&self, index: u64) -> Result<&Range, HistoryError> {

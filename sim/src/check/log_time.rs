@@ -116,6 +116,12 @@ fn throttled_ms(plan: &Plan) -> u64 {
 /// has measured it, the leader continues from the delayed sample, which can only postpone expiry.
 fn unmeasured_delay_ms(plan: &Plan) -> u64 {
     let faults = || plan.faults.iter().map(|planned| &planned.fault);
+    if faults().any(|fault| matches!(fault, Fault::Poison(_))) {
+        // All nodes restart repeatedly, so one held message can be the only sample that is left.
+        let held =
+            plan.faults.iter().filter(|it| matches!(it.fault, Fault::Cut { held: true, .. }));
+        return held.map(|it| it.duration_ms).sum();
+    }
     let restarts =
         faults().filter(|fault| matches!(fault, Fault::Kill { .. } | Fault::PowerCut { .. }));
     let delays: Vec<u64> = faults()

@@ -67,7 +67,12 @@ fn replay(
         return Ok(diverged.iter().find(|(_, it)| *it && is_repaired).map(|(base, _)| *base));
     }
     // A sole voter may have written entries that it has not applied yet.
-    let last = range.last.min(observations.highest_index());
+    let mut last = range.last.min(observations.highest_index());
+    // A node that stopped before a cancellation cannot know of it.
+    let is_newest = history.ranges().last().is_some_and(|newest| newest.last == range.last);
+    if let Some((from, _)) = observations.cancellations.covering(last).filter(|_| is_newest) {
+        last = from.index - 1;
+    }
     let is_wrong = |machine: &StateMachine| {
         observations
             .log
