@@ -86,6 +86,7 @@ pub(super) fn read_up_to(file: &dyn File, offset: u64, len: usize) -> io::Result
         }
     }
     bytes.truncate(filled);
+    bytes.shrink_to_fit(); // entries keep the whole allocation alive
     Ok(bytes)
 }
 

@@ -310,6 +310,14 @@ mod tests {
     use crate::types::HardState;
 
     #[test]
+    fn window_of_a_short_file_has_no_spare_capacity() {
+        let mut file = MemoryDisk::default().create("short").expect("create");
+        file.write_at(&[1; 100], 0).expect("write");
+        let window = read_up_to(&*file, 0, WINDOW_BYTES).expect("read");
+        assert_eq!((window.len(), window.capacity()), (100, 100));
+    }
+
+    #[test]
     fn reader_skips_overwritten_entries_for_any_record_size() {
         let entry = |index, term, bytes| {
             let payload = vec![(index * 7 + term) as u8; bytes].into();
