@@ -45,7 +45,8 @@ impl WorkloadClient {
                 Request::Command([script, self.write_call()].concat())
             }
             52 => recreate_indexes(),
-            53 => self.start_long_backfill(),
+            // Other workloads fill the cache. A backup of it would not fit once the index is complete.
+            53 if self.mix.kinds.len() == 1 => self.start_long_backfill(),
             _ => Request::Command(self.random_search()),
         }
     }
