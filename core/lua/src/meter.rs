@@ -72,11 +72,12 @@ impl<'h> Meter<'h> {
         if reserved > 0 {
             self.host.borrow_mut().release(reserved);
         }
-        if self.instructions() > self.instructions_max {
+        let is_exhausted = self.instructions() > self.instructions_max;
+        if is_exhausted {
             self.host.borrow_mut().report_exhausted_budget();
         }
         match outcome {
-            Ok(_) if self.instructions() > self.instructions_max => Err(OUT_OF_INSTRUCTIONS),
+            Ok(_) if is_exhausted => Err(OUT_OF_INSTRUCTIONS),
             Ok(result) => Ok(result),
             Err(payload) => match payload.downcast::<StopPayload>() {
                 Ok(stop) => Err(stop.0),

@@ -269,12 +269,8 @@ impl Selector {
 
     /// Estimates the work of matching a key or a prefix against all key patterns.
     pub(super) fn work_to_match(&self, key: &[u8]) -> usize {
-        RULE_WORK
-            + self
-                .keys
-                .iter()
-                .map(|it| RULE_WORK + glob::work(&it.pattern, key.len()))
-                .sum::<usize>()
+        let names = Names::of(core::iter::once(key));
+        RULE_WORK + self.keys.iter().map(|it| names.work(&it.pattern)).sum::<usize>()
     }
 
     /// Returns whether a single pattern that ends with `*` allows all keys with a prefix.

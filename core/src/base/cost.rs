@@ -41,7 +41,9 @@ pub(crate) const SEARCH: usize = ENTRIES_PER_SEARCH * VISIT;
 pub(crate) const FREE_PASSES: usize = 16;
 /// The maximum excess work of one command, about two seconds. Excess work is any work that is not
 /// linear in the size of the arguments and the data they refer to.
-pub(crate) const EXCESS_MAX: u64 = 2 * INSTRUCTIONS_PER_SECOND * BYTES_PER_INSTRUCTION;
+pub(crate) const EXCESS_MAX: u64 = EXCESS_INSTRUCTIONS_MAX * BYTES_PER_INSTRUCTION;
+/// [`EXCESS_MAX`] in instructions.
+pub(crate) const EXCESS_INSTRUCTIONS_MAX: u64 = 2 * INSTRUCTIONS_PER_SECOND;
 /// The work that one entry spends on each kind of due item, such as expired keys, before it leaves
 /// the rest to the next entry. This is about 20 milliseconds.
 pub(crate) const DUE_WORK_MAX: u64 = EXCESS_MAX / 100;

@@ -58,6 +58,11 @@ impl ReplyError {
         Self(Cow::Owned(text))
     }
 
+    /// Returns the reply to an EXEC whose whole transaction was rejected with this error.
+    pub(crate) fn to_exec_abort(&self) -> Self {
+        Self::new([b"EXECABORT Transaction discarded because of: ", self.text()].concat())
+    }
+
     /// Returns the full text, including the error code.
     pub fn text(&self) -> &[u8] {
         &self.0

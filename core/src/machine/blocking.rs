@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use super::{Invocation, Outcome, Sink, StateMachine};
 use crate::acl::{AclCaller, AclContext};
 use crate::base::canary::{Canary, is_injected};
-use crate::base::cost::{BYTES_PER_INSTRUCTION, DUE_WORK_MAX, EXCESS_MAX};
+use crate::base::cost::{DUE_WORK_MAX, EXCESS_INSTRUCTIONS_MAX};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
@@ -39,7 +39,7 @@ const TOO_EXPENSIVE: ReplyError = ReplyError::from_static(
      Block on fewer or shorter keys",
 );
 /// The work after which the remaining waiters are served in a later entry.
-const SERVING_INSTRUCTIONS_MAX: u64 = EXCESS_MAX / BYTES_PER_INSTRUCTION;
+const SERVING_INSTRUCTIONS_MAX: u64 = EXCESS_INSTRUCTIONS_MAX;
 /// How many copies of a key are made to find its waiters.
 const LOOKUP_COPIES: usize = 2;
 

@@ -305,11 +305,7 @@ impl StateMachine {
             RequestBody::Command(call) => may_grow(call).then(|| self.out_of_memory()),
             RequestBody::Transaction(transaction) => {
                 let may_grow = transaction.calls().any(|call| may_grow(&call));
-                may_grow.then(|| {
-                    let error = self.out_of_memory();
-                    let text = b"EXECABORT Transaction discarded because of: ";
-                    ReplyError::new([&text[..], error.text()].concat())
-                })
+                may_grow.then(|| self.out_of_memory().to_exec_abort())
             }
             RequestBody::Unblock { .. } => None,
         }

@@ -52,10 +52,9 @@ pub(super) fn reject_scripts(request: &Request<'_>) -> Option<ReplyError> {
     let is_script = |call: Call<'_>| uses_lua(&call, request.principal);
     match request.body {
         RequestBody::Command(call) => is_script(call).then_some(SCRIPT_NOT_RUN),
-        RequestBody::Transaction(transaction) => transaction.calls().any(is_script).then(|| {
-            let prefix = b"EXECABORT Transaction discarded because of: ";
-            ReplyError::new([prefix, SCRIPT_NOT_RUN.text()].concat())
-        }),
+        RequestBody::Transaction(transaction) => {
+            transaction.calls().any(is_script).then(|| SCRIPT_NOT_RUN.to_exec_abort())
+        }
         RequestBody::Unblock { .. } => None,
     }
 }

@@ -7,7 +7,7 @@ use super::script_calls::UNKNOWN_IN_SCRIPT;
 use super::{Handler, RunningScript, Txn};
 use crate::acl::{AclCaller, AclContext, AclRequest};
 use crate::base::canary::{Canary, is_injected};
-use crate::base::cost::{BYTES_PER_INSTRUCTION, EXCESS_MAX, INSTRUCTIONS_PER_SECOND};
+use crate::base::cost::{EXCESS_INSTRUCTIONS_MAX, INSTRUCTIONS_PER_SECOND};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::aliases::RenamedCommands;
@@ -145,7 +145,7 @@ impl Txn<'_> {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => {
                 // A command's own work limit can end an endless script before the script's limit does.
-                if instructions >= EXCESS_MAX / BYTES_PER_INSTRUCTION {
+                if instructions >= EXCESS_INSTRUCTIONS_MAX {
                     self.report_exhausted_budget();
                 }
                 Err(error)

@@ -30,7 +30,7 @@ impl LogEntry {
 
     /// Returns the entry's Unix time in milliseconds. Raft's own entries have none.
     pub fn wall_ms(&self) -> Option<u64> {
-        stamp_of(&self.payload).filter(|_| self.kind == 0).map(Stamp::wall_ms)
+        stamp_of(self.state_machine_payload()).map(Stamp::wall_ms)
     }
 }
 

@@ -460,6 +460,11 @@ fn nodes_with_different_secrets_form_no_cluster() {
     });
 }
 
+async fn start_sole_member(net: &MemoryNet, secrets: &str) -> RunningNode {
+    let config = with_secret(1, &[1], secrets);
+    RunningNode::start(net, config, MemoryDisk::default()).await.expect("open should succeed")
+}
+
 /// Dials node 1 without the secret and claims to be a member of a cluster that lists it.
 async fn claim_membership(net: &MemoryNet) {
     let mut stream = net.connect("", 1).await.expect("connect should succeed");
@@ -475,10 +480,7 @@ fn unproven_claim_prevents_bootstrap_unless_secret_is_configured() {
     for values in ["", "configured"] {
         run(async {
             let net = MemoryNet::new();
-            let config = with_secret(1, &[1], values);
-            let one = RunningNode::start(&net, config, MemoryDisk::default())
-                .await
-                .expect("open should succeed");
+            let one = start_sole_member(&net, values).await;
             wait_for("the node is listening for an existing cluster", || {
                 one.status.wait_reason().contains("listens")
             })
@@ -498,10 +500,7 @@ fn late_unproven_claim_stops_single_node_unless_secret_is_configured() {
     for values in ["", "configured"] {
         run(async {
             let net = MemoryNet::new();
-            let config = with_secret(1, &[1], values);
-            let one = RunningNode::start(&net, config, MemoryDisk::default())
-                .await
-                .expect("open should succeed");
+            let one = start_sole_member(&net, values).await;
             wait_for("the node bootstraps a cluster", || one.is_leader()).await;
             sleep(Duration::from_secs(700)).await;
             claim_membership(&net).await;

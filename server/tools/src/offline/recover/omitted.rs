@@ -29,7 +29,7 @@ pub(super) fn print(log: &Salvage, to: u64, reached: u64) -> Result<u64, ReplayE
         let entry = entry.map_err(ReplayError::ReadEntry)?;
         print_unreadable(next, entry.index - 1);
         next = entry.index + 1;
-        let decoded = entry::decode_entry(&entry.payload).ok().filter(|_| entry.kind == 0);
+        let decoded = entry::decode_entry(entry.state_machine_payload()).ok();
         numbers.next_entry();
         for op in decoded.into_iter().flat_map(|(_, ops)| ops).flatten() {
             numbers.visit(&op, |number, request| {
