@@ -2,7 +2,8 @@
 
 The asyncio classes are in `steadfast.asyncio`."""
 
+from ._commands import Job
 from ._errors import OutcomeUnknownError, ReplyLostError
-from ._sync import Lock, Pipeline, Redis
+from ._sync import Lock, Pipeline, PubSub, Redis
 
-__all__ = ["Lock", "OutcomeUnknownError", "Pipeline", "Redis", "ReplyLostError"]
+__all__ = ["Job", "Lock", "OutcomeUnknownError", "Pipeline", "PubSub", "Redis", "ReplyLostError"]

@@ -1,4 +1,4 @@
-"""Turns the commands, pipelines and lock calls of redis-py into requests, for both clients."""
+"""Turns the commands, pipelines, jobs and lock calls into requests, for both clients."""
 
 from __future__ import annotations
 
@@ -6,15 +6,19 @@ import itertools
 import math
 import uuid
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import redis
 from redis.client import EMPTY_RESPONSE, NEVER_DECODE
-from redis.commands import READ_COMMANDS
-from redis.exceptions import DataError, RedisError, ResponseError, WatchError
+from redis.commands import READ_COMMANDS, list_or_args
+from redis.exceptions import DataError, LockError, RedisError, ResponseError, WatchError
 
 from ._errors import OutcomeUnknownError, ReplyLostError, is_temporary
-from ._once import Arguments, Channel, QueueError, Request, borrow_session, resolve
+from ._nodes import now
+from ._once import Channel, QueueError, Request, Session, borrow_session
+from ._redis_py import Arguments, resolve, split_name, upper
+from ._settings import setting_name
 
 # The arguments and the parsing options of a command, as in `Pipeline.command_stack`.
 Command = tuple[Arguments, dict[str, Any]]
@@ -24,48 +28,56 @@ _BLOCKING = frozenset("BLMOVE BLMOVEM BLMPOP BLPOP BRPOP BRPOPLPUSH BSETNX BZMPO
 _NOT_REPEATABLE = frozenset("ACL BGREWRITEAOF BGSAVE CLIENT CONFIG DEBUG FAILOVER ONCE QUIT RAFT RESET SAVE SHUTDOWN".split())
 # These would start or end a transaction, or drop the watches, without the channel knowing.
 _TRANSACTION_CONTROL = frozenset("DISCARD EXEC MULTI QUIT RESET WATCH".split())
+_IDEMPOTENT = frozenset("ECHO HSCAN INFO PING SCAN SSCAN TIME TYPE UNWATCH WATCH XREAD ZSCAN".split()).union(READ_COMMANDS)
 _BATCH_COMMANDS_MAX = 100
 # BSETNX requires a TTL, so a lock without a timeout gets one of 100 years.
 _NO_TIMEOUT_SECONDS = 100 * 365 * 86400
 # How long each node gets to release a lock that an interrupted `acquire` may have been granted.
 _RELEASE_SECONDS = 2.0
-
-
-def _text(argument: Any) -> str:
-    return (argument.decode(errors="replace") if isinstance(argument, bytes) else str(argument)).upper()
+# `acquire` renews a grant that may have used more than this share of its TTL.
+_GRANT_AGE_SHARE = 0.1
+# A renewal counts if its reply arrives within this share of the TTL. The rest allows for clock drift.
+_RENEWAL_AGE_SHARE = 0.8
+_RENEWALS_MAX = 10
 
 
 def _name(arguments: Arguments) -> str:
-    return _text(arguments[0]).partition(" ")[0]
+    return upper(arguments[0]).partition(" ")[0]
 
 
 def _may_block(arguments: Arguments) -> bool:
     name = _name(arguments)
-    return name in _BLOCKING or name in ("XREAD", "XREADGROUP") and "BLOCK" in map(_text, arguments)
+    if name == "FENCED" and len(arguments) > 3:
+        return _may_block(arguments[3:])
+    return name in _BLOCKING or name in ("XREAD", "XREADGROUP") and "BLOCK" in map(upper, arguments)
 
 
 def _command_request(client: Any, arguments: Arguments, options: dict[str, Any]) -> Request:
-    # redis-py splits a name such as "SCRIPT LOAD" only if it comes first.
-    command = (*arguments[0].split(), *arguments[1:])
+    command = split_name(arguments)
     return Request(
         command,
         read=lambda connection: client.parse_response(connection, arguments[0], **options),
         may_block=_may_block(command),
         is_repeatable=_name(command) not in _NOT_REPEATABLE,
         is_recorded=_name(command) not in ("WAIT", "WAITAOF", "XREAD"),
+        is_idempotent=_name(command) in _IDEMPOTENT or setting_name(command) is not None,
     )
 
 
 def _transaction_request(queued: Sequence[Arguments]) -> Request:
-    return Request(("EXEC",), read=lambda connection: connection.read_response(), queued=queued)
+    only_reads = all(_name(arguments) in READ_COMMANDS for arguments in queued)
+    return Request(("EXEC",), read=lambda connection: connection.read_response(), queued=queued, is_idempotent=only_reads)
 
 
 async def run_command(channel: Channel, client: Any, arguments: Arguments, options: dict[str, Any]) -> Any:
     """Runs a command, and returns its reply as the redis-py object `client` parses it."""
     if _name(arguments) == "MULTI":
         raise DataError("MULTI was not sent, because its commands could not be retried. Use pipeline()")
+    request = _command_request(client, arguments, options)
     with borrow_session() as session:
-        return await channel.run(_command_request(client, arguments, options), session)
+        reply = await channel.run(request, session)
+    channel.keep_setting(request.command)
+    return reply
 
 
 async def run_immediately(channel: Channel, pipeline: Any, arguments: Arguments, options: dict[str, Any]) -> Any:
@@ -105,13 +117,18 @@ async def _run_transaction(channel: Channel, pipeline: Any, commands: Sequence[C
 async def _send_transaction(channel: Channel, pipeline: Any, commands: Sequence[Command]) -> list[Any]:
     """Returns the unparsed replies of the commands that need to be sent."""
     positions = [position for position, (_, options) in enumerate(commands) if EMPTY_RESPONSE not in options]
-    request = _transaction_request([commands[position][0] for position in positions])
+    queued = [split_name(commands[position][0]) for position in positions]
+    request = _transaction_request(queued)
     try:
         with borrow_session() as session:
             try:
                 replies: list[Any] | None = await channel.run(request, session)
+                if replies is not None and len(replies) < len(queued):
+                    raise ReplyLostError("the transaction has run, but the replies of its node and connection commands were lost")
             except ReplyLostError:
-                if pipeline.watching or not all(_name(arguments) in READ_COMMANDS for arguments, _ in commands):
+                if pipeline.watching or not request.is_idempotent:
+                    for command in queued:
+                        channel.keep_setting(command)
                     raise
                 replies = await channel.run(request, session)
     except QueueError as rejected:
@@ -120,6 +137,9 @@ async def _send_transaction(channel: Channel, pipeline: Any, commands: Sequence[
         raise rejected.error from None
     if replies is None:
         raise WatchError("Watched variable changed.")
+    for command, reply in zip(queued, replies):
+        if not isinstance(reply, Exception):
+            channel.keep_setting(command)
     return replies
 
 
@@ -185,42 +205,84 @@ async def _run_batch(channel: Channel, pipeline: Any, batch: Sequence[Command], 
             replies.append(error)
 
 
+@dataclass
+class Job:
+    """An element that `queue_job` has popped from the list `key`."""
+
+    key: Any
+    value: Any
+    # Set when the block ends. False means that the job had already returned, or that `key` has no rule.
+    acknowledged: bool = False
+
+
+async def take_job(channel: Channel, client: Any, keys: Any, timeout: float, left: bool) -> Job | None:
+    """Pops a job, which stays pending on the connection of `channel`."""
+    popped = await run_command(channel, client, ("BLPOP" if left else "BRPOP", *list_or_args(keys, ()), timeout), {})
+    return Job(*popped) if popped else None
+
+
+async def finish_job(channel: Channel, client: Any, job: Job | None) -> None:
+    """Acknowledges the result of `take_job`, and releases the channel."""
+    if job and not channel.plain_redis:
+        job.acknowledged = bool(await run_command(channel, client, ("QUEUE ACK",), {}))
+    await channel.release()
+
+
 async def acquire(channel: Channel, lock: Any, blocking: bool | None, blocking_timeout: float | None, token: str | bytes | None) -> bool:
     """Implements `acquire` of a redis-py lock with BSETNX, and releases the channel."""
     value = lock.redis.get_encoder().encode(uuid.uuid4().hex if token is None else token)
     timeout = lock.blocking_timeout if blocking_timeout is None else blocking_timeout
-    waits = (lock.blocking if blocking is None else blocking) and (timeout is None or timeout > 0)
-    ttl_ms = math.ceil(1000 * (lock.timeout or _NO_TIMEOUT_SECONDS))
-    command = ("BSETNX", lock.name, value, ttl_ms, max(timeout, 0.001) if waits and timeout not in (None, math.inf) else 0)
-    # BSETNX does not wait inside a transaction.
-    request = _command_request(lock.redis, command, {}) if waits else _transaction_request([command])
+    waits = lock.blocking if blocking is None else blocking
+    deadline = now() + ((math.inf if timeout is None else timeout) if waits else 0)
+    ttl = lock.timeout or _NO_TIMEOUT_SECONDS
+    ttl_ms = math.ceil(1000 * ttl)
     renew = _command_request(lock.redis, ("EVAL", lock.LUA_REACQUIRE_SCRIPT, 1, lock.name, value, ttl_ms), {})
     fencing_token = None
     with borrow_session() as session:
         try:
             try:
-                while True:
-                    reply = await channel.run(request, session)
-                    fencing_token = reply if waits else reply[0]
-                    # A recorded grant may have expired while the client was looking for a node.
-                    if not (isinstance(fencing_token, int) and channel.has_retried) or await channel.run(renew, session):
+                for _ in range(_RENEWALS_MAX):
+                    # The TTL starts at some time after the request is sent. The reply can be any
+                    # amount later, and a lock that already held the caller's token keeps its TTL.
+                    if fencing_token is None:
+                        sent = now()
+                        fencing_token = await _request_grant(channel, session, ("BSETNX", lock.name, value, ttl_ms), deadline - sent)
+                        is_recent = now() - sent < ttl * _GRANT_AGE_SHARE and not channel.has_retried and token is None
+                        if fencing_token is None or is_recent:
+                            break
+                    sent = now()
+                    if not await channel.run(renew, session):
+                        fencing_token = None
+                    elif now() - sent < ttl * _RENEWAL_AGE_SHARE:
                         break
+                else:
+                    message = f"the lock was not acquired, because replies take longer than its timeout of {ttl} s. Raise the timeout"
+                    raise LockError(message)
             finally:
                 await channel.release()
         except QueueError as rejected:
             raise rejected.error from None
         except BaseException as error:
             is_settled = isinstance(error, RedisError) and not isinstance(error, (OutcomeUnknownError, ReplyLostError))
-            if (not is_settled or isinstance(fencing_token, int)) and not isinstance(error, GeneratorExit):
+            if (not is_settled or fencing_token is not None) and not isinstance(error, GeneratorExit):
                 # The lock may have been granted, and nobody would release it. A later request of
                 # the same session also keeps the abandoned one from being granted afterwards.
                 await channel.send_to_any_node(("EVAL", lock.LUA_RELEASE_SCRIPT, 1, lock.name, value), session, _RELEASE_SECONDS)
             raise
-    if isinstance(fencing_token, Exception):
-        raise fencing_token
     if fencing_token is not None:
         lock.local.fencing_token, lock.local.token = fencing_token, value
     return fencing_token is not None
+
+
+async def _request_grant(channel: Channel, session: Session, command: Arguments, seconds: float) -> Any:
+    """Runs BSETNX with a timeout of `seconds`. Returns the fencing token or None."""
+    if seconds > 0:
+        command = (*command, 0 if seconds == math.inf else max(seconds, 0.001))
+        return await channel.run(Request(command, read=lambda connection: connection.read_response(), may_block=True), session)
+    (reply,) = await channel.run(_transaction_request([(*command, 0)]), session)  # BSETNX does not wait inside a transaction
+    if isinstance(reply, Exception):
+        raise reply
+    return reply
 
 
 def fencing_token(lock: Any) -> int | None:

@@ -4,6 +4,9 @@ import re
 
 from redis import exceptions
 
+# The errors that a node or the network can cause.
+FAILURES = (exceptions.ResponseError, exceptions.ConnectionError, exceptions.TimeoutError)
+
 # redis-py removes the code from the message of an error for which it has a class.
 _TEMPORARY_CLASSES = (exceptions.TryAgainError, exceptions.ClusterDownError, exceptions.BusyLoadingError)
 _TEMPORARY_CODES = re.compile(r"(Transaction discarded because of: )?(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY) ")
@@ -39,6 +42,11 @@ def is_unreachable(error: Exception) -> bool:
 def is_node_full(error: Exception) -> bool:
     """Returns whether a node rejected a connection because it has too many clients."""
     return "max number of clients reached" in str(error)
+
+
+def lacks_once(error: Exception) -> bool:
+    """Returns whether the server does not know the command ONCE."""
+    return bool(re.match("unknown command .ONCE", str(error)))
 
 
 def leaves_outcome_unknown(error: Exception) -> bool:

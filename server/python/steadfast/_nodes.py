@@ -1,18 +1,42 @@
-"""The nodes of a cluster, with one redis-py connection pool for each."""
+"""The nodes of a cluster, with one redis-py connection pool for each, and the timing of retries."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import random
+import sys
+import time
+from collections.abc import Iterator, Sequence
 from typing import Any
+from urllib.parse import parse_qsl, urlencode
 
 Address = str | tuple[str, int]
 RETRY_TIMEOUT_SECONDS = 30.0
+BACKOFF_SECONDS_MAX = 0.5
+# A blocked client or an idle subscriber checks its node at this share of retry_timeout.
+CHECK_SHARE = 1 / 6
+_BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+
+
+def now() -> float:
+    """Returns the seconds of a monotonic clock."""
+    # Records and locks expire on the nodes while this machine is suspended, so that time must count too.
+    if sys.platform == "darwin":
+        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
+    return time.clock_gettime(time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic()
+
+
+def backoffs() -> Iterator[float]:
+    """Yields the seconds to wait after each of a series of failures."""
+    limit = 0.002
+    while True:
+        yield random.uniform(0, limit)
+        limit = min(2 * limit, BACKOFF_SECONDS_MAX)
 
 
 class Nodes:
     """The pools that a client may use, and the one from which it takes new connections."""
 
-    def __init__(self, pools: Sequence[Any], retry_timeout: float) -> None:
+    def __init__(self, pools: Sequence[Any], retry_timeout: float, plain_redis: bool) -> None:
         if not 0 < retry_timeout < float("inf"):
             raise ValueError(f"retry_timeout must be a positive number of seconds, not {retry_timeout}")
         if len({int(pool.connection_kwargs.get("db", 0)) for pool in pools}) > 1:
@@ -21,12 +45,35 @@ class Nodes:
             raise ValueError("this client does not support client-side caching; use redis.Redis for cached reads")
         self.pools = tuple(pools)
         self.retry_timeout = retry_timeout
+        self.plain_redis = plain_redis
         self.current = self.pools[0]
 
     def fail_over(self, failed: Any) -> None:
         """Moves on to the next node, unless another request has already left the pool `failed`."""
         if self.current is failed:
             self.current = self.pools[(self.pools.index(failed) + 1) % len(self.pools)]
+
+
+def parse_url(url: str) -> dict[str, Any]:
+    """Returns the arguments of a client for a URL whose hosts are separated by commas."""
+    base, _, query = url.partition("?")
+    scheme, separator, location = base.partition("://")
+    authority, slash, path = location.partition("/")
+    login, at, hosts = authority.rpartition("@")
+    if not separator or "," in hosts and "" in hosts.split(","):
+        raise ValueError("the URL must have the form redis://node1:6379,node2:6379/0")
+    options: dict[str, Any] = {}
+    others = []
+    for name, value in parse_qsl(query):
+        if name == "retry_timeout":
+            options[name] = float(value)
+        elif name != "plain_redis":
+            others.append((name, value))
+        elif value.lower() in _BOOLEANS:
+            options[name] = _BOOLEANS[value.lower()]
+        else:
+            raise ValueError(f"plain_redis in the URL must be true or false, not {value!r}")
+    return {"nodes": [f"{scheme}://{login}{at}{host}{slash}{path}?{urlencode(others)}" for host in hosts.split(",")], **options}
 
 
 def create_pools(client_class: Any, addresses: Sequence[Address], options: dict[str, Any]) -> list[Any]:

@@ -6,11 +6,7 @@ when the connections are synchronous."""
 from __future__ import annotations
 
 import contextlib
-import inspect
 import os
-import random
-import sys
-import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
@@ -20,31 +16,12 @@ from typing import Any
 import redis
 from redis.exceptions import ExecAbortError, ResponseError, WatchError
 
-from . import _errors
-from ._nodes import Nodes
+from . import _errors, _settings
+from ._nodes import BACKOFF_SECONDS_MAX, CHECK_SHARE, Nodes, backoffs, now
+from ._redis_py import Arguments, discard, disconnect, get_connection, resolve, socket_of, upper
 
-Arguments = Sequence[Any]
-
-_FAILURES = (ResponseError, redis.ConnectionError, redis.TimeoutError)
-# Old releases of redis-py require a command name in get_connection, and new ones warn about it.
-_POOL_ARGUMENTS = ("ONCE",) if tuple(redis.VERSION) < (5, 3) else ()
-_BACKOFF_SECONDS_MAX = 0.5
 # After this share of retry_timeout, a request with an unknown outcome is settled, not repeated.
 _REPEAT_SHARE = 0.75
-# A client that waits for a blocking command checks its node at this share of retry_timeout.
-_CHECK_SHARE = 1 / 6
-
-
-async def resolve(result: Any) -> Any:
-    """Returns the result of a call into redis-py, whether that call is synchronous or not."""
-    return await result if inspect.isawaitable(result) else result
-
-
-def _now() -> float:
-    # Records expire on the nodes while this machine is suspended, so that time must count too.
-    if sys.platform == "darwin":
-        return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
-    return time.clock_gettime(time.CLOCK_BOOTTIME) if sys.platform == "linux" else time.monotonic()
 
 
 class Session:
@@ -92,6 +69,8 @@ class Request:
     is_repeatable: bool = True
     # False for a blocking command that changes nothing, which the nodes therefore do not record.
     is_recorded: bool = True
+    # True for a request that can be repeated without ONCE.
+    is_idempotent: bool = False
 
 
 class QueueError(ResponseError):
@@ -105,9 +84,14 @@ class QueueError(ResponseError):
 class Channel(ABC):
     """Runs one request at a time on a pooled connection, which it replaces after a failure."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, settings: _settings.ClientSettings) -> None:
+        self.plain_redis = nodes.plain_redis
         self.retry_timeout = nodes.retry_timeout
         self._nodes = nodes
+        self._client_settings = settings
+        # A copy, so that another thread's SELECT cannot move a retry or the rest of a pipeline.
+        self._copied_settings: _settings.Settings | None = None
+        self._has_changed_settings = False
         self._pool = nodes.current
         self._connection: Any = None
         self._has_watches = False
@@ -132,16 +116,40 @@ class Channel(ABC):
         self._has_watches = is_watching
         self._has_lost_watches &= is_watching
 
-    async def release(self) -> None:
+    def keep_setting(self, command: Arguments) -> None:
+        """If a command that has run changes the state of a connection, repeats it on later ones."""
+        if name := _settings.setting_name(command):
+            self._copied_settings = {**_settings.without(self._own_settings(), name), name: command}
+        elif upper(command[0]) == "RESET":
+            self._copied_settings = {}
+        else:
+            return
+        self._has_changed_settings = True
+        # No client wants the setting RESET, so the next request reconnects with the pool's arguments.
+        _settings.mark_changed(self._connection, name or "RESET")
+
+    def share_settings(self) -> None:
+        """Passes changed settings on to the client. The next request starts with the client's."""
+        if self._has_changed_settings:
+            self._client_settings.current = self._own_settings()
+        self._copied_settings, self._has_changed_settings = None, False
+
+    def _own_settings(self) -> _settings.Settings:
+        if self._copied_settings is None:
+            self._copied_settings = self._client_settings.current
+        return self._copied_settings
+
+    async def release(self, disconnect: bool = False) -> None:
         """Returns the connection to its pool, without watches. The channel can be used again."""
+        self.share_settings()
         try:
             if self._has_watches:
-                with contextlib.suppress(*_FAILURES):
+                with contextlib.suppress(*_errors.FAILURES):
                     await self._send([("UNWATCH",)])
                     await resolve(self._connection.read_response())
                     self._has_watches = False
         finally:
-            await self._release_connection(disconnect=self._has_watches)
+            await self._release_connection(disconnect or self._has_watches)
             self._has_lost_watches = False
 
     async def run(self, request: Request, session: Session) -> Any:
@@ -149,34 +157,46 @@ class Channel(ABC):
 
         Raises OutcomeUnknownError or ReplyLostError as they describe. Any other error is the
         request's own reply, or means that the request was not applied."""
-        prefix = session.next_prefix() if request.is_repeatable else ()
-        self._recorded_since, self.has_retried = _now(), False
+        if socket_of(self._connection) is None:
+            await self._release_connection(disconnect=False)  # redis-py would reconnect without the state
+        setting = _settings.setting_name(request.command)
+        prefix = session.next_prefix() if request.is_repeatable and not setting and not self.plain_redis else ()
+        self._recorded_since, self.has_retried = now(), False
         is_unknown = must_settle = False
         failure: Exception | None = None
-        backoff = 0.002
+        pauses = backoffs()
         while True:
             is_conflict = request.queued is not None and self._has_lost_watches
             if is_conflict and not is_unknown:
                 raise WatchError("the connection broke after WATCH; the transaction was not applied. Start again") from failure
             is_sent = settles = False
             try:
-                await self._connect()
+                await self._connect(setting)
                 if is_unknown and self._share_used() > 1:
                     break
                 settles = is_unknown and (must_settle or is_conflict or self._share_used() > _REPEAT_SHARE)
                 is_sent = True
                 return await self._attempt(request, prefix, settles)
-            except _FAILURES as error:
+            except _errors.FAILURES as error:
                 failure = error
 
-            if is_sent and not request.is_repeatable:
-                raise failure
+            if is_sent and not prefix and not request.is_idempotent:
+                if _errors.is_unreachable(failure):
+                    await self._leave_node()
+                if request.is_repeatable and _errors.leaves_outcome_unknown(failure):
+                    break
+                # A script can write and then return an error that looks temporary.
+                if not request.is_repeatable or isinstance(failure, ResponseError):
+                    raise failure
+            if _errors.lacks_once(failure) and not is_unknown:
+                await self._release_connection(disconnect=True)  # a transaction would stay open
+                raise ResponseError("the server does not know ONCE; the request was not applied. For Redis, pass plain_redis=True")
             if _errors.is_reply_discarded(failure):
                 raise _errors.ReplyLostError(*failure.args)
             if settles and _errors.is_cancelled(failure):
                 prefix, is_unknown, must_settle = session.next_prefix(), False, False
                 continue
-            if is_sent and _errors.leaves_outcome_unknown(failure):
+            if is_sent and prefix and _errors.leaves_outcome_unknown(failure):
                 is_unknown = self.has_retried = True
             elif _errors.is_temporary(failure) or _errors.is_unreachable(failure):
                 # A caller repeats after WatchError, and would do so for ever while a disk is full.
@@ -190,20 +210,22 @@ class Channel(ABC):
                 must_settle = True  # the error may concern only this attempt
                 continue
 
-            await self._release_connection(disconnect=True)
-            self._nodes.fail_over(self._pool)
+            await self._leave_node()
             if self._share_used() > 1:
                 if is_unknown:
                     break
                 raise failure
-            await self._sleep(random.uniform(0, backoff))
-            backoff = min(2 * backoff, _BACKOFF_SECONDS_MAX)
+            await self._sleep(next(pauses))
         raise _errors.OutcomeUnknownError(
             f"the request may or may not have been applied; check before you repeat it. The last error was: {failure}"
         ) from failure
 
+    async def _leave_node(self) -> None:
+        await self._release_connection(disconnect=True)
+        self._nodes.fail_over(self._pool)
+
     def _share_used(self) -> float:
-        return (_now() - self._recorded_since) / self.retry_timeout
+        return (now() - self._recorded_since) / self.retry_timeout
 
     async def _attempt(self, request: Request, prefix: Arguments, settles: bool) -> Any:
         connection, self._prefix, self._is_reply_due = self._connection, prefix, False
@@ -214,7 +236,7 @@ class Channel(ABC):
                 return await self._attempt_transaction(request, packed, len(request.queued))
             await self._send_packed(packed)
             if request.may_block and not settles:
-                return await self._read_blocked(connection, request, self.retry_timeout * _CHECK_SHARE)
+                return await self._read_blocked(connection, request, self.retry_timeout * CHECK_SHARE)
             return await resolve(request.read(connection))
         except ResponseError:
             raise
@@ -244,10 +266,10 @@ class Channel(ABC):
     async def _check_blocked(self, request: Request, timeout: float) -> None:
         """Asks on a second connection whether the request is still blocked, and raises an error if
         the node does not answer or the request's reply is overdue."""
-        started = _now()
-        question = (*self._prefix, "BLOCKED") if request.is_recorded else ("PING",)
+        started = now()
+        question = (*self._prefix, "BLOCKED") if request.is_recorded and self._prefix else ("PING",)
         try:
-            is_blocked = await _ask(self._pool, question, timeout)
+            is_blocked = await _ask(self._pool, self._own_settings(), question, timeout)
         except (ResponseError, redis.ConnectionError) as error:
             if _errors.is_unreachable(error) and not _errors.is_node_full(error):
                 raise
@@ -264,20 +286,27 @@ class Channel(ABC):
         command, pools = (*session.next_prefix(), *command), self._nodes.pools
         start = pools.index(self._nodes.current)
         for pool in (*pools[start:], *pools[:start]):
-            deadline = _now() + timeout
-            while (remaining := deadline - _now()) > 0:
+            deadline = now() + timeout
+            while (remaining := deadline - now()) > 0:
                 try:
-                    await _ask(pool, command, remaining)
+                    await _ask(pool, self._own_settings(), command, remaining)
                     return
-                except _FAILURES as error:
+                except _errors.FAILURES as error:
                     if not _errors.is_temporary(error):
                         break
-                await self._sleep(min(remaining, _BACKOFF_SECONDS_MAX) / 4)
+                await self._sleep(min(remaining, BACKOFF_SECONDS_MAX) / 4)
 
-    async def _connect(self) -> None:
+    async def _connect(self, replaced_setting: str | None) -> None:
+        settings = self._own_settings()
         if self._connection is None:
             self._pool = self._nodes.current
-            self._connection = await resolve(self._pool.get_connection(*_POOL_ARGUMENTS))
+            self._connection = await get_connection(self._pool)
+        try:
+            # A password that is no longer valid must not prevent the AUTH that replaces it.
+            await _settings.apply(self._connection, settings, ignored=replaced_setting)
+        except BaseException:
+            await self._release_connection(disconnect=True)
+            raise
 
     async def _send(self, commands: Sequence[Arguments]) -> None:
         await self._send_packed(self._connection.pack_commands(commands))
@@ -291,25 +320,19 @@ class Channel(ABC):
         self._has_lost_watches |= self._has_watches
         self._has_watches = False
         if connection is not None:
-            try:
-                if disconnect:
-                    await _disconnect(connection)
-            finally:
-                await resolve(self._pool.release(connection))
+            await (discard(self._pool, connection) if disconnect else resolve(self._pool.release(connection)))
 
 
-async def _disconnect(connection: Any) -> None:
-    await resolve(connection.disconnect(True))  # the asyncio connection then does not wait for the node
-
-
-async def _ask(pool: Any, command: Arguments, timeout: float) -> Any:
+async def _ask(pool: Any, settings: _settings.Settings, command: Arguments, timeout: float) -> Any:
     """Runs a command on a new connection to the node of `pool`."""
     options = {**pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
     if "host" in options:
         options["socket_connect_timeout"] = timeout
     connection = pool.connection_class(**options)
     try:
+        await resolve(connection.connect())
+        await _settings.apply(connection, settings)
         await resolve(connection.send_command(*command))
         return await resolve(connection.read_response())
     finally:
-        await _disconnect(connection)
+        await disconnect(connection)

@@ -1,18 +1,22 @@
-"""The client, pipeline and lock for threads."""
+"""The client, pipeline, subscriber and lock for threads."""
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
-from collections.abc import Coroutine, Sequence
-from typing import Any, TypeVar
+from collections.abc import Coroutine, Iterator, Sequence
+from typing import Any, TypeVar, cast
 
 import redis
 import redis.client
 import redis.lock
 
 from . import _commands, _once
-from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools
+from ._methods import CALLBACKS, Methods
+from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url
+from ._settings import ClientSettings
+from ._subscriber import Subscriber, WithoutReconnects
 
 _T = TypeVar("_T")
 
@@ -37,25 +41,28 @@ class _Channel(_once.Channel):
         return request.read(connection)
 
 
-class Redis(redis.Redis):
+class Redis(Methods, redis.Redis):
     """A `redis.Redis` that retries commands, scripts and pipelines, and applies each exactly once.
 
-    It takes the arguments of `redis.Redis`, and two more:
+    It takes the arguments of `redis.Redis`, and three more:
 
     * `nodes`: "host:port" strings, (host, port) tuples or URLs, in place of `host` and `port`. The
       client uses the first node, and moves on to the next whenever its node fails.
     * `retry_timeout`: how many seconds a request is retried. It must be well below the cluster's
-      `once-window`. The time that a blocking command waits on a healthy node does not count."""
+      `once-window`. The time that a blocking command waits on a healthy node does not count.
+    * `plain_redis`: uses only commands that Redis has. A write whose reply is lost is then not
+      repeated, and raises `OutcomeUnknownError`."""
 
     def __init__(
         self,
         *args: Any,
         nodes: Sequence[Address] | None = None,
         retry_timeout: float = RETRY_TIMEOUT_SECONDS,
+        plain_redis: bool = False,
         single_connection_client: bool = False,
         **kwargs: Any,
     ) -> None:
-        self._retry_timeout = retry_timeout
+        self._retry_timeout, self._plain_redis, self._settings = retry_timeout, plain_redis, ClientSettings()
         self._single_channel: _Channel | None = None
         self._single_channel_lock = threading.Lock()
         if nodes is None:
@@ -65,15 +72,16 @@ class Redis(redis.Redis):
         else:
             pools = create_pools(redis.Redis, nodes, kwargs)
             super().__init__(connection_pool=pools[0])
-            self._nodes = Nodes(pools, retry_timeout)
+            self._nodes = Nodes(pools, retry_timeout, plain_redis)
             self.auto_close_connection_pool = True
+        self.response_callbacks.update(CALLBACKS)  # type: ignore[no-untyped-call]
         if single_connection_client:
-            self._single_channel = _Channel(self._nodes)
+            self._single_channel = _Channel(self._nodes, self._settings)
 
     @classmethod
     def from_url(cls, url: str, **kwargs: Any) -> Redis:
-        """Returns a client for one node. For several URLs, pass `nodes` to the constructor."""
-        return cls(nodes=[url], **kwargs)
+        """Returns a client for a URL with one or more nodes, such as `redis://a:6379,b:6379/0`."""
+        return cls(**kwargs | parse_url(url))
 
     @property
     def connection_pool(self) -> redis.ConnectionPool:
@@ -83,14 +91,17 @@ class Redis(redis.Redis):
 
     @connection_pool.setter
     def connection_pool(self, pool: redis.ConnectionPool) -> None:
-        self._nodes = Nodes([pool], self._retry_timeout)
+        self._nodes = Nodes([pool], self._retry_timeout, self._plain_redis)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs a command exactly once and returns its reply."""
         if self._single_channel:
             with self._single_channel_lock:
-                return _run(_commands.run_command(self._single_channel, self, args, options))
-        channel = _Channel(self._nodes)
+                try:
+                    return _run(_commands.run_command(self._single_channel, self, args, options))
+                finally:
+                    self._single_channel.share_settings()
+        channel = _Channel(self._nodes, self._settings)
         try:
             return _run(_commands.run_command(channel, self, args, options))
         finally:
@@ -99,6 +110,25 @@ class Redis(redis.Redis):
     def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
         """Returns a pipeline whose commands are applied exactly once and in order."""
         return Pipeline(self, transaction, shard_hint)
+
+    def pubsub(self, **kwargs: Any) -> PubSub:
+        """Returns a `PubSub` that subscribes again on another node when its node fails."""
+        return PubSub(self, **kwargs)
+
+    @contextlib.contextmanager
+    def queue_job(self, keys: Any, timeout: float = 0, left: bool = False) -> Iterator[_commands.Job | None]:
+        """Pops a job with BRPOP, or BLPOP if `left` is set. Provides None after `timeout` seconds.
+
+        The job has its own connection, so threads can share the client. Under a QUEUE rule, the
+        end of the block acknowledges the job, and an exception returns it to its queue."""
+        channel = _Channel(self._nodes, self._settings)
+        try:
+            job = _run(_commands.take_job(channel, self, keys, timeout, left))
+            yield job
+            _run(_commands.finish_job(channel, self, job))
+        except BaseException:
+            _run(channel.release(disconnect=True))
+            raise
 
     def lock(self, name: str, *args: Any, **kwargs: Any) -> Lock:
         """Returns a fair lock. The arguments are those of `redis.Redis.lock`."""
@@ -109,7 +139,8 @@ class Redis(redis.Redis):
     def client(self) -> Redis:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
-        client._nodes, client._single_channel = self._nodes, _Channel(self._nodes)
+        client._nodes, client._settings.current = self._nodes, self._settings.current
+        client._single_channel = _Channel(client._nodes, client._settings)
         return client
 
     def close(self) -> None:
@@ -123,13 +154,19 @@ class Redis(redis.Redis):
                 pool.close()
 
 
-class Pipeline(redis.client.Pipeline):
+class Pipeline(Methods, redis.client.Pipeline):
     """The pipeline that `Redis.pipeline` returns."""
 
-    def __init__(self, client: Redis, transaction: bool, shard_hint: Any) -> None:
-        self._channel = _Channel(client._nodes)
+    def __init__(self, client: Redis | Pipeline, transaction: bool, shard_hint: Any) -> None:
+        self._nodes: Nodes = client._nodes
+        self._settings: ClientSettings = client._settings
+        self._channel = _Channel(self._nodes, self._settings)
         self._is_transaction = transaction
         super().__init__(client.connection_pool, client.response_callbacks, transaction, shard_hint)
+
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
+        """Returns a new, empty pipeline of the same client."""
+        return Pipeline(self, transaction, shard_hint)
 
     def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs WATCH, or a command between WATCH and MULTI, exactly once."""
@@ -143,6 +180,27 @@ class Pipeline(redis.client.Pipeline):
         """Drops the queued commands and the watches, and returns the connection to its pool."""
         super().reset()
         _run(self._channel.release())
+
+
+class PubSub(WithoutReconnects, redis.client.PubSub):
+    """The subscriber that `Redis.pubsub` returns. It misses the messages during a failover."""
+
+    def __init__(self, client: Redis, **kwargs: Any) -> None:
+        self._subscriber = Subscriber(client._nodes, client._settings, threading.Lock(), time.sleep)
+        super().__init__(client.connection_pool, **kwargs)
+
+    def execute_command(self, *args: Any) -> None:
+        """Sends a command without waiting for its reply."""
+        _run(self._subscriber.send(self, args))
+
+    def parse_response(self, block: bool = True, timeout: float = 0) -> Any:
+        """Returns the next message or reply, and moves to another node if necessary."""
+        return _run(self._subscriber.read(self, super().parse_response, None if block else timeout))
+
+    def reset(self) -> None:
+        """Ends all subscriptions and closes the connection."""
+        self._subscriber.close()
+        super().reset()
 
 
 class Lock(redis.lock.Lock):
@@ -169,5 +227,9 @@ class Lock(redis.lock.Lock):
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Waits in line for the lock, and returns whether it was granted. `sleep` is ignored."""
-        return _run(_commands.acquire(_Channel(self.redis._nodes), self, blocking, blocking_timeout, token))
+        """Waits in line for the lock, and returns whether it was granted. `sleep` is ignored.
+
+        With `plain_redis`, polls like the lock of redis-py, and gets no fencing token."""
+        if self.redis._nodes.plain_redis:
+            return bool(super().acquire(sleep, blocking, blocking_timeout, cast(Any, token)))
+        return _run(_commands.acquire(_Channel(self.redis._nodes, self.redis._settings), self, blocking, blocking_timeout, token))

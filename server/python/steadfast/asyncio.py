@@ -1,9 +1,10 @@
-"""The client, pipeline and lock for asyncio."""
+"""The client, pipeline, subscriber and lock for asyncio."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import contextlib
+from collections.abc import AsyncIterator, Sequence
 from typing import Any, cast
 
 import redis.asyncio
@@ -11,9 +12,12 @@ import redis.asyncio.client
 import redis.asyncio.lock
 
 from . import _commands, _once
-from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools
+from ._methods import CALLBACKS, Methods
+from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url
+from ._settings import ClientSettings
+from ._subscriber import Subscriber, WithoutReconnects
 
-__all__ = ["Lock", "Pipeline", "Redis"]
+__all__ = ["Lock", "Pipeline", "PubSub", "Redis"]
 
 
 class _Channel(_once.Channel):
@@ -34,36 +38,38 @@ class _Channel(_once.Channel):
                 await asyncio.gather(reading, return_exceptions=True)
 
 
-class Redis(redis.asyncio.Redis):
+class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
     """A `redis.asyncio.Redis` that retries requests, and applies each exactly once.
 
-    `nodes` and `retry_timeout` have the same meaning as in `steadfast.Redis`."""
+    `nodes`, `retry_timeout` and `plain_redis` have the same meaning as in `steadfast.Redis`."""
 
     def __init__(
         self,
         *,
         nodes: Sequence[Address] | None = None,
         retry_timeout: float = RETRY_TIMEOUT_SECONDS,
+        plain_redis: bool = False,
         single_connection_client: bool = False,
         **kwargs: Any,
     ) -> None:
-        self._retry_timeout = retry_timeout
+        self._retry_timeout, self._plain_redis, self._settings = retry_timeout, plain_redis, ClientSettings()
         if nodes is None:
             super().__init__(**kwargs)
         else:
             pools = create_pools(redis.asyncio.Redis, nodes, kwargs)
             super().__init__(connection_pool=pools[0])
-            self._nodes = Nodes(pools, retry_timeout)
+            self._nodes = Nodes(pools, retry_timeout, plain_redis)
             self.auto_close_connection_pool = True
-        self._single_channel = _Channel(self._nodes) if single_connection_client else None
+        self.response_callbacks.update(CALLBACKS)
+        self._single_channel = _Channel(self._nodes, self._settings) if single_connection_client else None
         self._single_channel_lock = asyncio.Lock()
 
     @classmethod
     def from_url(
         cls, url: str, single_connection_client: bool = False, auto_close_connection_pool: bool | None = None, **kwargs: Any
     ) -> Redis:
-        """Returns a client for one node. For several URLs, pass `nodes` to the constructor."""
-        client = cls(nodes=[url], single_connection_client=single_connection_client, **kwargs)
+        """Returns a client for a URL with one or more nodes, such as `redis://a:6379,b:6379/0`."""
+        client = cls(single_connection_client=single_connection_client, **kwargs | parse_url(url))
         client.auto_close_connection_pool = auto_close_connection_pool is not False
         return client
 
@@ -75,14 +81,17 @@ class Redis(redis.asyncio.Redis):
 
     @connection_pool.setter
     def connection_pool(self, pool: redis.asyncio.ConnectionPool) -> None:
-        self._nodes = Nodes([pool], self._retry_timeout)
+        self._nodes = Nodes([pool], self._retry_timeout, self._plain_redis)
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs a command exactly once and returns its reply."""
         if self._single_channel:
             async with self._single_channel_lock:
-                return await _commands.run_command(self._single_channel, self, args, options)
-        channel = _Channel(self._nodes)
+                try:
+                    return await _commands.run_command(self._single_channel, self, args, options)
+                finally:
+                    self._single_channel.share_settings()
+        channel = _Channel(self._nodes, self._settings)
         try:
             return await _commands.run_command(channel, self, args, options)
         finally:
@@ -92,6 +101,25 @@ class Redis(redis.asyncio.Redis):
         """Returns a pipeline whose commands are applied exactly once and in order."""
         return Pipeline(self, transaction, shard_hint)
 
+    def pubsub(self, **kwargs: Any) -> PubSub:
+        """Returns a `PubSub` that subscribes again on another node when its node fails."""
+        return PubSub(self, **kwargs)
+
+    @contextlib.asynccontextmanager
+    async def queue_job(self, keys: Any, timeout: float = 0, left: bool = False) -> AsyncIterator[_commands.Job | None]:
+        """Pops a job with BRPOP, or BLPOP if `left` is set. Provides None after `timeout` seconds.
+
+        The job has its own connection, so tasks can share the client. Under a QUEUE rule, the
+        end of the block acknowledges the job, and an exception returns it to its queue."""
+        channel = _Channel(self._nodes, self._settings)
+        try:
+            job = await _commands.take_job(channel, self, keys, timeout, left)
+            yield job
+            await _commands.finish_job(channel, self, job)
+        except BaseException:
+            await channel.release(disconnect=True)
+            raise
+
     def lock(self, name: str | bytes | memoryview, *args: Any, **kwargs: Any) -> Lock:
         """Returns a fair lock. The arguments are those of `redis.asyncio.Redis.lock`."""
         kwargs["lock_class"] = kwargs.get("lock_class") or Lock
@@ -100,7 +128,8 @@ class Redis(redis.asyncio.Redis):
     def client(self) -> Redis:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
-        client._nodes, client._single_channel = self._nodes, _Channel(self._nodes)
+        client._nodes, client._settings.current = self._nodes, self._settings.current
+        client._single_channel = _Channel(client._nodes, client._settings)
         return client
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
@@ -112,12 +141,18 @@ class Redis(redis.asyncio.Redis):
                 await pool.aclose()
 
 
-class Pipeline(redis.asyncio.client.Pipeline):
+class Pipeline(Methods, redis.asyncio.client.Pipeline):  # type: ignore[misc]
     """The pipeline that `Redis.pipeline` returns."""
 
-    def __init__(self, client: Redis, transaction: bool, shard_hint: str | None) -> None:
-        self._channel = _Channel(client._nodes)
+    def __init__(self, client: Redis | Pipeline, transaction: bool, shard_hint: str | None) -> None:
+        self._nodes: Nodes = client._nodes
+        self._settings: ClientSettings = client._settings
+        self._channel = _Channel(self._nodes, self._settings)
         super().__init__(client.connection_pool, client.response_callbacks, transaction, shard_hint)
+
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
+        """Returns a new, empty pipeline of the same client."""
+        return Pipeline(self, transaction, shard_hint)
 
     async def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs WATCH, or a command between WATCH and MULTI, exactly once."""
@@ -131,6 +166,31 @@ class Pipeline(redis.asyncio.client.Pipeline):
         """Drops the queued commands and the watches, and returns the connection to its pool."""
         await super().reset()  # type: ignore[no-untyped-call]
         await self._channel.release()
+
+
+class PubSub(WithoutReconnects, redis.asyncio.client.PubSub):
+    """The subscriber that `Redis.pubsub` returns. It misses the messages during a failover."""
+
+    def __init__(self, client: Redis, **kwargs: Any) -> None:
+        self._subscriber = Subscriber(client._nodes, client._settings, asyncio.Lock(), asyncio.sleep)
+        super().__init__(client.connection_pool, **kwargs)
+
+    async def connect(self) -> None:
+        """Connects to a node, unless that has already been done."""
+        await self._subscriber.connect(self)
+
+    async def execute_command(self, *args: Any) -> None:
+        """Sends a command without waiting for its reply."""
+        await self._subscriber.send(self, args)
+
+    async def parse_response(self, block: bool = True, timeout: float = 0) -> Any:
+        """Returns the next message or reply, and moves to another node if necessary."""
+        return await self._subscriber.read(self, super().parse_response, None if block else timeout)
+
+    async def aclose(self) -> None:
+        """Ends all subscriptions and closes the connection."""
+        self._subscriber.close()
+        await super().aclose()
 
 
 class Lock(redis.asyncio.lock.Lock):
@@ -160,5 +220,9 @@ class Lock(redis.asyncio.lock.Lock):
         *,
         sleep: float | None = None,
     ) -> bool:
-        """Waits in line for the lock, and returns whether it was granted. `sleep` is ignored."""
-        return await _commands.acquire(_Channel(self.redis._nodes), self, blocking, blocking_timeout, token)
+        """Waits in line for the lock, and returns whether it was granted. `sleep` is ignored.
+
+        With `plain_redis`, polls like the lock of redis-py, and gets no fencing token."""
+        if self.redis._nodes.plain_redis:
+            return bool(await super().acquire(blocking=blocking, blocking_timeout=blocking_timeout, token=token))
+        return await _commands.acquire(_Channel(self.redis._nodes, self.redis._settings), self, blocking, blocking_timeout, token)

@@ -36,6 +36,7 @@ ENVIRONMENTS = {
     "test_other_libraries.py": ["latest"],
     "test_production.py": ["latest"],
     "test_python_client.py": ["base", "latest"],
+    "test_python_features.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
     "test_python_package.py": ["latest"],
     "test_search.py": ["base", "latest"],

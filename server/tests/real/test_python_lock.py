@@ -93,7 +93,7 @@ def test_the_methods_of_redis_py_work(client):
         pass
     assert lock.extend(6000) and client.ttl("lock") > 6000
     assert lock.reacquire() and client.ttl("lock") <= 600
-    assert client.execute_command("FENCE", "lock", "mine") == token == lock.fencing_token
+    assert client.fence("lock", "mine") == token == lock.fencing_token
     lock.release()
     assert lock.fencing_token is None
     with other as entered:
@@ -103,10 +103,10 @@ def test_the_methods_of_redis_py_work(client):
 
 
 def test_an_expired_lock_goes_to_the_waiter_and_its_token_is_rejected(client):
-    stalled, waiter = client.lock("lock", timeout=0.05), client.lock("lock")
-    assert stalled.acquire() and waiter.acquire()
+    stalled, waiter = client.lock("lock", timeout=600), client.lock("lock")
+    assert stalled.acquire() and stalled.extend(0.05, replace_ttl=True) and waiter.acquire()
     with pytest.raises(ResponseError, match="FENCED"):
-        client.execute_command("FENCED", "lock", stalled.fencing_token, "SET", "report", "late")
+        client.fenced("lock", stalled.fencing_token, "SET", "report", "late")
     with pytest.raises(LockNotOwnedError):
         stalled.release()
     assert waiter.owned()
@@ -132,6 +132,36 @@ def test_a_grant_that_was_lost_before_the_retry_does_not_count(clients, start_pr
     lock = clients.connect(proxy).lock("lock", timeout=6000, blocking=False)
     proxy.lose_reply(b"BSETNX", then=lambda: plain.set("lock", "the next holder"))
     assert not lock.acquire()
+
+
+@pytest.fixture
+def advance(monkeypatch):
+    """A function that adds seconds to the clock of `acquire`, which otherwise stands still."""
+    steps = []
+    monkeypatch.setattr("steadfast._commands.now", lambda: sum(steps))
+    return steps.append
+
+
+@pytest.mark.parametrize("late", [b"BSETNX", b"EVAL"])
+def test_a_grant_that_expired_before_its_reply_arrived_does_not_count(clients, start_proxy, shared_node, plain, advance, late):
+    proxy = start_proxy(shared_node.port)
+    if late == b"EVAL":
+        proxy.delay_reply(b"BSETNX", then=lambda: advance(300))
+    proxy.delay_reply(late, then=lambda: (advance(600), plain.set("lock", "the next holder")))
+    assert not clients.connect(proxy).lock("lock", timeout=600, blocking_timeout=500).acquire()
+
+
+def test_a_late_grant_gets_its_whole_timeout_and_keeps_its_token(clients, start_proxy, shared_node, plain, advance):
+    proxy = start_proxy(shared_node.port)
+    proxy.delay_reply(b"BSETNX", then=lambda: (advance(5000), plain.expire("lock", 1000)))
+    client = clients.connect(proxy)
+    with client.lock("lock", timeout=6000) as lock:
+        assert plain.ttl("lock") > 1000 and client.fenced("lock", lock.fencing_token, "SET", "report", "text") is True
+
+
+def test_a_timeout_below_the_time_of_a_reply_is_an_error(client):
+    with pytest.raises(LockError, match="Raise the timeout"):
+        client.lock("lock", timeout=1e-9).acquire()
 
 
 def test_a_grant_that_cannot_be_renewed_is_released(clients, start_proxy, shared_node, plain):

@@ -79,7 +79,7 @@ class _Blocking:
 
     def __call__(self, *arguments, **options):
         result = self._on_loop(lambda: self._target(*arguments, **{name: _unwrap(value) for name, value in options.items()}))
-        has_coroutines = callable(result) or type(result).__module__ == steadfast.asyncio.__name__
+        has_coroutines = callable(result) or hasattr(result, "execute_command") or hasattr(result, "__aenter__")
         return _Blocking(result, self._loop) if has_coroutines else result
 
     def __enter__(self):

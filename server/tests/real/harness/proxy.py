@@ -44,6 +44,17 @@ class Proxy:
         """Lets the server run the request, and keeps the connection open without forwarding the reply."""
         self._faults.append((text, lambda request, _, server: bool(_exchange(server, request))))
 
+    def delay_reply(self, text, then):
+        """Lets the server run a request whose reply is one line, calls `then`, and forwards the reply."""
+
+        def forward_later(request, client, server):
+            reply = _exchange(server, request).splitlines(keepends=True)[0]
+            then()
+            client.sendall(reply)
+            return True
+
+        self._faults.append((text, forward_later))
+
     def lose_every_reply(self, text, period):
         """Loses the reply to one in `period` of the requests that contain `text`."""
         self._periodic_loss = (text, itertools.cycle([False] * (period - 1) + [True]))
