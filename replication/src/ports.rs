@@ -40,17 +40,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 /// The network between nodes: TCP, optionally with TLS. With TLS, a `PermissionDenied` error from
 /// any operation, including a read, means that the remote end is not trusted.
 pub trait Net: Send {
-    /// Binds `host:port`.
-    fn bind<'a>(
+    /// Looks up the addresses of a host name or an IP address. This may take any time.
+    fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>>;
-    /// Resolves the host on every call, then connects. Callers apply a timeout.
+    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+    /// Listens on `address`.
+    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>>;
+    /// Connects to an address of `host`. With TLS, the certificate must match `host`. Callers apply
+    /// a timeout.
     fn connect<'a>(
         &'a self,
         host: &'a str,
-        port: u16,
+        address: SocketAddr,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>>;
 }
 

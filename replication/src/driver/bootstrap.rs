@@ -50,11 +50,7 @@ impl Driver {
             }
             tokio::select! {
                 biased; // a shutdown does not wait for peers
-                message = requests.recv() => match message {
-                    Some(DriverRequest::Shutdown) | None => return Ok(false),
-                    Some(DriverRequest::SetSessionTimeout(time)) => self.config.session_time = time,
-                    Some(_) => {}
-                },
+                () = self.wait_for_shutdown(requests) => return Ok(false),
                 event = peer_events.recv() => match event {
                     Some(
                         PeerEvent::State { peer, peer_state }

@@ -16,7 +16,8 @@ use crate::node::io::Input;
 use crate::secret::ClusterSecret;
 use crate::storage::{DamagePolicy, FenceReason, LogRequest, RejoinState};
 
-/// How long to keep dialing a new node before giving up on adding it.
+/// How long to keep dialing a new node before giving up on adding it. The first lookup of its name
+/// does not count.
 const PENDING_MEMBER_TIMEOUT_TICKS: u32 = 200;
 
 /// A node that is being added and has not yet reported its storage id.
@@ -418,7 +419,7 @@ impl RunningDriver {
     /// Advances the pending member's timer, and rejects the request to add it on timeout.
     pub(super) fn tick_pending_member(&mut self) {
         let Some(pending) = &mut self.member_state.pending else { return };
-        pending.ticks_left -= 1;
+        pending.ticks_left -= u32::from(!self.links.is_resolving(pending.member.id));
         if let Some(pending) =
             self.member_state.pending.take_if(|new_member| new_member.ticks_left == 0)
         {

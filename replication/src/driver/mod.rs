@@ -22,6 +22,7 @@ mod divergence;
 mod history;
 mod inbound;
 mod inputs;
+mod listen;
 mod match_index;
 mod members;
 mod open;
@@ -31,6 +32,7 @@ mod wal_queue;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +54,7 @@ use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::{Member, MemberList};
 use crate::node::io::{Input, Output};
 use crate::node::{InitialState, Node, NodeConfig};
-use crate::ports::{Clock, LocalBoxFuture, Net};
+use crate::ports::{Clock, Listener, LocalBoxFuture, Net};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
     CHUNKS_MAX, EntryBatches, LogConfig, LogEvent, LogRequest, NodeMeta, RejoinState,
@@ -217,7 +219,10 @@ impl Driver {
         status: Arc<Status>,
     ) -> Result<(), FatalError> {
         let (events, mut peer_events) = mpsc::channel(PEER_EVENTS_MAX);
-        let mut links = self.start_links(net, clock.clone(), events.clone()).await?;
+        let Continue(listener) = self.listen(&*net, requests, &status).await? else {
+            return self.stop_early(&event_sender).await;
+        };
+        let mut links = self.start_links(net, listener, clock.clone(), events.clone());
         // Do this before handling any peer, so that an old copy of a member is rejected even during
         // log replay.
         links.record_incarnations(self.incarnations.iter().copied());
@@ -227,9 +232,7 @@ impl Driver {
         if is_new
             && !self.bootstrap_cluster(&mut links, &mut peer_events, requests, &status).await?
         {
-            drop(self.log.send(LogRequest::Close).await);
-            drop(event_sender.send(DriverEvent::Stopped).await);
-            return Ok(());
+            return self.stop_early(&event_sender).await;
         }
         if self.meta.incarnation != opened_incarnation {
             // This fails only if the event loop has already stopped.
@@ -327,19 +330,13 @@ impl Driver {
         }
     }
 
-    async fn start_links(
+    fn start_links(
         &self,
         net: Box<dyn Net>,
+        listener: Option<Box<dyn Listener>>,
         clock: Arc<dyn Clock>,
         events: mpsc::Sender<PeerEvent>,
-    ) -> Result<Links, FatalError> {
-        let local = self.config.members.iter().find(|member| member.id == self.meta.node_id);
-        let mut listener = None;
-        if let Some(Member { host, port, .. }) = local.cloned() {
-            let host = self.config.peer_bind.map_or(host, |address| address.to_string());
-            let bound = net.bind(&host, port).await;
-            listener = Some(bound.map_err(|source| FatalError::Listen { host, port, source })?);
-        }
+    ) -> Links {
         let ReplicationConfig { members, joins, secret, .. } = &self.config;
         let random = self.random.fork();
         let admission = Admission::new(members.clone(), *joins, secret, &self.meta.secret, random);
@@ -351,7 +348,7 @@ impl Driver {
         } else {
             members::peers(&self.member_list, &self.config.members, self.meta.node_id)
         });
-        Ok(links)
+        links
     }
 
     /// Saves the node metadata and waits until it is durable.

@@ -30,10 +30,9 @@ use crate::membership::bootstrap::PeerClaim;
 use crate::ports::LISTENER_CONNECTIONS_MAX;
 use crate::secret::{ClusterSecret, VALUES_MAX};
 
-const STEP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for the whole exchange. It prevents an unknown peer from holding a stream open by
-/// sending one byte at a time.
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for the whole exchange. It can be long, because a listener at its connection limit
+/// closes unauthenticated streams sooner.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest message that an unauthenticated peer can send.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 const DIALER: &[u8] = b"steadfast peer authentication: dialer\0";
@@ -253,7 +252,7 @@ async fn send<S: AsyncWrite + Unpin>(
     message: &impl Message,
 ) -> io::Result<Vec<u8>> {
     let bytes = message.encode_to_vec();
-    frame::write(stream, &bytes, STEP_TIMEOUT).await?;
+    frame::write(stream, &bytes, TIMEOUT).await?;
     Ok(bytes)
 }
 
@@ -261,7 +260,7 @@ async fn send<S: AsyncWrite + Unpin>(
 async fn receive<M: Message + Default, S: AsyncRead + Unpin>(
     stream: &mut S,
 ) -> io::Result<(M, Bytes)> {
-    let bytes = frame::read(stream, MESSAGE_BYTES_MAX, STEP_TIMEOUT).await?;
+    let bytes = frame::read(stream, MESSAGE_BYTES_MAX, TIMEOUT).await?;
     let message = M::decode(bytes.clone());
     Ok((message.map_err(|_| invalid("a malformed authentication message"))?, bytes))
 }

@@ -15,7 +15,9 @@ use steadfast_replication::transport::frame::{self, HANDSHAKE_BYTES_MAX};
 use steadfast_replication::transport::{Hello, InitialList};
 use tokio::time::sleep;
 
-use crate::harness::{MemoryNet, NODE_IDS, RunningNode, config, run, start_three, wait_for};
+use crate::harness::{
+    MemoryNet, NODE_IDS, RunningNode, address_of, config, run, start_three, wait_for,
+};
 use crate::members::{add, is_listed};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -117,8 +119,10 @@ fn an_impostor_that_reflects_or_relays_learns_nothing() {
         let metas: Vec<NodeMeta> = nodes.iter().map(stored_meta).collect();
         let disk = nodes.remove(2).stop().await;
         let impostor_net = net.for_node(3);
-        let mut listener =
-            impostor_net.bind("", 3).await.expect("the stopped member's port should be free");
+        let mut listener = impostor_net
+            .bind(address_of(3))
+            .await
+            .expect("the stopped member's port should be free");
         let mut longest = 0;
         for round in 0..24 {
             let (mut stream, _) = listener.accept().await.expect("a member should connect");
@@ -134,8 +138,10 @@ fn an_impostor_that_reflects_or_relays_learns_nothing() {
                 assert!(seen.len() <= 2, "a member continued after receiving its own proof");
             } else {
                 let target: u16 = 1 + round % 2;
-                let mut other =
-                    impostor_net.connect("", target).await.expect("connect should succeed");
+                let mut other = impostor_net
+                    .connect("", address_of(target))
+                    .await
+                    .expect("connect should succeed");
                 let pose = |it: Challenge| match it.to {
                     _ if round % 3 == 1 => it,
                     3 => Challenge { from: 3, to: target.into(), ..it },
@@ -167,17 +173,17 @@ fn a_recorded_handshake_cannot_be_replayed() {
         let net = MemoryNet::new();
         let mut nodes = start_three(&net).await;
         let disk = nodes.remove(2).stop().await;
-        let mut tap = net.bind("", 9).await.expect("bind should succeed");
+        let mut tap = net.bind(address_of(9)).await.expect("bind should succeed");
         let mut through_tap = config(3, &NODE_IDS);
         through_tap.members[0].port = 9;
         let three = RunningNode::start(&net, through_tap, disk).await.expect("open should succeed");
         let (mut stream, _) = tap.accept().await.expect("node 3 should connect");
-        let mut one = net.connect("", 1).await.expect("connect should succeed");
+        let mut one = net.connect("", address_of(1)).await.expect("connect should succeed");
         let recorded = relay(&mut stream, &mut one, |unchanged| unchanged).await;
         assert!(Hello::from_bytes(recorded[4].clone()).is_some_and(|it| it.storage().is_some()));
         drop(three.stop().await);
 
-        let mut again = net.connect("", 1).await.expect("connect should succeed");
+        let mut again = net.connect("", address_of(1)).await.expect("connect should succeed");
         let mut replies = Vec::new();
         for body in recorded.iter().step_by(2) {
             write(&mut again, body).await;
@@ -204,7 +210,7 @@ fn only_a_generated_secret_is_shared_and_only_while_forming() {
             } else {
                 vec![start(&net, 1, "configured", MemoryDisk::default()).await]
             };
-            let mut listener = net.bind("", 3).await.expect("bind should succeed");
+            let mut listener = net.bind(address_of(3)).await.expect("bind should succeed");
             let list = InitialList::new(&config(3, &NODE_IDS).members, true);
             let bootstrap = Some(Bootstrap { list, secret_hash: Vec::new() });
             let respond = |peer: &Challenge| {
@@ -231,7 +237,7 @@ fn dialer_cannot_inject_or_fetch_secret() {
             let bootstrap = Some(Bootstrap { list, secret_hash: secret.hash() });
             let own = Challenge { bootstrap, ..challenge(from, to.into()) };
             let (mut near, mut far) = tokio::io::duplex(1 << 16);
-            let mut stream = net.connect("", to).await.expect("connect should succeed");
+            let mut stream = net.connect("", address_of(to)).await.expect("connect should succeed");
             // Record the frames that the node sends, because `dial` returns only a summary.
             let record = async {
                 let mut frames = Vec::new();
@@ -467,7 +473,7 @@ async fn start_sole_member(net: &MemoryNet, secrets: &str) -> RunningNode {
 
 /// Dials node 1 without the secret and claims to be a member of a cluster that lists it.
 async fn claim_membership(net: &MemoryNet) {
-    let mut stream = net.connect("", 1).await.expect("connect should succeed");
+    let mut stream = net.connect("", address_of(1)).await.expect("connect should succeed");
     let claim = Challenge { in_cluster: true, lists_receiver: true, ..challenge(2, 1) };
     let outcome = auth::dial(&mut stream, &claim, &ClusterSecret::default()).await;
     assert!(matches!(outcome, Ok(AuthOutcome::Unproven { .. })), "{outcome:?}");

@@ -32,6 +32,8 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, Sleep, sleep};
 
+use crate::latency::delayed;
+
 /// Returns the settings for a `Node` without I/O. It ticks every 30 ms, and a snapshot is due after
 /// 3000 bytes of log.
 pub fn node_config(node_id: u64) -> NodeConfig {
@@ -105,6 +107,28 @@ struct NetworkState {
     breaks_after: Option<usize>,
     /// The total number of bytes that dialers have written.
     written: Arc<AtomicUsize>,
+    /// The time that data takes in each direction of a new stream.
+    latency: Duration,
+    name_server: NameServer,
+}
+
+/// How all name lookups are answered.
+#[derive(Debug, Clone)]
+struct NameServer {
+    delay: Duration,
+    /// The last byte of each address. Lookups fail if there is none.
+    hosts: Vec<u8>,
+}
+
+impl Default for NameServer {
+    fn default() -> Self {
+        Self { delay: Duration::ZERO, hosts: vec![1] }
+    }
+}
+
+/// Returns the address of a port. All other IP addresses are silent.
+pub fn address_of(port: u16) -> SocketAddr {
+    ([10, 0, 0, 1], port).into()
 }
 
 /// One node's handle to the in-memory network. Node `n` listens on port `n`.
@@ -126,7 +150,7 @@ impl MemoryNet {
     /// Partitions two nodes from each other. Their open streams fail silently and do not recover
     /// when the partition heals.
     pub fn cut(&self, one: u64, other: u64) {
-        let mut network = self.network.lock().expect("network lock should not be poisoned");
+        let mut network = self.state();
         network.cut.extend([(one, other), (other, one)]);
         for (from, to, dead) in &network.streams {
             if (*from, *to) == (one, other) || (*from, *to) == (other, one) {
@@ -135,33 +159,42 @@ impl MemoryNet {
         }
     }
 
+    fn state(&self) -> std::sync::MutexGuard<'_, NetworkState> {
+        self.network.lock().expect("network lock should not be poisoned")
+    }
+
+    /// Makes lookups take `delay` and return 10.0.0.x for each x in `hosts`, or fail if it is empty.
+    pub fn set_lookups(&self, delay: Duration, hosts: &[u8]) {
+        self.state().name_server = NameServer { delay, hosts: hosts.to_vec() };
+    }
+
+    /// Delays the data in each direction of new streams.
+    pub fn set_latency(&self, latency: Duration) {
+        self.state().latency = latency;
+    }
+
     pub fn heal(&self) {
-        self.network.lock().expect("network lock should not be poisoned").cut.clear();
+        self.state().cut.clear();
     }
 
     /// Sets how many written but unread bytes a new stream can buffer.
     pub fn set_buffer(&self, bytes: usize) {
-        self.network.lock().expect("network lock should not be poisoned").buffer = Some(bytes);
+        self.state().buffer = Some(bytes);
     }
 
     /// Makes new streams break after the dialer has written `bytes` bytes.
     pub fn break_after(&self, bytes: Option<usize>) {
-        self.network.lock().expect("network lock should not be poisoned").breaks_after = bytes;
+        self.state().breaks_after = bytes;
     }
 
     /// Returns the total number of bytes that dialers have written.
     pub fn written(&self) -> usize {
-        self.network
-            .lock()
-            .expect("network lock should not be poisoned")
-            .written
-            .load(Ordering::Relaxed)
+        self.state().written.load(Ordering::Relaxed)
     }
 
     /// Limits the bandwidth of each new stream.
     pub fn set_rate(&self, bytes_per_second: usize) {
-        self.network.lock().expect("network lock should not be poisoned").rate =
-            Some(bytes_per_second);
+        self.state().rate = Some(bytes_per_second);
     }
 }
 
@@ -247,14 +280,28 @@ impl Listener for MemoryListener {
 }
 
 impl Net for MemoryNet {
-    fn bind<'a>(
+    fn resolve<'a>(
         &'a self,
         _host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
+            let NameServer { delay, hosts } = self.state().name_server.clone();
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            if hosts.is_empty() {
+                return Err(io::Error::other("the name server is down"));
+            }
+            Ok(hosts.into_iter().map(|host| ([10, 0, 0, host], port).into()).collect())
+        })
+    }
+
+    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let port = address.port();
             let (sender, listener) = mpsc::unbounded_channel();
-            let mut network = self.network.lock().expect("network lock should not be poisoned");
+            let mut network = self.state();
             if network.listeners.get(&port).is_some_and(|old| !old.is_closed()) {
                 return Err(io::ErrorKind::AddrInUse.into());
             }
@@ -266,18 +313,20 @@ impl Net for MemoryNet {
     fn connect<'a>(
         &'a self,
         _host: &'a str,
-        port: u16,
+        address: SocketAddr,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            let port = address.port();
             let to = u64::from(port);
             let stream = {
-                let mut network = self.network.lock().expect("network lock should not be poisoned");
-                if network.cut.contains(&(self.node_id, to)) {
+                let mut network = self.state();
+                if network.cut.contains(&(self.node_id, to)) || address != address_of(port) {
                     None
                 } else {
                     let listener =
                         network.listeners.get(&port).ok_or(io::ErrorKind::ConnectionRefused)?;
                     let (near, far) = duplex(network.buffer.unwrap_or(STREAM_BUFFER_BYTES));
+                    let far = delayed(far, network.latency);
                     let dead = Arc::new(AtomicBool::new(false));
                     let end = |inner, remaining_bytes, written| MemoryStream {
                         inner,

@@ -10,6 +10,7 @@ mod empty_disks;
 mod formation;
 mod harness;
 mod instant_cluster;
+mod latency;
 mod members;
 mod recovery;
 mod rejoin;

@@ -1,6 +1,7 @@
 //! Tests of the links between nodes: unknown peers, garbage, silent streams and slow networks.
 
 mod log;
+mod slow;
 mod snapshots;
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::authentication::challenge;
-use crate::harness::{MemoryNet, TestClock, run, secret};
+use crate::harness::{MemoryNet, TestClock, address_of, run, secret};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -80,7 +81,7 @@ async fn links_with_clock(
     peer: u64,
 ) -> (Links, mpsc::Receiver<PeerEvent>) {
     let net = net.for_node(local);
-    let listener = net.bind("", local as u16).await.expect("bind should succeed");
+    let listener = net.bind(address_of(local as u16)).await.expect("bind should succeed");
     let (sender, events) = mpsc::channel(1024);
     let peers = vec![member(peer)];
     let (members, random) = (vec![member(local), member(peer)], SecureRng::new(None, local, 1));
@@ -106,7 +107,8 @@ async fn linked(net: &MemoryNet) -> [(Links, mpsc::Receiver<PeerEvent>); 2] {
 
 /// Opens a stream to node 1 and authenticates it.
 async fn authenticated(net: &MemoryNet) -> Box<dyn Stream> {
-    let mut stream = net.for_node(2).connect("", 1).await.expect("connect should succeed");
+    let mut stream =
+        net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed");
     let outcome = auth::dial(&mut stream, &challenge(2, 1), &secret()).await;
     assert_eq!(outcome.expect("the node should respond"), AuthOutcome::Proven);
     stream
@@ -277,7 +279,7 @@ fn garbage_closes_only_its_stream() {
         ];
         for (case, bytes) in cases.into_iter().enumerate() {
             let unauthenticated =
-                net.for_node(2).connect("", 1).await.expect("connect should succeed");
+                net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed");
             for mut stream in [unauthenticated, authenticated(&net).await] {
                 // the stream may be closed before all bytes are read
                 let _ = timeout(TIMEOUT, stream.write_all(&bytes)).await;
@@ -306,12 +308,13 @@ fn silent_stream_is_closed() {
     run(async {
         let net = MemoryNet::new();
         let (_links, _events) = links(&net, 1, 2).await;
-        let mut silent = net.for_node(2).connect("", 1).await.expect("connect should succeed");
+        let mut silent =
+            net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed");
         let (mut greeted, _) =
             handshake(&net, &identity(2).hello(1, StreamPurpose::Messages)).await;
-        for stream in [&mut silent, &mut greeted] {
+        for (stream, limit) in [(&mut greeted, TIMEOUT), (&mut silent, auth::TIMEOUT)] {
             let end =
-                timeout(TIMEOUT, stream.read(&mut [0; 1])).await.expect("stream should be closed");
+                timeout(limit, stream.read(&mut [0; 1])).await.expect("stream should be closed");
             assert_eq!(end.expect("read should reach EOF"), 0);
         }
     });
@@ -327,8 +330,9 @@ fn idle_connections_do_not_lock_out_members() {
             handshake(&net, &identity(2).hello(1, StreamPurpose::Messages)).await;
         let mut idle_streams = Vec::new();
         for _ in 0..1000 {
-            idle_streams
-                .push(net.for_node(2).connect("", 1).await.expect("connect should succeed"));
+            idle_streams.push(
+                net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed"),
+            );
         }
         authenticated(&net).await;
         frame::write(&mut earlier, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
@@ -508,7 +512,8 @@ fn slow_handshake_times_out() {
     run(async {
         let net = MemoryNet::new();
         let (_links, _events) = links(&net, 1, 2).await;
-        let mut stream = net.for_node(2).connect("", 1).await.expect("connect should succeed");
+        let mut stream =
+            net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed");
         let mut bytes = Vec::new();
         frame::encode(&mut bytes, &identity(2).hello(1, StreamPurpose::Messages).to_bytes());
         let started = Instant::now();
@@ -518,7 +523,10 @@ fn slow_handshake_times_out() {
             }
             sleep(Duration::from_millis(500)).await;
         }
-        assert!(started.elapsed() < TIMEOUT, "the stream should be closed");
+        assert!(
+            started.elapsed() < auth::TIMEOUT + Duration::from_secs(1),
+            "the stream should be closed"
+        );
     });
 }
 

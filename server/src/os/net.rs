@@ -1,7 +1,9 @@
 //! TCP networking with tokio.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -11,10 +13,12 @@ use super::limits::has_reserved_descriptor;
 use crate::config::TCP_KEEPALIVE;
 
 /// Length of the accept queue for peers and for HTTP.
-const BACKLOG: u32 = 1024;
+pub(super) const BACKLOG: u32 = 1024;
 /// The number of unanswered probes after which a connection is closed. As in Redis, the probe
 /// interval is one third of the keepalive idle time.
 const KEEPALIVE_PROBES: u32 = 3;
+/// How long the event loop waits for a name lookup when `CONFIG SET` opens a listener.
+const LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Listens for peers or for HTTP requests. Only the accept queue of clients is configurable.
 pub(crate) async fn listen_tcp(host: &str, port: u16) -> io::Result<TcpListener> {
@@ -47,50 +51,58 @@ pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Soc
 }
 
 /// Connects from the address `source`. If it is `None`, the OS chooses the source address.
-pub(super) async fn connect(
-    host: &str,
-    port: u16,
-    source: Option<IpAddr>,
-) -> io::Result<TcpStream> {
-    let Some(source) = source else {
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
-        return Ok(stream);
-    };
-    let mut last_error =
-        io::Error::other("the host has no address in the family of --bind-source-addr");
-    let addresses = lookup_host((host, port)).await?;
-    for address in addresses.filter(|address| address.is_ipv4() == source.is_ipv4()) {
-        let socket = if source.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.bind((source, 0).into())?;
-        match socket.connect(address).await {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
-            Err(error) => last_error = error,
+pub(super) async fn connect(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if let Some(source) = source {
+        if source.is_ipv4() != address.is_ipv4() {
+            return Err(io::Error::other("the address is not in the family of --bind-source-addr"));
         }
+        socket.bind((source, 0).into())?;
     }
-    Err(last_error)
+    let stream = socket.connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// Listens on the first address of `host` that can be bound. IPv6 sockets are IPv6-only, so an IPv4
 /// socket can use the same port.
 pub(super) async fn bind(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
-    listen_at_first(lookup_host((host, port)).await?, backlog)
+    remember(host, lookup_host((host, 0)).await?);
+    listen_at_first(host, port, backlog)
 }
 
-/// Like `bind`, but blocks while it resolves a host name.
+/// Like `bind`, but blocks for at most [`LOOKUP_WAIT`]. If the lookup of a host name fails or takes
+/// longer, uses the result of an earlier one.
 pub(super) fn bind_now(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
-    listen_at_first((host, port).to_socket_addrs()?, backlog)
+    if let Ok(ip) = host.parse() {
+        return listen(SocketAddr::new(ip, port), backlog);
+    }
+    let (name, (sender, receiver)) = (host.to_owned(), mpsc::channel());
+    std::thread::Builder::new().spawn(move || {
+        drop(sender.send((&*name, 0).to_socket_addrs().map(|found| remember(&name, found))));
+    })?;
+    let too_slow = |_| Err(io::Error::other("its host name is still being resolved; try again"));
+    match receiver.recv_timeout(LOOKUP_WAIT).unwrap_or_else(too_slow) {
+        Err(error) if !resolved_hosts().contains_key(host) => Err(error),
+        _ => listen_at_first(host, port, backlog),
+    }
 }
 
-fn listen_at_first(
-    addresses: impl Iterator<Item = SocketAddr>,
-    backlog: u32,
-) -> io::Result<TcpListener> {
+/// Returns the last known addresses of the hosts on which this process was asked to listen.
+fn resolved_hosts() -> MutexGuard<'static, BTreeMap<String, Vec<SocketAddr>>> {
+    static HOSTS: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
+    HOSTS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn remember(host: &str, addresses: impl Iterator<Item = SocketAddr>) {
+    resolved_hosts().insert(host.to_owned(), addresses.collect());
+}
+
+fn listen_at_first(host: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
     let mut last_error = io::Error::other("the host name resolves to no address");
-    for address in addresses {
+    let addresses = resolved_hosts().get(host).cloned().unwrap_or_default();
+    for mut address in addresses {
+        address.set_port(port);
         match listen(address, backlog) {
             Ok(listener) => return Ok(listener),
             Err(error) => last_error = error,
@@ -110,7 +122,7 @@ pub fn check_no_listener(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
+pub(super) fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     if cfg!(target_os = "macos") && address.ip().is_loopback() {
         check_no_listener(address)?;
     }
@@ -134,8 +146,8 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("the runtime starts").block_on(async {
             let listener = listen_tcp("127.0.0.1", 0).await.expect("loopback has a free port");
-            let port = listener.local_addr().expect("the listener is bound").port();
-            let client = connect("127.0.0.1", port, None).await.expect("the listener is open");
+            let address = listener.local_addr().expect("the listener is bound");
+            let client = connect(address, None).await.expect("the listener is open");
             let (accepted, _) = accept(&listener).await.expect("a client has connected");
             assert_eq!(sockopt::socket_keepalive(&accepted), Ok(true));
             assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(TCP_KEEPALIVE));

@@ -11,8 +11,6 @@ const PAGE: &str = include_str!("../../../docs/known-problems.md");
 pub enum Situation {
     /// A disk completes no sync.
     HungDisk,
-    /// Name lookups are slow or fail.
-    SlowLookups,
     /// Syncs take about a second.
     SlowSyncs,
     /// The links between the node and its peers are cut or impaired.
@@ -31,7 +29,6 @@ impl Situation {
         match self {
             Self::HungDisk => "hung-disk",
             Self::CutOffNode => "cut-off-node",
-            Self::SlowLookups => "slow-lookups",
             Self::SlowSyncs => "slow-syncs",
             Self::ClosedConnections => "closed-connections",
             Self::StoppedNodes => "stopped-nodes",

@@ -113,7 +113,7 @@ pub const ALL: &[Scenario] = &[
         plan: |seed| Degradation::CutOffNode.plan(seed),
     },
     Scenario {
-        name: Situation::SlowLookups.scenario(),
+        name: "slow-lookups",
         description: "nodes reconnect while name lookups are slow or fail",
         plan: production::lookups,
     },

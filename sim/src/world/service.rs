@@ -150,10 +150,6 @@ impl World<'_> {
             self.active_faults.iter().filter(|it| it.node == index || self.is_needed(it.node));
         let situations = relevant.filter_map(|active| match &active.effect {
             FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
-            FaultEffect::FailingLookups(_) => Some(Situation::SlowLookups),
-            FaultEffect::SlowLookups(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {
-                Some(Situation::SlowLookups)
-            }
             FaultEffect::SlowDisk(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {
                 Some(Situation::SlowSyncs)
             }

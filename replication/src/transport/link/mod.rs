@@ -1,11 +1,13 @@
 //! Peer links. There is one task for each dialled peer and one for each accepted stream.
 
 mod admission;
+mod dialer;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +16,14 @@ use bytes::Bytes;
 use prost::Message as _;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadHalf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, ReadHalf};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use admission::Admission;
 
+use dialer::{ATTEMPT_INTERVAL, Authenticated, Dialer};
 use snapshot::{OutgoingSnapshots, RetryState, SnapshotReceiver};
 
 use super::frame::{
@@ -43,10 +46,6 @@ use crate::wire::{PeerFrame, RaftMessage};
 /// frame.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for a whole handshake message. It prevents a peer from holding a stream open by
-/// sending one byte at a time.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between pings. A link is closed after `IDLE_TIMEOUT` without incoming data.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -165,6 +164,7 @@ struct LinkContext {
 /// The outgoing link to one peer. Dropping it stops its task.
 struct PeerLink {
     queue: PeerQueue,
+    dialer: Rc<Dialer>,
     dial_task: JoinHandle<()>,
 }
 
@@ -220,7 +220,9 @@ impl Links {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
                 let (queue, outgoing) = PeerQueue::new(peer.clone(), Arc::clone(&shared.clock));
-                PeerLink { queue, dial_task: spawn_local(dial(Rc::clone(shared), peer, outgoing)) }
+                let dialer = Rc::new(Dialer::new(Rc::clone(shared), peer));
+                let dial_task = spawn_local(dial(Rc::clone(shared), Rc::clone(&dialer), outgoing));
+                PeerLink { queue, dialer, dial_task }
             });
         }
     }
@@ -315,10 +317,12 @@ async fn receive(
     mut stream: Box<dyn Stream>,
     keep_open: KeepOpen,
 ) -> io::Result<()> {
+    let accepted_at = Instant::now();
     shared.authenticate_dialer(&mut stream).await?;
+    let mut wait_max = response_timeout(accepted_at.elapsed());
     keep_open.set(true);
     let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
-    let hello = Hello::from_bytes(read_handshake(&mut stream).await?);
+    let hello = Hello::from_bytes(read_handshake(&mut stream, wait_max).await?);
     let hello = hello.ok_or_else(|| invalid("malformed hello"))?;
     let peer = hello.from;
     let result = shared.validate_hello(&hello);
@@ -332,7 +336,7 @@ async fn receive(
     if formed && hello.purpose == 1 {
         welcome.partial_snapshot = shared.incoming_snapshot.borrow().partial();
     }
-    frame::write(&mut stream, &welcome.to_bytes(), CONNECT_TIMEOUT).await?;
+    frame::write(&mut stream, &welcome.to_bytes(), wait_max).await?;
     let Ok(peer_state) = result else {
         if shared.identity.borrow().is_claimed_by_other_cluster(&hello) {
             shared.emit(PeerEvent::State { peer, peer_state: PeerStatus::OtherCluster }).await?;
@@ -353,7 +357,8 @@ async fn receive(
     let mut last_pong = Instant::now();
     let mut reader = FrameDecoder::default();
     loop {
-        let body = reader.step(&mut stream, FRAME_BYTES_MAX, IDLE_TIMEOUT).await?;
+        let body = reader.step(&mut stream, FRAME_BYTES_MAX, wait_max).await?;
+        wait_max = IDLE_TIMEOUT;
         if shared.newest_streams.borrow().get(&peer) != Some(&number) {
             coverage::reached(Mark::StreamReplaced);
             return Err(invalid("replaced by a newer stream from the same peer"));
@@ -382,22 +387,41 @@ async fn receive(
     }
 }
 
-/// Reads a hello or a welcome.
-async fn read_handshake<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Bytes> {
-    with_timeout(HANDSHAKE_TIMEOUT, frame::read(stream, HANDSHAKE_BYTES_MAX, CONNECT_TIMEOUT)).await
+/// Returns how long to wait for a response on a stream whose authentication took the given time.
+/// Only the handshake and the first ping and pong need this. Later ones arrive at a steady rate,
+/// whatever the latency is.
+fn response_timeout(authentication: Duration) -> Duration {
+    IDLE_TIMEOUT + authentication
+}
+
+/// Reads a hello or a welcome. The timeout covers the whole message, so that a peer cannot hold a
+/// stream open by sending one byte at a time.
+async fn read_handshake<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    wait_max: Duration,
+) -> io::Result<Bytes> {
+    with_timeout(wait_max, frame::read(stream, HANDSHAKE_BYTES_MAX, wait_max)).await
 }
 
 /// Maintains the link to one peer until the driver stops.
-async fn dial(shared: Rc<LinkContext>, peer: Member, mut outgoing: PeerQueueReceiver) {
+async fn dial(shared: Rc<LinkContext>, dialer: Rc<Dialer>, mut outgoing: PeerQueueReceiver) {
+    let peer = dialer.peer();
     let mut backoff = RECONNECT_MIN;
     loop {
-        match connect(&shared, &peer, StreamPurpose::Messages).await {
-            Ok(EstablishedStream { stream, formed: true, .. }) => {
+        let mut connecting = pin!(connect(&shared, &dialer, StreamPurpose::Messages));
+        let connected = loop {
+            match timeout(ATTEMPT_INTERVAL, &mut connecting).await {
+                Ok(connected) => break connected,
+                Err(_elapsed) => discard_stale(&mut outgoing),
+            }
+        };
+        match connected {
+            Ok(EstablishedStream { stream, formed: true, wait_max, .. }) => {
                 backoff = RECONNECT_MIN;
                 if shared.emit(PeerEvent::Up { peer: peer.id }).await.is_err() {
                     return;
                 }
-                let error = send_loop(stream, &mut outgoing).await;
+                let error = send_loop(stream, &mut outgoing, wait_max).await;
                 tracing::debug!("link to node {} closed: {error}", peer.id);
                 if shared.emit(PeerEvent::Down { peer: peer.id }).await.is_err() {
                     return;
@@ -412,12 +436,16 @@ async fn dial(shared: Rc<LinkContext>, peer: Member, mut outgoing: PeerQueueRece
                 }
             }
         }
-        // queued frames are stale; Raft and the outbox resend them
-        while outgoing.try_next().is_some() {}
+        discard_stale(&mut outgoing);
         // retry after either the backoff or a notification
         let _ = timeout(backoff, shared.redial(peer.id).notified()).await;
         backoff = (backoff * 2).min(RECONNECT_MAX);
     }
+}
+
+/// Drops the frames that were queued while a link was down. Raft and the outbox resend them.
+fn discard_stale(outgoing: &mut PeerQueueReceiver) {
+    while outgoing.try_next().is_some() {}
 }
 
 /// A dialled stream that has completed the handshake.
@@ -425,6 +453,8 @@ struct EstablishedStream<S> {
     stream: S,
     /// Whether both sides belong to one cluster.
     formed: bool,
+    /// The timeout for the first response.
+    wait_max: Duration,
     /// The peer's progress in an interrupted snapshot transfer.
     partial_snapshot: Option<PartialSnapshot>,
 }
@@ -432,16 +462,15 @@ struct EstablishedStream<S> {
 /// Connects to a peer, authenticates it and performs the handshake.
 async fn connect(
     shared: &LinkContext,
-    peer: &Member,
+    dialer: &Dialer,
     purpose: StreamPurpose,
 ) -> io::Result<EstablishedStream<Box<dyn Stream>>> {
-    let mut stream =
-        with_timeout(CONNECT_TIMEOUT, shared.net.connect(&peer.host, peer.port)).await?;
-    shared.authenticate_listener(&mut stream, peer).await?;
+    let Authenticated { mut stream, took } = dialer.open().await?;
+    let (peer, wait_max) = (dialer.peer(), response_timeout(took));
     let hello = shared.identity.borrow().hello(peer.id, purpose);
     let hello = Hello { initial_list: shared.initial_list(), ..hello };
-    frame::write(&mut stream, &hello.to_bytes(), CONNECT_TIMEOUT).await?;
-    let welcome = Welcome::from_bytes(read_handshake(&mut stream).await?);
+    frame::write(&mut stream, &hello.to_bytes(), wait_max).await?;
+    let welcome = Welcome::from_bytes(read_handshake(&mut stream, wait_max).await?);
     let welcome = welcome.ok_or_else(|| invalid("malformed welcome"))?;
     let excluded = welcome.excluded(shared.identity.borrow().record.as_ref());
     let remote = welcome.hello.ok_or_else(|| invalid("the welcome has no identity"))?;
@@ -478,17 +507,19 @@ async fn connect(
         shared.emit(PeerEvent::EmptyDisk { peer: peer.id, storage_id }).await?;
     }
     shared.report_hello(&remote, peer_state, true).await?;
-    Ok(EstablishedStream { stream, formed, partial_snapshot: welcome.partial_snapshot })
+    Ok(EstablishedStream { stream, formed, wait_max, partial_snapshot: welcome.partial_snapshot })
 }
 
 /// Sends frames until the link fails, and returns the error.
 async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
     stream: S,
     outgoing: &mut PeerQueueReceiver,
+    first_pong_timeout: Duration,
 ) -> io::Error {
     let (reader, mut writer) = tokio::io::split(stream);
     outgoing.echo_us.set(0);
-    let mut pong_reader = spawn_local(read_pongs(reader, Rc::clone(&outgoing.echo_us)));
+    let mut pong_reader =
+        spawn_local(read_pongs(reader, Rc::clone(&outgoing.echo_us), first_pong_timeout));
     let mut ticker = interval(PING_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut out = Vec::new();
@@ -511,7 +542,8 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
         }
         let written = tokio::select! {
             biased; // prefer a completed write
-            written = frame::write_encoded(&mut writer, &out, IDLE_TIMEOUT) => written,
+            // There is no timeout, because a full send buffer takes long to drain on a slow link.
+            written = async { writer.write_all(&out).await?; writer.flush().await } => written,
             // A successful write only means that the kernel accepted the bytes. Only pongs prove
             // that the peer is alive.
             _ = &mut pong_reader => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -525,9 +557,14 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
 }
 
 /// Reads pongs and records their clock readings. Returns when the peer disconnects or times out.
-async fn read_pongs<S: AsyncRead + AsyncWrite>(mut reader: ReadHalf<S>, echo_us: Rc<Cell<u64>>) {
+async fn read_pongs<S: AsyncRead + AsyncWrite>(
+    mut reader: ReadHalf<S>,
+    echo_us: Rc<Cell<u64>>,
+    mut wait_max: Duration,
+) {
     let mut incoming = FrameDecoder::default();
-    while let Ok(pong) = incoming.step(&mut reader, FRAME_BYTES_MAX, IDLE_TIMEOUT).await {
+    while let Ok(pong) = incoming.step(&mut reader, FRAME_BYTES_MAX, wait_max).await {
+        wait_max = IDLE_TIMEOUT;
         if let Some(reading) = pong.and_then(|pong| pong[..].try_into().ok()) {
             echo_us.set(u64::from_le_bytes(reading));
         }
@@ -645,8 +682,12 @@ impl LinkContext {
 
     /// Logs a rejected link once.
     fn log_rejection(&self, peer: u64, text: &str) {
-        let line = format!("no link with node {peer}: {text}");
-        if self.warnings.borrow_mut().admit(&line) {
+        self.warn_once(&format!("no link with node {peer}: {text}"));
+    }
+
+    /// Logs a warning about a member, unless it was logged recently.
+    fn warn_once(&self, line: &str) {
+        if self.warnings.borrow_mut().admit(line) {
             tracing::warn!("{line}");
         }
     }

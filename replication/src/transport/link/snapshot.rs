@@ -25,8 +25,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::{LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
-use crate::membership::{Member, MemberList, Membership};
+use super::{Dialer, LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
+use crate::membership::{MemberList, Membership};
 use crate::ports::Stream;
 use crate::storage::{CHUNKS_MAX, IncomingChunk, IncomingSnapshot, ReceiveOutcome, SnapshotStream};
 use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameDecoder, invalid};
@@ -219,12 +219,12 @@ impl Links {
     /// silently, because its report would be mistaken for the result of this transfer.
     pub fn send_snapshot(&self, message: RaftMessage, snapshot: SnapshotStream) -> bool {
         let Some(peer) = self.peers.get(&message.to) else { return false };
-        let (shared, peer) = (Rc::clone(&self.shared), peer.queue.peer.clone());
+        let (shared, dialer) = (Rc::clone(&self.shared), Rc::clone(&peer.dialer));
         let mut transfers = self.transfers.borrow_mut();
         while transfers.tasks.try_join_next().is_some() {}
-        let to = peer.id;
+        let to = message.to;
         let task = transfers.tasks.spawn_local(async move {
-            let sent = transfer(&shared, &peer, message, snapshot).await;
+            let sent = transfer(&shared, &dialer, message, snapshot).await;
             let arrived = sent.is_ok();
             match sent {
                 Ok(()) => shared.record_success(to),
@@ -395,11 +395,11 @@ impl Keepalive {
 
 async fn transfer(
     shared: &LinkContext,
-    peer: &Member,
+    dialer: &Dialer,
     message: RaftMessage,
     SnapshotStream { meta, start_offset, mut chunks, rejected }: SnapshotStream,
 ) -> io::Result<()> {
-    let established = connect(shared, peer, StreamPurpose::Snapshot).await?;
+    let established = connect(shared, dialer, StreamPurpose::Snapshot).await?;
     if !established.formed {
         return Err(invalid("the peer is not ready to receive it"));
     }
@@ -409,7 +409,7 @@ async fn transfer(
     };
     let partial = established.partial_snapshot.filter(is_resumable);
     let received_bytes = partial.map_or(0, |partial| partial.received_bytes);
-    shared.record_progress(peer.id, received_bytes);
+    shared.record_progress(message.to, received_bytes);
     // if the reader has stopped, no chunks arrive and the transfer fails below
     let _ = start_offset.send(received_bytes);
     let metadata = Some(SnapshotMetadata::from_meta(&meta));

@@ -18,8 +18,8 @@ use crate::three_nodes::Cluster;
 fn exchange(acceptor: &PeerNet, connector: &PeerNet) -> (io::Result<u64>, io::Result<u64>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("the runtime starts").block_on(async {
-        let port = free_port();
-        let mut listener = acceptor.bind("127.0.0.1", port).await.expect("the port is reserved");
+        let address = ([127, 0, 0, 1], free_port()).into();
+        let mut listener = acceptor.bind(address).await.expect("the port is reserved");
         let server = async {
             let (mut stream, _) = listener.accept().await?;
             let read = stream.read_u64().await?;
@@ -28,7 +28,7 @@ fn exchange(acceptor: &PeerNet, connector: &PeerNet) -> (io::Result<u64>, io::Re
             Ok(read)
         };
         let client = async {
-            let mut stream = connector.connect("127.0.0.1", port).await?;
+            let mut stream = connector.connect("127.0.0.1", address).await?;
             stream.write_u64(41).await?;
             stream.flush().await?;
             stream.read_u64().await

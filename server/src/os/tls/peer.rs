@@ -2,13 +2,13 @@
 //! CA, and the listener's certificate must also match the dialled host.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, CertificateError, ClientConnection, ServerConnection};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
@@ -16,8 +16,8 @@ use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
 use super::certificates::Credentials;
 use crate::os::{listener_connections_max, net};
 
-/// The TLS send buffer limit. It is small because the link's timeout applies to flushing the whole
-/// buffer.
+/// The TLS send buffer limit. It is small because a snapshot transfer's timeout applies to flushing
+/// the whole buffer.
 const SESSION_BYTES_MAX: usize = 16 << 10;
 
 /// The network implementation for peer connections.
@@ -73,13 +73,17 @@ fn classify_error(error: io::Error) -> io::Error {
 }
 
 impl Net for PeerNet {
-    fn bind<'a>(
+    fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
+    }
+
+    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let listener = net::listen_tcp(host, port).await?;
+            let listener = net::listen(address, net::BACKLOG)?;
             Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
         })
     }
@@ -87,10 +91,10 @@ impl Net for PeerNet {
     fn connect<'a>(
         &'a self,
         host: &'a str,
-        port: u16,
+        address: SocketAddr,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            let stream = net::connect(host, port, self.source).await?;
+            let stream = net::connect(address, self.source).await?;
             let Some((_, connector)) = self.tls() else {
                 return Ok(Box::new(stream) as _);
             };

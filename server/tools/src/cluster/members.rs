@@ -17,6 +17,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time to wait for a new node to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A timeout ends a wait only after this many polls. With a slow name server, a single poll can take
+/// as long as the timeout.
+const POLLS_MIN: u32 = 10;
 
 /// Adds a node as a learner. Unless `is_learner` is set, waits until it becomes a voter.
 pub(super) fn add(
@@ -99,11 +102,10 @@ fn change_membership(
     done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
-    let started = Instant::now();
     // The leader that accepted the request, and its ticket if the change is still in progress.
     let mut pending: Option<(u64, Option<i64>)> = None;
     let mut last_error = None;
-    while started.elapsed() < CHANGE_TIMEOUT {
+    for () in polls(CHANGE_TIMEOUT) {
         match discovery::leader(args) {
             Ok(mut leader) => match pending {
                 Some((id, ticket)) if id == leader.id => {
@@ -128,7 +130,6 @@ fn change_membership(
             },
             Err(error) => last_error = Some(error),
         }
-        sleep(POLL_INTERVAL);
     }
     let not_started = last_error.filter(|_| pending.is_none());
     Err(not_started.map_or(on_timeout, |error| ClusterError::NotStarted(error.into())))
@@ -146,6 +147,13 @@ fn request_change(leader: &mut Leader, command: &[&str]) -> Result<Option<i64>, 
     }
 }
 
+/// Yields once for each poll, and sleeps between two polls.
+fn polls(timeout: Duration) -> impl Iterator<Item = ()> {
+    let started = Instant::now();
+    let later = (1..).take_while(move |count| *count < POLLS_MIN || started.elapsed() < timeout);
+    std::iter::once(()).chain(later.map(|_| sleep(POLL_INTERVAL)))
+}
+
 /// Polls the current leader until its report satisfies `done`.
 fn wait_until(
     args: &ClusterArgs,
@@ -153,14 +161,12 @@ fn wait_until(
     done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
-    let started = Instant::now();
-    while started.elapsed() < timeout {
+    for () in polls(timeout) {
         // Retry on errors: the leader may change, and the seed may be the node that is being
         // removed.
         if discovery::leader(args).is_ok_and(|leader| done(&leader.report)) {
             return Ok(());
         }
-        sleep(POLL_INTERVAL);
     }
     Err(on_timeout)
 }

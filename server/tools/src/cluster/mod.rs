@@ -23,6 +23,8 @@ use error::ClusterError;
 
 /// The time allowed for a leadership transfer, which spans several election timeouts.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time allowed once the leader has stepped down. An election needs several syncs.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs `steadfast cluster` and returns its exit code.
@@ -81,8 +83,10 @@ fn transfer_leadership(args: &ClusterArgs, to: Option<u64>) -> Result<String, Cl
     if let Frame::Error(text) = leader.call(&command)? {
         return Err(ClusterError::Rejected(String::from_utf8_lossy(&text).into_owned()));
     }
-    while started.elapsed() < TRANSFER_TIMEOUT {
+    let mut timeout = TRANSFER_TIMEOUT;
+    while started.elapsed() < timeout {
         let report = leader.refresh()?;
+        timeout = if report.leader == 0 { ELECTION_TIMEOUT } else { TRANSFER_TIMEOUT };
         if report.leader != 0 && report.leader != leader.id {
             let (id, term, ms) = (report.leader, report.term, started.elapsed().as_millis());
             if to.is_none_or(|to| to == id) {

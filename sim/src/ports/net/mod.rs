@@ -124,13 +124,24 @@ impl Listeners for TurmoilNet {
 }
 
 impl Net for TurmoilNet {
-    fn bind<'a>(
+    fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Listener>>> {
+    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
-            let listener = Listeners::bind(self, host, port).await?;
+            // As in a container, a node finds its own name without a name server.
+            if host != format!("n{}", self.environment.node) {
+                self.environment.conditions.look_up_name().await?;
+            }
+            let ip = self.while_alive(async { turmoil::lookup(host) }).await;
+            Ok(vec![SocketAddr::new(ip, port)])
+        })
+    }
+
+    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let listener = Listeners::bind(self, "", address.port()).await?;
             Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
         })
     }
@@ -138,12 +149,11 @@ impl Net for TurmoilNet {
     fn connect<'a>(
         &'a self,
         host: &'a str,
-        port: u16,
+        address: SocketAddr,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            self.environment.conditions.look_up_name().await?;
-            let stream = self.while_alive(TcpStream::connect((host, port))).await?;
-            let is_peer = port == PEER_PORT;
+            let stream = self.while_alive(TcpStream::connect(address)).await?;
+            let is_peer = address.port() == PEER_PORT;
             let NodeEnvironment { node, tap, .. } = &self.environment;
             let monitor = is_peer.then(|| {
                 StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())

@@ -86,7 +86,8 @@ fn frames_survive_stream_faults() {
         });
         let second = NodeEnvironment { gate: Gate::default(), ..environment };
         sim.client("n2", async move {
-            let mut stream = net(&second, 2).connect("n1", PEER_PORT).await?;
+            let mut stream =
+                net(&second, 2).connect("n1", (turmoil::lookup("n1"), PEER_PORT).into()).await?;
             let hello = Challenge { from: 2, to: 1, ..Challenge::default() }.to_bytes();
             for body in [hello, vec![7; 5000], Vec::new()] {
                 frame::write(&mut stream, &body, TIMEOUT).await?;
@@ -111,7 +112,8 @@ fn peer_sees_kill_and_reset_but_not_power_cut() {
         let result = Rc::new(RefCell::new(String::new()));
         let (result_slot, second) = (Rc::clone(&result), NodeEnvironment::default());
         sim.client("n2", async move {
-            let mut stream = net(&second, 2).connect("n1", PEER_PORT).await?;
+            let mut stream =
+                net(&second, 2).connect("n1", (turmoil::lookup("n1"), PEER_PORT).into()).await?;
             let mut bytes = Vec::new();
             frame::encode(&mut bytes, &[7; 100]);
             stream.write_all(&bytes).await?;

@@ -1,0 +1,158 @@
+//! Opens authenticated streams to one peer, however slow the name server or the network is.
+//!
+//! Name lookups run in the background and are never cancelled. While they are slow or fail, the
+//! addresses from the last successful lookup are used.
+//!
+//! No single timeout suits a connection attempt. A short one fails forever on a slow network, and a
+//! long one delays recovery after a partition. One attempt therefore gets a long timeout, and short
+//! attempts run beside it.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{LinkContext, Links};
+use crate::membership::Member;
+use crate::ports::Stream;
+use crate::transport::auth;
+use crate::transport::frame::with_timeout;
+
+/// The timeout of a short attempt, and the interval between two of them.
+pub(super) const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an attempt waits for a new lookup if earlier addresses are known.
+const LOOKUP_WAIT: Duration = Duration::from_millis(50);
+
+/// A stream whose remote end has proven that it knows the cluster secret.
+pub(super) struct Authenticated {
+    pub(super) stream: Box<dyn Stream>,
+    /// The time that connecting and authenticating took.
+    pub(super) took: Duration,
+}
+
+/// The result of a peer's name lookups.
+#[derive(Default)]
+struct Addresses {
+    /// The addresses from the last successful lookup. The one that last worked comes first.
+    known: RefCell<Vec<SocketAddr>>,
+    lookup_ended: Notify,
+    /// Whether any lookup has succeeded or failed.
+    has_result: Cell<bool>,
+}
+
+impl Addresses {
+    fn replace(&self, found: Vec<SocketAddr>) {
+        if let Some(first) = self.known.replace(found).first() {
+            self.prefer(*first);
+        }
+    }
+
+    fn prefer(&self, address: SocketAddr) {
+        self.known.borrow_mut().sort_by_key(|other| *other != address);
+    }
+}
+
+/// Connects to one peer, and remembers its addresses.
+pub(super) struct Dialer {
+    shared: Rc<LinkContext>,
+    peer: Member,
+    addresses: Rc<Addresses>,
+    /// Holds at most one task, because a real lookup occupies a thread until it ends.
+    lookup: RefCell<JoinSet<()>>,
+}
+
+impl Links {
+    /// Whether the first lookup of a dialled peer's name is still running.
+    pub(crate) fn is_resolving(&self, peer: u64) -> bool {
+        self.peers.get(&peer).is_some_and(|link| !link.dialer.addresses.has_result.get())
+    }
+}
+
+impl Dialer {
+    pub(super) fn new(shared: Rc<LinkContext>, peer: Member) -> Self {
+        Self { shared, peer, addresses: Rc::default(), lookup: RefCell::default() }
+    }
+
+    pub(super) const fn peer(&self) -> &Member {
+        &self.peer
+    }
+
+    /// Returns the stream of the first attempt that succeeds. Fails when the long attempt fails.
+    pub(super) async fn open(&self) -> io::Result<Authenticated> {
+        let short_attempts = async {
+            let (mut number, mut started) = (0, Instant::now());
+            loop {
+                sleep_until(started + ATTEMPT_INTERVAL).await;
+                (number, started) = (number + 1, Instant::now());
+                if let Ok(opened) = with_timeout(ATTEMPT_INTERVAL, self.attempt(number)).await {
+                    return opened;
+                }
+            }
+        };
+        tokio::select! {
+            biased; // either stream will do
+            opened = with_timeout(auth::TIMEOUT, self.attempt(0)) => opened,
+            opened = short_attempts => Ok(opened),
+        }
+    }
+
+    /// Authenticates the first address that accepts a connection. Each `number` starts with another
+    /// address, so that a silent address does not hide the rest.
+    async fn attempt(&self, number: usize) -> io::Result<Authenticated> {
+        let addresses = self.look_up().await;
+        let mut last_error = io::Error::other("the host name has no known address");
+        for address in addresses.iter().cycle().skip(number).take(addresses.len()) {
+            let started = Instant::now();
+            match self.shared.net.connect(&self.peer.host, *address).await {
+                Ok(mut stream) => {
+                    self.shared.authenticate_listener(&mut stream, &self.peer).await?;
+                    self.addresses.prefer(*address);
+                    return Ok(Authenticated { stream, took: started.elapsed() });
+                }
+                // An untrusted certificate says more than another address's refusal.
+                Err(_) if last_error.kind() == io::ErrorKind::PermissionDenied => {}
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Starts a lookup unless one is running, and returns the addresses to try.
+    async fn look_up(&self) -> Vec<SocketAddr> {
+        let ended = self.addresses.lookup_ended.notified();
+        let is_new = self.begin_lookup();
+        if self.addresses.known.borrow().is_empty() {
+            ended.await;
+        } else if is_new {
+            let _ = timeout(LOOKUP_WAIT, ended).await; // a later attempt uses a late result
+        }
+        self.addresses.known.borrow().clone()
+    }
+
+    /// Returns false if a lookup is already running.
+    fn begin_lookup(&self) -> bool {
+        let mut lookup = self.lookup.borrow_mut();
+        if lookup.try_join_next().is_none() && !lookup.is_empty() {
+            return false;
+        }
+        let (shared, addresses) = (Rc::clone(&self.shared), Rc::clone(&self.addresses));
+        let Member { id, host, port } = self.peer.clone();
+        lookup.spawn_local(async move {
+            match shared.net.resolve(&host, port).await {
+                Ok(found) => addresses.replace(found),
+                Err(error) => shared.warn_once(&format!(
+                    "cannot resolve {host}, the host of node {id}: {error}. Retrying, and using \
+                     its last known address, if any"
+                )),
+            }
+            addresses.has_result.set(true);
+            addresses.lookup_ended.notify_waiters();
+        });
+        true
+    }
+}
