@@ -4,13 +4,14 @@
 All servers run on one core, and the load runs on another. Suites:
 
     single        SET on one connection to one node, compared with Valkey; both sync their log every second
+    publish       PUBLISH on one connection to one node, compared with Valkey; both sync their log before each reply
     cluster       SET on three nodes, compared with one node that syncs before each reply; GET on a follower, compared with the leader
     large         pipelined SET with ten million keys, compared with a hundred thousand, over whole snapshot cycles
     pipelined     INCR and LPUSH from redis-benchmark, compared with Redis; both sync their log every second
     steps         system calls and context switches per request, for each thread (needs perf; runs only if named)
     instructions  user-space instructions per request on one node, in total and for each step (needs Valgrind and strace; runs only if named)
 
-The first four suites print results in the format of compare.py. The counts of the last two do not depend on other load."""
+The first five suites print results in the format of compare.py. The counts of the last two do not depend on other load."""
 
 import collections
 import os
@@ -60,6 +61,12 @@ def single(options, processes):
     results = alternate(options.rounds, pair, lambda server: send(options, server, SET, [server]))
     report(options, "SET, Steadfast to Valkey", results, "cpu")
     report(options, "SET, Steadfast to Valkey", results, "rate")
+
+
+def publish(options, processes):
+    pair = compare.start_pair(options, processes, "always", options.valkey)
+    results = alternate(options.rounds, pair, lambda server: send(options, server, "PUBLISH channel __data__", [server]))
+    report(options, "PUBLISH, Steadfast to Valkey", results, "rate")
 
 
 def cluster(options, processes):
@@ -172,7 +179,7 @@ def instructions(options, processes):
             print(f"  {number // options.requests:6} {function[:130]}")
 
 
-DEFAULT_SUITES = {"single": single, "cluster": cluster, "large": large, "pipelined": pipelined}
+DEFAULT_SUITES = {"single": single, "publish": publish, "cluster": cluster, "large": large, "pipelined": pipelined}
 SUITES = DEFAULT_SUITES | {"steps": steps, "instructions": instructions}
 
 

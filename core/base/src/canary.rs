@@ -410,6 +410,8 @@ pub enum Canary {
     MessageSkipped,
     /// Messages of some entries are delivered twice.
     MessageTwice,
+    /// On a single node, PUBLISH does not wait for the earlier commands of its connection.
+    PublishOvertakes,
     /// If several keys expire in one entry, only the first triggers a notification.
     ExpiryEventsDropped,
     /// PUBLISH does not count pattern subscribers.

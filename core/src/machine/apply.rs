@@ -153,6 +153,7 @@ impl StateMachine {
                 let handled = Some(handled).filter(|_| is_local);
                 self.report_outcome((proposal.sequence, position), request, handled, sink);
                 self.serve_and_deliver(rng, sandbox, sink);
+                sink.request_finished(self);
             }
         }
         sink.set_current_request(None);

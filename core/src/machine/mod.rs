@@ -21,6 +21,7 @@ mod maintenance;
 mod min_replicas;
 mod no_op;
 mod once;
+mod publish;
 mod recovery;
 mod reports;
 mod request;
@@ -86,6 +87,8 @@ pub trait Sink {
     /// Called after a local client's command has run, but before the reply to that command or its
     /// transaction is reported.
     fn command_executed(&mut self, _command: &ExecutedCommand<'_>) {}
+    /// Called after the reply to a request and its messages have been reported.
+    fn request_finished(&mut self, _state: &StateMachine) {}
     /// Signals that the next reply belongs to a transaction.
     fn transaction_finished(&mut self) {}
     /// Called when a local client's request is rolled back with the given error, before the reply

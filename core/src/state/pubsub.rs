@@ -86,14 +86,23 @@ impl Delivery {
     /// Returns the push message to send to the clients.
     pub(crate) fn message(&self) -> Reply<'_> {
         let PublishedMessage { is_shard, channel, payload } = &*self.published;
-        let message_type = if *is_shard { &b"smessage"[..] } else { b"message" };
-        let body = [Reply::bulk(channel), Reply::bulk(payload)];
-        let header = match &self.pattern {
-            Some(pattern) => vec![Reply::bulk(b"pmessage"), Reply::bulk(pattern)],
-            None => vec![Reply::bulk(message_type)],
-        };
-        Reply::Push(header.into_iter().chain(body).collect())
+        push_message(*is_shard, self.pattern.as_ref(), channel, payload)
     }
+}
+
+/// Builds the push message for the subscribers of a channel, or of a `pattern` that matches it.
+pub(crate) fn push_message<'a>(
+    is_shard: bool,
+    pattern: Option<&'a Arc<[u8]>>,
+    channel: &'a [u8],
+    payload: &'a [u8],
+) -> Reply<'a> {
+    let message_type = if is_shard { &b"smessage"[..] } else { b"message" };
+    let (channel, payload) = (Reply::bulk(channel), Reply::bulk(payload));
+    Reply::Push(match pattern {
+        Some(pattern) => vec![Reply::bulk(b"pmessage"), Reply::bulk(pattern), channel, payload],
+        None => vec![Reply::bulk(message_type), channel, payload],
+    })
 }
 
 /// How many subscriptions a client has.
@@ -333,17 +342,10 @@ impl State {
         self.pending.messages.published_bytes = 0;
         for message in core::mem::take(&mut self.pending.messages.published) {
             let message = Arc::new(message);
-            let kind =
-                if message.is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
             for node in nodes {
-                if let Some(all) = self.subscriptions.names[kind as usize].get(&*message.channel) {
-                    into.extend(delivery(*node, all, &message, None));
-                }
-                if message.is_shard {
-                    continue;
-                }
-                for (pattern, all) in self.subscriptions.matching(&message.channel) {
-                    into.extend(delivery(*node, all, &message, Some(pattern)));
+                for (pattern, all) in self.subscriptions.routes(message.is_shard, &message.channel)
+                {
+                    into.extend(delivery(*node, all, &message, pattern));
                 }
             }
         }
@@ -448,6 +450,18 @@ impl Subscriptions {
             SubscriptionChange::Removed(kind, name, client) => self.add(kind, &name, client),
         };
         assert!(inverse.is_some(), "subscription changes are undone in reverse order");
+    }
+
+    /// Returns the subscribers of `channel` itself, and then each matching pattern with its subscribers.
+    pub(crate) fn routes<'a>(
+        &'a self,
+        is_shard: bool,
+        channel: &'a [u8],
+    ) -> impl Iterator<Item = (Option<&'a Arc<[u8]>>, &'a BTreeSet<Subscriber>)> {
+        let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
+        let named = self.names[kind as usize].get(channel).map(|all| (None, all));
+        let matched = (!is_shard).then(|| self.matching(channel)).into_iter().flatten();
+        named.into_iter().chain(matched.map(|(pattern, all)| (Some(pattern), all)))
     }
 
     fn matching<'a>(

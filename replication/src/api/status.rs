@@ -325,6 +325,11 @@ impl Status {
         lock(&self.members).0.clone()
     }
 
+    /// Whether this node is the leader of a cluster that has no other voter and no learner.
+    pub fn is_only_member(&self) -> bool {
+        self.sole_voter() && lock(&self.members).0.len() == 1
+    }
+
     /// Whether node `id` has been removed from the cluster.
     pub fn is_former_member(&self, id: u64) -> bool {
         lock(&self.members).1.contains(&id)

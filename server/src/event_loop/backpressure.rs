@@ -39,17 +39,22 @@ impl EventLoop {
     /// Parks the connection if its next command must wait for space in the queue. Returns whether
     /// it was parked.
     #[inline]
-    pub(super) fn park_if_full(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
+    pub(super) fn park_if_full(
+        &mut self,
+        client: &Rc<Client>,
+        argv: &[&[u8]],
+        is_once: bool,
+    ) -> bool {
         (self.replica.queue_free_bytes() == 0 || self.backpressure.has_parked())
-            && self.park(client, argv)
+            && self.park(client, argv, is_once)
     }
 
     #[cold]
-    fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]]) -> bool {
+    fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]], is_once: bool) -> bool {
         if client.has_quota(self.replica.proposals().waiting_bytes())
             || self.front.lifecycle.is_closing()
             || self.replica.is_stalled(&self.front.env)
-            || !self.is_logged(client, argv)
+            || !self.is_logged(client, argv, is_once)
         {
             return false;
         }
@@ -60,7 +65,7 @@ impl EventLoop {
     }
 
     /// Whether a command may add a request to the queue.
-    fn is_logged(&self, client: &Client, argv: &[&[u8]]) -> bool {
+    fn is_logged(&self, client: &Client, argv: &[&[u8]], is_once: bool) -> bool {
         let session = client.session.borrow();
         let logs_reads =
             self.machine().notifies_misses() && session.consistency == Consistency::Linearizable;
@@ -69,7 +74,8 @@ impl EventLoop {
             Ok(ResolvedCommand::Core(spec)) => {
                 let is_read = spec.handler.reader(argv).is_some()
                     || self.machine().is_read_only_script(spec, argv);
-                session.multi.is_none() && (logs_reads || !is_read)
+                let is_local = !is_once && self.replica.is_local_publish(spec.flags, argv);
+                session.multi.is_none() && !is_local && (logs_reads || !is_read)
             }
             Ok(ResolvedCommand::Local(spec)) => {
                 matches!(

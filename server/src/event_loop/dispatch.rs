@@ -132,6 +132,10 @@ impl EventLoop {
             Ok(ResolvedCommand::Core(spec)) if in_subscriber_mode && spec.name == "PING" => {
                 send_reply(client, &call, &subscriber_pong(argv));
             }
+            Ok(ResolvedCommand::Core(spec)) if self.is_local_publish(&call, spec.flags, argv) => {
+                let copy = || waiting_read(client, &call, argv, ReadPurpose::Publish);
+                self.replica.publish(&mut self.front, client, call.protocol, spec, argv, copy);
+            }
             Ok(ResolvedCommand::Core(spec)) => self.route(client, &call, spec, argv),
             Ok(ResolvedCommand::Local(spec)) => {
                 self.run_local(client, &call, spec, argv);
@@ -205,6 +209,12 @@ impl EventLoop {
     ) -> bool {
         self.machine().is_read_only_script(spec, argv)
             && !self.is_recorded(call, ResolvedCommand::Core(spec), argv)
+    }
+
+    /// Returns whether a command publishes a message that needs no log entry.
+    #[inline]
+    fn is_local_publish(&self, call: &CallState<'_>, flags: Flags, argv: &[&[u8]]) -> bool {
+        self.replica.is_local_publish(flags, argv) && !call.in_multi && call.once.is_none()
     }
 
     /// Sends the error for a command that was not admitted.
@@ -282,7 +292,9 @@ impl EventLoop {
                     return Err(ReplyError::NO_REPLICAS);
                 }
                 self.replica.admit_write(&self.front.env, spec.flags).or_else(|error| {
-                    if !call.in_multi && self.is_script_read(call, spec, argv) {
+                    if !call.in_multi && self.is_script_read(call, spec, argv)
+                        || self.is_local_publish(call, flags, argv)
+                    {
                         Ok(())
                     } else {
                         Err(error)
@@ -392,6 +404,7 @@ impl EventLoop {
                 if spec.flags.is_subscription() {
                     client.begin_subscribing();
                 }
+                self.replica.order_publishes_after(client, ticket, spec.flags, argv);
                 if may_wait {
                     client.block_state.propose(ticket);
                     // later commands must not overtake this one

@@ -94,7 +94,7 @@ impl EventLoop {
             Default::default()
         };
         let mut replacements = replacements.iter();
-        let (mut db, mut subscribes) = (call.db, false);
+        let (mut db, mut flags) = (call.db, Flags::empty());
         let databases = self.machine().settings().databases();
         let mut refused = plan.refused().into_iter();
         let calls = multi.calls.commands().filter(|_| refused.next() != Some(true));
@@ -106,7 +106,7 @@ impl EventLoop {
                 Some((db as u16, replacement.iter().map(Vec::as_slice).collect()))
             }
             found => {
-                subscribes |= found.is_ok_and(|found| found.flags().is_subscription());
+                flags |= found.map_or(Flags::empty(), ResolvedCommand::flags);
                 Some((db as u16, argv))
             }
         });
@@ -117,7 +117,7 @@ impl EventLoop {
         }
         let exec = has_local.then(|| Box::new(plan));
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
-        self.replica.propose(&mut self.front, client, slot, |batch, latest| {
+        let ticket = self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             let once = call.once.filter(|_| !is_injected(Canary::OnceIgnoredByExec));
             entry::push_once(batch, once, |batch| {
                 entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
@@ -127,7 +127,8 @@ impl EventLoop {
             // later commands must see the effects of the node-local commands
             client.replies.borrow_mut().stall();
         }
-        if subscribes {
+        self.replica.order_publishes_after(client, ticket, flags, &[]);
+        if flags.is_subscription() {
             client.begin_subscribing();
         }
     }

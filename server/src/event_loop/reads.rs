@@ -120,6 +120,7 @@ impl EventLoop {
 
     /// Runs the reads that reached the head of their reply queue after earlier replies were sent.
     pub(super) fn run_ready_reads(&mut self) {
+        self.replica.release_publishes(&mut self.front);
         self.front.clients.take_ready().iter().for_each(|client| self.run_reads(client));
     }
 
@@ -133,9 +134,13 @@ impl EventLoop {
     /// Runs the reads at the head of a client's reply queue in order, as long as their read indexes
     /// have been applied.
     pub(super) fn run_reads(&mut self, client: &Rc<Client>) {
-        while let Some(clock) = self.run_reads_until_script(client)
-            && self.run_script_read(client, clock)
-        {}
+        let mut has_run = true;
+        while has_run {
+            has_run = match self.run_reads_until_script(client) {
+                Some(clock) => self.run_script_read(client, clock),
+                None => self.replica.run_publishes(&mut self.front, client),
+            };
+        }
     }
 
     /// Runs a client's reads up to the first script. If that script can run now, returns the log
@@ -157,6 +162,8 @@ impl EventLoop {
                 ReadOutcome::Reply(Reply::Error(error))
             } else if read.purpose == ReadPurpose::Dump {
                 is_dump = true;
+                return None;
+            } else if read.purpose == ReadPurpose::Publish {
                 return None;
             } else if read.purpose == ReadPurpose::Script {
                 script_clock = Some(clock);

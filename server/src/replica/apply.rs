@@ -20,6 +20,7 @@ use steadfast_core::txn::{Handler, Sandbox};
 use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup};
+use super::publish::{Publisher, WaitingPublishes};
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -105,6 +106,7 @@ impl Replica {
             proposals: &mut self.proposals,
             blocked: &mut self.blocked,
             transactions: &mut self.transactions,
+            publishes: &mut self.publishes,
             origin: self.raft.origin(),
             observer: &*self.observer,
             limits: cx.env.config().output_limits,
@@ -204,6 +206,7 @@ struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
     blocked: &'a mut BlockedRequests,
     transactions: &'a mut Vec<AppliedTransaction>,
+    publishes: &'a mut WaitingPublishes,
     origin: Origin,
     observer: &'a dyn Observer,
     limits: OutputLimits,
@@ -292,6 +295,7 @@ impl ClientSink<'_, '_> {
         }
         client.record_write(self.index);
         to.send(self.cx.clients, &reply);
+        self.publishes.record_reply(client);
         reader
     }
 }
@@ -326,6 +330,21 @@ impl Sink for ClientSink<'_, '_> {
         self.cx.activity.finish(client, &finished, self.now, self.limits);
         if !executed.script.is_empty() {
             self.cx.activity.report_script(executed.script, self.now, self.limits);
+        }
+    }
+
+    fn request_finished(&mut self, machine: &StateMachine) {
+        if !self.publishes.is_idle() {
+            let ApplyContext { env, clients, activity, .. } = &mut self.cx;
+            self.publishes.run(&mut Publisher {
+                machine,
+                node: self.origin.node,
+                env,
+                clients,
+                activity,
+            });
+            self.now = env.now();
+            self.started = self.now;
         }
     }
 

@@ -20,6 +20,7 @@ mod divergence;
 mod eviction;
 pub mod lazy_free;
 mod proposals;
+mod publish;
 mod raft;
 pub mod rdb_save;
 mod reads;
@@ -58,6 +59,7 @@ pub(crate) use startup::Startup;
 pub(crate) use wait::DeferredCommands;
 
 use blocked::BlockedRequests;
+use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
 use writes::StallTracker;
@@ -82,6 +84,7 @@ pub(crate) struct Replica {
     progress: StallTracker,
     reads: PendingReads,
     blocked: BlockedRequests,
+    publishes: WaitingPublishes,
     /// The last proposal that ends the script suspensions of closed connections.
     resume_sequence: u64,
     snapshots: Snapshots,
@@ -109,6 +112,7 @@ impl Replica {
             progress: StallTracker::default(),
             reads: PendingReads::new(),
             blocked: BlockedRequests::new(env.now()),
+            publishes: WaitingPublishes::default(),
             resume_sequence: 0,
             snapshots: Snapshots::default(),
             transactions: Vec::new(),

@@ -706,6 +706,7 @@ pub const ALL: &[CanarySpec] = &[
     .alone(),
     messages::SKIPPED,
     messages::TWICE,
+    messages::PUBLISH_OVERTAKES,
     messages::REVERSED,
     messages::SETTING_NOT_REPLICATED,
     messages::EXPIRY_EVENTS_DROPPED,

@@ -19,6 +19,14 @@ pub(super) const TWICE: CanarySpec = CanarySpec::new(
     &["messages", "protocol"],
 )
 .found_in("pubsub", 20);
+pub(super) const PUBLISH_OVERTAKES: CanarySpec = CanarySpec::new(
+    "publish-overtakes",
+    InjectedBug::Product(Canary::PublishOvertakes),
+    "on a single node, PUBLISH does not wait for the earlier commands of its connection",
+    &["messages"],
+)
+.found_in("single-node-pubsub", 50)
+.alone();
 pub(super) const EXPIRY_EVENTS_DROPPED: CanarySpec = CanarySpec::new(
     "expiry-events-dropped",
     InjectedBug::Product(Canary::ExpiryEventsDropped),

@@ -356,6 +356,8 @@ impl ReadChecker<'_> {
             let ceiling = ceiling.min(operation.applied_at_return);
             let index = match (position, &operation.outcome) {
                 (Some(index), _) => index,
+                // `messages.rs` checks whether the message had to be logged.
+                (None, _) if operation.request.is_publish() => continue,
                 (None, Outcome::Reply(reply)) if operation.may_bypass_log() => {
                     match self.find_state(operation, reply, floor, ceiling) {
                         Ok(index) => index.unwrap_or(*connection_floor),

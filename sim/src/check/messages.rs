@@ -3,28 +3,42 @@
 //! After a subscription is confirmed, the connection must receive exactly the messages that the log
 //! holds for it, once each and in log order. A client that unsubscribed must have received all of
 //! them. If the connection broke, the last messages may be missing.
+//!
+//! Only a node without peers may leave a message out of the log (`unlogged_messages.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::observer::LogRecord;
+use super::unlogged_messages::{Publishes, as_publish};
 use crate::base::Violation;
 use crate::history::value::Value;
-use crate::history::{ConnectionId, SubscriptionRecord};
+use crate::history::{ConnectionId, Operation, SubscriptionRecord};
 use crate::model::Model;
+use crate::plan::{Fault, Plan, PlannedMemberChange};
 
 /// Checks the messages of every subscriber connection.
 pub fn check(
+    plan: &Plan,
+    operations: &[Operation],
     subscriptions: &[SubscriptionRecord],
     log: &BTreeMap<u64, LogRecord>,
 ) -> Vec<Violation> {
-    if subscriptions.is_empty() {
+    if subscriptions.is_empty() && !operations.iter().any(|it| it.request.is_publish()) {
         return Vec::new();
     }
-    let mut model = Model::default();
+    let (mut model, mut logged) = (Model::default(), BTreeSet::new());
     for (index, record) in log {
-        if model.apply(*index, &record.payload, record.revision).is_err() {
+        let Ok(requests) = model.apply(*index, &record.payload, record.revision) else {
             return Vec::new(); // the log checker reports this
-        }
+        };
+        let published = requests.iter().flat_map(|it| &it.calls).filter_map(as_publish);
+        logged.extend(published.map(|(_, payload)| payload.to_vec()));
+    }
+    let (publishes, may_be_alone) =
+        (Publishes::new(operations, &logged), may_have_one_member(plan));
+    if let Some(operation) = publishes.acknowledged().next().filter(|_| !may_be_alone) {
+        let text = format!("{}: acknowledged, but not in the log", operation.readable());
+        return vec![Violation::new("durability", text)];
     }
     let mut connections: BTreeMap<ConnectionId, SubscriptionRecord> = BTreeMap::new();
     for record in subscriptions {
@@ -35,10 +49,23 @@ pub fn check(
         all.messages.extend_from_slice(&record.messages);
         all.is_complete = record.is_complete;
     }
+    for all in connections.values_mut().filter(|_| may_be_alone) {
+        if let Err(text) = publishes.check_order(all).and_then(|()| publishes.check_delivery(all)) {
+            return vec![Violation::new("messages", format!("{}: {text}", all.client))];
+        }
+        all.messages.retain(|message| !publishes.is_unlogged(message));
+    }
     connections
         .values()
         .filter_map(|all| check_connection(all, model.expected_messages(all.connection)))
         .collect()
+}
+
+fn may_have_one_member(plan: &Plan) -> bool {
+    let removals = plan.faults.iter().filter(|it| {
+        matches!(it.fault, Fault::ChangeMembership { change: PlannedMemberChange::Remove(_) })
+    });
+    plan.nodes() - plan.header.spares <= 1 + removals.count() as u64
 }
 
 fn check_connection(record: &SubscriptionRecord, expected: &[Value]) -> Option<Violation> {

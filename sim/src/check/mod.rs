@@ -26,6 +26,7 @@ pub mod retained_history;
 pub mod service;
 pub mod sessions;
 pub mod stability;
+mod unlogged_messages;
 pub mod wall_time;
 
 use std::borrow::Cow;

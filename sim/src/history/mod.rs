@@ -156,6 +156,11 @@ impl Request {
         READ_COMMANDS.contains(&self.name())
     }
 
+    /// Returns whether the request is a PUBLISH outside a transaction and without `ONCE`.
+    pub fn is_publish(&self) -> bool {
+        self.name() == b"PUBLISH"
+    }
+
     /// Returns whether the request may miss writes that were acknowledged before it.
     pub fn is_stale(&self) -> bool {
         matches!(self, Self::Stale(_))
@@ -265,7 +270,7 @@ impl Operation {
 
     /// Returns whether the operation may have been served without the log.
     pub fn may_bypass_log(&self) -> bool {
-        self.request.is_read() || self.as_no_op().is_some()
+        self.request.is_read() || self.request.is_publish() || self.as_no_op().is_some()
     }
 
     /// Formats the operation for violation messages.

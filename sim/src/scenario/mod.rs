@@ -148,6 +148,11 @@ pub const ALL: &[Scenario] = &[
         plan: pubsub::plan,
     },
     Scenario {
+        name: "single-node-pubsub",
+        description: "clients publish and subscribe on a single node with a slow disk",
+        plan: pubsub::on_single_node,
+    },
+    Scenario {
         name: "client-cache",
         description: "swarm faults with clients that cache values until they receive an invalidation",
         plan: client_cache::plan,

@@ -186,7 +186,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.extend(reliable_queues::check(plan, &operations, all_healed));
     violations.extend(rejections::check(&operations));
     violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
-    violations.extend(messages::check(&subscriptions, &log));
+    violations.extend(messages::check(plan, &operations, &subscriptions, &log));
     violations.extend(is_modeled.then(|| final_state::check(&log, &finals)).into_iter().flatten());
     violations.extend(drive_violations);
     let shared = shared.borrow();

@@ -19,6 +19,56 @@ fn wait_for_count(client: &mut Client, channel: &str, count: u32) {
     wait_for("the subscriber count matches", || (query(client, &line) == expected).then_some(()));
 }
 
+/// Plain messages keep their place among logged ones, and do not split a pipeline into several
+/// entries.
+#[test]
+fn single_node_publishes_in_order_without_storing_messages() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (mut subscriber, mut publisher) = (node.client(), node.client());
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE c"), "[subscribe c 1]");
+    assert_eq!(query(&mut subscriber, "SSUBSCRIBE c"), "[ssubscribe c 1]");
+    let applied = || {
+        node.info("raft_applied_index")
+            .and_then(|it| it.parse::<u64>().ok())
+            .expect("the index is a number")
+    };
+    let before = applied();
+    let lines = [
+        "PUBLISH c private-1",
+        "MULTI",
+        "PUBLISH c in-exec",
+        "EXEC",
+        "EXISTS k",
+        "SPUBLISH c private-2",
+        "EXISTS k",
+    ];
+    send(&mut publisher, &lines.repeat(50));
+    for _ in 0..50 {
+        assert_eq!(
+            lines.map(|_| next_reply(&mut publisher)),
+            ["1", "OK", "QUEUED", "[1]", "0", "1", "0"]
+        );
+        for expected in ["[message c private-1]", "[message c in-exec]", "[smessage c private-2]"] {
+            assert_eq!(next_reply(&mut subscriber), expected);
+        }
+    }
+    assert!(applied() - before < 25, "the transactions share log entries");
+    assert!(query(&mut publisher, "INFO commandstats").contains("cmdstat_spublish:calls=50,"));
+    let lines = [
+        "FEED SET f MAXLEN 9 CHANNELS news",
+        "PUBLISH news in-feed",
+        "PUBLISH d private-3",
+        "XLEN f",
+    ];
+    send(&mut publisher, &lines);
+    assert_eq!(lines.map(|_| next_reply(&mut publisher)), ["OK", "0", "0", "1"]);
+    let files = std::fs::read_dir(dir.path()).expect("list directory").flatten();
+    let files: Vec<_> = files.filter_map(|file| std::fs::read(file.path()).ok()).collect();
+    let is_stored = |text: &str| files.iter().any(|it| String::from_utf8_lossy(it).contains(text));
+    assert_eq!(["in-exec", "in-feed", "private-"].map(is_stored), [true, true, false]);
+}
+
 /// A RESP2 subscriber receives arrays and may run only a few commands. A RESP3 subscriber receives
 /// pushes and may run any command.
 #[test]

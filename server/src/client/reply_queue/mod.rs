@@ -5,6 +5,7 @@
 //! arguments in its slot, so that it can be logged together with a later write.
 
 mod output;
+mod publish;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -85,6 +86,8 @@ bitflags::bitflags! {
         /// The task was woken and has not run since. This avoids an atomic operation for each reply
         /// of a pipeline.
         const WOKEN = 1 << 12;
+        /// A read has been queued since reads were last logged with a write.
+        const HAS_NEW_READ = 1 << 15;
     }
 }
 
@@ -280,6 +283,9 @@ impl ReplyQueue {
                 self.plan_bytes += plan.memory_bytes();
             }
             ReplySlot::Read(read) => {
+                if read.purpose != ReadPurpose::Publish {
+                    self.state.insert(QueueFlags::HAS_NEW_READ);
+                }
                 self.reads += 1;
                 self.read_bytes += read.memory_bytes();
                 self.recharge();
@@ -539,12 +545,16 @@ impl ReplyQueue {
     /// Passes every waiting read to `batch`, in order, so that the reads are logged with the write
     /// that follows them.
     pub(crate) fn batch_reads(&mut self, mut batch: impl FnMut(u64, &WaitingRead)) {
-        if self.reads == 0 {
+        if self.reads == 0 || !self.take_flag(QueueFlags::HAS_NEW_READ) {
             return;
         }
         coverage::reached(Mark::ReadLoggedWithWrite);
         for (offset, slot) in self.slots.iter_mut().enumerate() {
-            if let ReplySlot::Read(read) = slot {
+            if let ReplySlot::Read(read) = slot
+                && read.purpose != ReadPurpose::Publish
+            {
+                self.reads -= 1;
+                self.read_bytes -= read.memory_bytes();
                 batch(self.first + offset as u64, read);
                 if read.is_tracked {
                     self.tracked.push_back(self.first + offset as u64);
@@ -553,7 +563,6 @@ impl ReplyQueue {
                 self.pending += 1;
             }
         }
-        (self.reads, self.read_bytes) = (0, 0);
     }
 
     /// If the connection has been idle since the last call, frees its buffers. Closes the

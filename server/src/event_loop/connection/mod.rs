@@ -475,7 +475,7 @@ fn run_unless_held(
         client.replies.borrow_mut().stall();
         return false;
     }
-    if event_loop.park_if_full(client, argv) {
+    if event_loop.park_if_full(client, argv, once.is_some()) {
         return false;
     }
     if let Some(bytes) = input_bytes {

@@ -1,0 +1,34 @@
+//! The slots of PUBLISH commands that need no log entry (`replica/publish.rs`).
+
+use super::{ReadPurpose, ReplyQueue, ReplySlot, WaitingRead};
+
+impl ReplyQueue {
+    /// Returns true if the request with this ticket was proposed and has no reply yet.
+    pub(crate) fn is_pending(&mut self, ticket: u64) -> bool {
+        matches!(self.slot(ticket), Some(ReplySlot::Pending { .. }))
+    }
+
+    /// Returns true if the next command is a PUBLISH that can run now.
+    #[inline]
+    pub(crate) fn has_publish_at_head(&self) -> bool {
+        matches!(self.slots.front(), Some(ReplySlot::Read(read))
+            if read.purpose == ReadPurpose::Publish && read.index.is_some() && !self.is_abandoned())
+    }
+
+    /// Takes the next command and its ticket, if it is a PUBLISH that can run now. The caller must
+    /// fill the slot.
+    pub(crate) fn take_head_publish(&mut self) -> Option<(u64, Box<WaitingRead>)> {
+        if !self.has_publish_at_head() {
+            return None;
+        }
+        let pending = ReplySlot::Pending { protocol: self.head_read()?.protocol, exec: None };
+        let ReplySlot::Read(publish) = std::mem::replace(&mut self.slots[0], pending) else {
+            unreachable!("the head of the queue is a PUBLISH")
+        };
+        self.read_bytes -= publish.memory_bytes();
+        self.reads -= 1;
+        self.pending += 1;
+        self.recharge();
+        Some((self.first, publish))
+    }
+}

@@ -1,0 +1,255 @@
+//! Publishes messages without a log entry, on a node that has no peers.
+//!
+//! Such a PUBLISH waits in its reply slot for the earlier commands of its connection. It also waits
+//! for other connections' in-flight subscriptions to its channel, because many libraries publish
+//! without waiting for the confirmation. Later writes are proposed without delay, so a pipeline still
+//! shares one sync. They cannot overtake the message, because it is sent between two requests of the
+//! entry that it was waiting for.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::reply::Reply;
+use steadfast_core::commands::resolve;
+use steadfast_core::machine::StateMachine;
+use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::txn::Handler;
+
+use super::Replica;
+use crate::client::{Client, Clients, ReplySlot, ReplyTo, WaitingRead};
+use crate::env::Env;
+use crate::frontend::Frontend;
+use crate::resp::Protocol;
+use crate::stats::{Activity, FinishedCommand, RunningCommand};
+
+/// A PUBLISH is compared with this many in-flight subscriptions, and waits for all older ones.
+const COMPARED_SUBSCRIPTIONS_MAX: usize = 64;
+/// A subscription to a longer channel name delays all messages, so that the name is not copied.
+const COMPARED_CHANNEL_BYTES_MAX: usize = 256;
+
+/// A request that adds subscriptions and has not been applied yet.
+struct InflightSubscription {
+    request: ReplyTo,
+    /// The only channel of the request, or `None` if it may affect any channel.
+    channel: Option<Box<[u8]>>,
+    publishes: Vec<ReplyTo>,
+}
+
+impl InflightSubscription {
+    fn has_ended(&self) -> bool {
+        let ReplyTo { client, ticket } = &self.request;
+        client.is_closed() || !client.replies.borrow_mut().is_pending(*ticket)
+    }
+}
+
+/// Tracks when the waiting PUBLISH commands can run.
+#[derive(Default)]
+pub(super) struct WaitingPublishes {
+    /// In log order.
+    subscriptions: VecDeque<InflightSubscription>,
+    /// The client that got the last reply, if its next command is a PUBLISH.
+    next: Option<Rc<Client>>,
+}
+
+impl WaitingPublishes {
+    /// Records that `client` got the reply to the request that is being applied.
+    #[inline]
+    pub(super) fn record_reply(&mut self, client: &Rc<Client>) {
+        if client.replies.borrow().has_publish_at_head() {
+            self.next = Some(Rc::clone(client));
+        }
+    }
+
+    /// Returns whether [`Self::run`] has nothing to check.
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.next.is_none() && self.subscriptions.is_empty()
+    }
+
+    /// Runs the commands that have nothing left to wait for.
+    pub(super) fn run(&mut self, publisher: &mut Publisher<'_>) {
+        while self.subscriptions.front().is_some_and(InflightSubscription::has_ended)
+            && let Some(ended) = self.subscriptions.pop_front()
+        {
+            for ReplyTo { client, ticket } in ended.publishes {
+                client.replies.borrow_mut().confirm_read(ticket, 0);
+                publisher.run_waiting(&client);
+                publisher.clients.mark_ready(&client); // a read may follow
+            }
+        }
+        if let Some(client) = self.next.take() {
+            publisher.run_waiting(&client);
+        }
+    }
+
+    /// Returns the last in-flight request that may subscribe to `channel`.
+    fn subscription_to(&mut self, channel: &[u8]) -> Option<&mut InflightSubscription> {
+        self.subscriptions.iter_mut().rev().enumerate().find_map(|(compared, it)| {
+            let may_match = compared == COMPARED_SUBSCRIPTIONS_MAX
+                || it.channel.as_deref().is_none_or(|name| name == channel);
+            may_match.then_some(it)
+        })
+    }
+}
+
+/// The parts of a node that are needed to send a message.
+pub(super) struct Publisher<'a> {
+    pub(super) machine: &'a StateMachine,
+    pub(super) node: u64,
+    pub(super) env: &'a Env,
+    pub(super) clients: &'a Clients,
+    pub(super) activity: &'a mut Activity,
+}
+
+impl<'a> Publisher<'a> {
+    fn new(machine: &'a StateMachine, node: u64, front: &'a mut Frontend) -> Self {
+        let Frontend { env, clients, stats, .. } = front;
+        Self { machine, node, env, clients, activity: &mut stats.activity }
+    }
+
+    /// Passes the command's reply to `reply`, and then sends its message.
+    fn publish(
+        &self,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+        now: Duration,
+        reply: impl FnOnce(Reply<'static>),
+    ) {
+        // Only a shard channel is declared as a key.
+        let routes = match self.machine.route_message(!spec.keys.is_none(), argv[1], argv[2]) {
+            Ok(routes) => routes,
+            Err(error) => return reply(Reply::Error(error)),
+        };
+        // The state still lists closed connections until their departure is applied.
+        let connected =
+            |it: &Subscriber| self.clients.get(it.client).filter(|_| it.node == self.node);
+        reply(Reply::Int(
+            routes.iter().flat_map(|(_, all)| *all).filter_map(connected).count() as i64
+        ));
+        let limit = self.env.config().output_limits.pubsub;
+        for (message, subscribers) in &routes {
+            for client in subscribers.iter().filter_map(connected) {
+                let protocol = client.session.borrow().protocol;
+                client.replies.borrow_mut().push(protocol, message, limit, now);
+            }
+        }
+    }
+
+    /// Runs the PUBLISH commands at the head of a client's reply queue.
+    fn run_waiting(&mut self, client: &Rc<Client>) {
+        loop {
+            let Some((ticket, waiting)) = client.replies.borrow_mut().take_head_publish() else {
+                return;
+            };
+            let (argv, began, mut error) = (waiting.command.first(), self.env.now(), None);
+            let spec = resolve(&argv).expect("the command was resolved when it arrived");
+            self.publish(spec, &argv, began, |reply| {
+                ReplyTo::new(client, ticket).fill(&reply);
+                if let Reply::Error(failure) = reply {
+                    error = Some(failure);
+                }
+            });
+            error.iter().for_each(|error| self.activity.commands.record_error(error));
+            let now = self.env.now();
+            let finished = FinishedCommand {
+                command: RunningCommand { name: spec.name, flags: spec.flags },
+                argv: &argv,
+                db: waiting.db,
+                took: now.saturating_sub(began),
+                has_failed: error.is_some(),
+            };
+            self.activity.finish(client, &finished, now, self.env.config().output_limits);
+        }
+    }
+}
+
+impl Replica {
+    /// Returns whether a command publishes a message and needs no log entry, unless it is in a
+    /// transaction or was sent with ONCE.
+    #[inline]
+    pub(crate) fn is_local_publish(&self, flags: Flags, argv: &[&[u8]]) -> bool {
+        flags.contains(Flags::PUBLISHES)
+            && self.status().is_only_member()
+            && !self.is_restoring()
+            && !self.machine.has_feed_for(argv[1])
+    }
+
+    /// Runs a command for which [`Self::is_local_publish`] is true. If the command has to wait, calls
+    /// `copy` and queues the result.
+    pub(crate) fn publish(
+        &mut self,
+        front: &mut Frontend,
+        client: &Rc<Client>,
+        protocol: Protocol,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+        copy: impl FnOnce() -> WaitingRead,
+    ) {
+        let subscription = self.publishes.subscription_to(argv[1]);
+        if subscription.is_none() && client.replies.borrow().is_empty()
+            || is_injected(Canary::PublishOvertakes)
+        {
+            front.stats.activity.restart_timer_if_stale(&front.env);
+            let now = front.stats.activity.began();
+            let reply = |reply| client.replies.borrow_mut().reply(protocol, &reply);
+            return Publisher::new(&self.machine, self.node_id(), front)
+                .publish(spec, argv, now, reply);
+        }
+        front.stats.activity.leave_untimed(); // the command is timed when it runs
+        let waiting = WaitingRead { index: subscription.is_none().then_some(0), ..copy() };
+        let ticket = client.replies.borrow_mut().reserve(ReplySlot::Read(Box::new(waiting)));
+        if let Some(subscription) = subscription {
+            subscription.publishes.push(ReplyTo::new(client, ticket));
+        }
+    }
+
+    /// Keeps later messages from overtaking a proposed request that decides where they go. `flags`
+    /// are those of all its commands, and `argv` is empty for a transaction.
+    #[inline]
+    pub(crate) fn order_publishes_after(
+        &mut self,
+        client: &Rc<Client>,
+        ticket: u64,
+        flags: Flags,
+        argv: &[&[u8]],
+    ) {
+        if !flags.intersects(Flags::SUBSCRIBES | Flags::ADMIN) || !self.status().is_only_member() {
+            return;
+        }
+        if flags.contains(Flags::ADMIN) {
+            client.replies.borrow_mut().stall(); // the request may define a feed
+        }
+        if flags.contains(Flags::SUBSCRIBES) {
+            let channel = match argv {
+                _ if flags.contains(Flags::CHANNEL_PATTERNS) => None,
+                [_, name] if name.len() <= COMPARED_CHANNEL_BYTES_MAX => Some((*name).into()),
+                _ => None,
+            };
+            let (request, publishes) = (ReplyTo::new(client, ticket), Vec::new());
+            self.publishes.subscriptions.push_back(InflightSubscription {
+                request,
+                channel,
+                publishes,
+            });
+        }
+    }
+
+    /// Runs the PUBLISH commands at the head of a client's reply queue. Returns false if none can run.
+    pub(crate) fn run_publishes(&self, front: &mut Frontend, client: &Rc<Client>) -> bool {
+        let can_run = client.replies.borrow().has_publish_at_head();
+        if can_run {
+            Publisher::new(&self.machine, self.node_id(), front).run_waiting(client);
+        }
+        can_run
+    }
+
+    /// Runs the PUBLISH commands that were waiting for a subscription which has ended outside an
+    /// entry, for example by timing out.
+    pub(crate) fn release_publishes(&mut self, front: &mut Frontend) {
+        let mut publisher = Publisher::new(&self.machine, self.node_id(), front);
+        self.publishes.run(&mut publisher);
+    }
+}
