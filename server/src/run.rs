@@ -25,7 +25,7 @@ use crate::event_loop::{EventLoop, listeners, tasks};
 use crate::http::HttpRequests;
 use crate::import::{InitialImport, serve_initial_import};
 use crate::lifecycle::FatalError;
-use crate::os::spawn_thread;
+use crate::os::{offload_syncs, spawn_thread};
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{Origin, RaftHandle, SkippedRequests};
@@ -177,6 +177,7 @@ fn spawn_replication(
             drop(spawn_local(drive()));
         }
         Placement::Threads if is_single_node => {
+            offload_syncs()?;
             drop(spawn_local(writer.run()));
             drop(spawn_local(drive()));
         }

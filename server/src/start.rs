@@ -37,6 +37,15 @@ enum StartError {
     System(#[source] io::Error),
 }
 
+/// Flushes the log when the node stops, even after a panic.
+struct FlushLog;
+
+impl Drop for FlushLog {
+    fn drop(&mut self) {
+        logging::flush();
+    }
+}
+
 /// Replaces the server's arguments in the process title with its address, as Redis does.
 fn hide_arguments(config: &Config) {
     let host = config.bind.split_ascii_whitespace().next().unwrap_or("*");
@@ -78,6 +87,7 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
             let _ = std::fs::create_dir_all(&config.dir);
         }
         logging::start(&config.logs)?;
+        let _flush = FlushLog;
         notes.iter().for_each(|note| tracing::info!("{note}"));
         // The error is printed to stderr below. Also log it if the log goes to a file or is
         // machine-readable.
@@ -92,7 +102,7 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             notify_parent(&error.to_string());
-            eprintln!("steadfast: {error}");
+            logging::print_exit_error(&format!("steadfast: {error}\n"));
             ExitCode::FAILURE
         }
     }

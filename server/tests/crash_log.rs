@@ -15,6 +15,7 @@ fn panic_is_logged_with_all_details() {
     logging::start(&settings).expect("start logging");
     let builder = std::thread::Builder::new().name("worker".to_owned());
     let result = builder.spawn(|| panic!("a \"bug\"\nin two lines")).expect("spawn thread").join();
+    logging::flush();
     let text = fs::read_to_string(&path).expect("read log file");
     fs::remove_file(&path).expect("remove log file");
     assert!(result.is_err());

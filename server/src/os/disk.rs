@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::{CWD, Dir, RenameFlags, renameat_with};
@@ -18,7 +18,7 @@ use steadfast_replication::ports::{self, Clock, LocalBoxFuture};
 use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{DirWatcher, GRACE};
-use super::{SystemClock, fill_entropy, platform};
+use super::{SystemClock, fill_entropy, platform, sync_thread};
 use crate::private_files::{DIRECTORY_MODE, private_file};
 
 /// A data directory on the file system.
@@ -29,7 +29,7 @@ pub struct FileDisk {
     /// to other processes. Listing the directory moves the handle's cursor.
     list_handle: Mutex<File>,
     /// A second handle, for syncing concurrently with a listing.
-    sync_handle: File,
+    sync_handle: Arc<File>,
     /// `None` if inotify is unavailable.
     #[cfg(target_os = "linux")]
     watcher: Option<DirWatcher>,
@@ -42,7 +42,7 @@ pub struct FileDisk {
 /// An open file of a [`FileDisk`].
 #[derive(Debug)]
 struct DiskFile {
-    file: File,
+    file: Arc<File>,
     /// Whether clients may wait for this file's syncs. False for snapshots, which are written in
     /// the background.
     tracks_latency: bool,
@@ -134,7 +134,7 @@ impl FileDisk {
         Ok(Self {
             directory: path.to_owned(),
             list_handle,
-            sync_handle,
+            sync_handle: Arc::new(sync_handle),
             #[cfg(target_os = "linux")]
             watcher: DirWatcher::new(path, GRACE).ok(),
             is_writable,
@@ -155,7 +155,7 @@ impl FileDisk {
     }
 
     fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<Box<dyn ports::File>> {
-        let file = options.open(self.path(name))?;
+        let file = Arc::new(options.open(self.path(name))?);
         Ok(Box::new(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) }))
     }
 }
@@ -230,7 +230,8 @@ impl ports::Disk for FileDisk {
     }
 
     fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {
-        Box::pin(async move { self.sync_handle.sync_all() })
+        let directory = Arc::clone(&self.sync_handle);
+        Box::pin(sync_thread::run(move || directory.sync_all()))
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -258,7 +259,7 @@ impl ports::Disk for FileDisk {
 
 impl ports::File for DiskFile {
     fn try_clone(&self) -> io::Result<Box<dyn ports::File>> {
-        Ok(Box::new(Self { file: self.file.try_clone()?, tracks_latency: false }))
+        Ok(Box::new(Self { file: Arc::clone(&self.file), tracks_latency: false }))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -290,16 +291,17 @@ impl ports::File for DiskFile {
     }
 
     fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
-        Box::pin(async move {
+        let (file, tracks_latency) = (Arc::clone(&self.file), self.tracks_latency);
+        Box::pin(sync_thread::run(move || {
             let start = SystemClock.monotonic();
-            let result = self.file.sync_data();
-            if self.tracks_latency {
+            let result = file.sync_data();
+            if tracks_latency {
                 let elapsed = SystemClock.monotonic().saturating_sub(start).as_micros();
                 LONGEST_SYNC_US
                     .fetch_max(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
             }
             result
-        })
+        }))
     }
 }
 

@@ -29,6 +29,8 @@ pub enum LoggingError {
          of its directory, or choose another --logfile"
     )]
     File { path: String, source: io::Error },
+    #[error("cannot start the thread for logging: {0}. Raise the limit on processes or memory")]
+    Thread(#[source] io::Error),
     #[error("cannot start logging: {0}")]
     AlreadyStarted(#[from] TryInitError),
 }

@@ -8,23 +8,25 @@ use std::backtrace::Backtrace;
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::FileTypeExt;
 use std::panic::{self, PanicHookInfo};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use chrono::{DateTime, Local};
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Event, Level, Subscriber, dispatcher};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{ChronoLocal, FormatTime};
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use super::LoggingError;
+use super::output_queue::OutputQueue;
 use crate::config::{LogFormat, LogLevel, LogSettings};
 
 /// The timestamp format of Redis's log.
@@ -39,6 +41,7 @@ pub fn format_date(seconds: u64) -> String {
 }
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+static QUEUE: OnceLock<Arc<OutputQueue>> = OnceLock::new();
 static CRASH_LOG_ENABLED: AtomicBool = AtomicBool::new(true);
 
 /// Starts logging. Call this once per process.
@@ -50,14 +53,19 @@ pub fn start(settings: &LogSettings) -> Result<(), LoggingError> {
         LogOutput::Stdout
     } else {
         let path = PathBuf::from(&settings.file);
-        append_to(&path)
-            .map_err(|source| LoggingError::File { path: settings.file.clone(), source })?;
+        // Opening a named pipe blocks until it has a reader.
+        if !path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) {
+            append_to(&path)
+                .map_err(|source| LoggingError::File { path: settings.file.clone(), source })?;
+        }
         LogOutput::File(path)
     };
+    let queue = OutputQueue::start(move |line| out.write(line)).map_err(LoggingError::Thread)?;
+    let _ = QUEUE.set(Arc::clone(&queue));
     let env_filter = EnvFilter::try_from_default_env(); // RUST_LOG
     let (filter, handle) =
         reload::Layer::new(env_filter.unwrap_or_else(|_| filter(settings.level)));
-    let layer = tracing_subscriber::fmt::layer().with_writer(out).log_internal_errors(false);
+    let layer = tracing_subscriber::fmt::layer().with_writer(queue).log_internal_errors(false);
     let lines = match settings.format {
         LogFormat::Text => layer.with_ansi(false).event_format(RedisFormatter::new()).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).with_target(false).boxed(),
@@ -75,6 +83,25 @@ pub fn start(settings: &LogSettings) -> Result<(), LoggingError> {
         }
     }));
     Ok(())
+}
+
+/// Waits up to a second for the queued log lines to be written. Call this before the process exits.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.drain();
+    }
+}
+
+/// Writes the process's last line to standard error. Gives up after a second.
+pub(crate) fn print_exit_error(line: &str) {
+    let write = |line: &[u8]| drop(io::stderr().write_all(line));
+    match OutputQueue::start(write) {
+        Ok(queue) => {
+            drop(queue.as_ref().write_all(line.as_bytes()));
+            queue.drain();
+        }
+        Err(_) => write(line.as_bytes()), // the line may be about the lack of threads
+    }
 }
 
 /// Applies log settings after `CONFIG SET`.
@@ -123,16 +150,15 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-impl<'a> MakeWriter<'a> for LogOutput {
-    type Writer = Box<dyn Write>;
-
-    fn make_writer(&'a self) -> Self::Writer {
-        match self {
-            Self::File(path) => match append_to(path) {
-                Ok(file) => Box::new(file),
-                Err(_) => Box::new(io::stdout()), // fall back rather than lose the line
-            },
-            Self::Stdout => Box::new(io::stdout()),
+impl LogOutput {
+    /// Writes one line. Uses standard output if the file cannot be opened.
+    fn write(&self, line: &[u8]) {
+        if let Self::File(path) = self
+            && let Ok(mut file) = append_to(path)
+        {
+            drop(file.write_all(line));
+        } else {
+            drop(io::stdout().write_all(line));
         }
     }
 }

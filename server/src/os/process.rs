@@ -58,6 +58,7 @@ impl Process for SystemProcess {
     }
 
     fn exit(&self) {
+        super::logging::flush();
         std::process::exit(1);
     }
 

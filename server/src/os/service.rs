@@ -95,10 +95,15 @@ pub fn notify_parent(text: &str) {
 /// Notifies the daemon's parent and systemd that startup has succeeded.
 pub(super) fn report_ready() {
     notify_parent(READY);
-    if let Some(address) = env::var_os(NOTIFY_SOCKET)
-        && let Err(error) = notify(address.as_bytes())
-    {
-        tracing::warn!("cannot report readiness to systemd at {}: {error}", address.display());
+    let Some(address) = env::var_os(NOTIFY_SOCKET) else { return };
+    // Sending blocks while the socket's queue is full.
+    let spawned = std::thread::Builder::new().spawn(move || {
+        if let Err(error) = notify(address.as_bytes()) {
+            tracing::warn!("cannot report readiness to systemd at {}: {error}", address.display());
+        }
+    });
+    if let Err(error) = spawned {
+        tracing::warn!("cannot start a thread to report readiness to systemd: {error}");
     }
 }
 

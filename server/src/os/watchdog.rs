@@ -94,6 +94,7 @@ async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRec
             tracing::error!(
                 "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost."
             );
+            super::logging::flush();
             std::process::exit(1);
         }
     }

@@ -3,11 +3,10 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::harness::{Client, Node, TempDir, query, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, compile_library, query, steadfast, wait_for};
 use crate::three_nodes::Cluster;
 
 const HOUR: i64 = 3600;
@@ -23,10 +22,7 @@ impl Clocks {
     /// Creates one clock per element of `shifts`, each offset by that many seconds.
     fn new(shifts: &[i64]) -> Self {
         let clocks = Self(TempDir::new());
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/shifted_clock.c");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o"]).arg(clocks.0.path().join("clock.so")).arg(source);
-        assert!(compiler.status().expect("run the C compiler").success());
+        compile_library("shifted_clock.c", &clocks.0.path().join("clock.so"));
         shifts.iter().enumerate().for_each(|(index, seconds)| clocks.set(index, *seconds));
         clocks
     }

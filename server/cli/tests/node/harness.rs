@@ -106,6 +106,14 @@ pub(crate) fn startup_error(arguments: &[&str]) -> String {
     stderr
 }
 
+/// Compiles a C file of this directory into a library that a node can preload.
+pub(crate) fn compile_library(source: &str, library: &Path) {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node").join(source);
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o"]).arg(library).arg(source).arg("-ldl");
+    assert!(compiler.status().expect("run the C compiler").success());
+}
+
 /// A running node.
 pub(crate) struct Node {
     pub(crate) port: u16,

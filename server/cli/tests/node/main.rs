@@ -58,6 +58,7 @@ mod runbook;
 mod script_reads;
 mod secrets;
 mod settings;
+mod slow_system;
 mod snapshots;
 mod start_values;
 mod started_as_redis;

@@ -1,0 +1,181 @@
+//! Nodes whose disk, name server, log reader or service manager hangs. A preloaded library causes
+//! the first two faults, so those tests fail on a static build.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::process::Command;
+
+use crate::harness::{
+    Client, Node, TempDir, compile_library, free_port, next_reply, query, steadfast, wait_for,
+};
+
+/// The directory whose files control `slow_system.c`.
+struct Faults(TempDir);
+
+impl Faults {
+    fn new() -> Self {
+        let dir = TempDir::new();
+        compile_library("slow_system.c", &dir.path().join("faults.so"));
+        Self(dir)
+    }
+
+    fn start(&self, name: &str, flags: &[&str]) -> Node {
+        let dir = self.0.path();
+        let environment = vec![("LD_PRELOAD", dir.join("faults.so")), ("FAULTS", dir.into())];
+        Node::start_with_env(environment, &dir.join(name), flags)
+    }
+
+    fn begin(&self, fault: &str) {
+        fs::write(self.0.path().join(fault), "").expect("create file");
+    }
+
+    fn end(&self, fault: &str) {
+        fs::remove_file(self.0.path().join(fault)).expect("remove file");
+    }
+
+    fn wait_until_hanging(&self) {
+        wait_for("a call hangs", || self.0.path().join("is-hanging").exists().then_some(()));
+    }
+}
+
+/// Sends a command, and returns once the node has read it.
+fn submit(client: &mut Client, line: &str) {
+    client.send_raw(format!("PING\r\n{line}\r\n").as_bytes()).expect("send request");
+    assert_eq!(next_reply(client), "PONG");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn reads_do_not_wait_for_another_clients_sync() {
+    let faults = Faults::new();
+    let node = faults.start("data", &[]);
+    let mut writer = node.client();
+    assert_eq!(query(&mut writer, "SET k old"), "OK");
+    faults.begin("syncs-hang");
+    submit(&mut writer, "SET k new");
+    faults.wait_until_hanging();
+    assert_eq!(query(&mut node.client(), "GET k"), "old");
+    faults.end("syncs-hang");
+    assert_eq!(next_reply(&mut writer), "OK");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn publish_waits_only_for_the_sync_of_a_subscription_to_its_channel() {
+    let faults = Faults::new();
+    let node = faults.start("data", &[]);
+    let (mut early, mut late, mut publisher) = (node.client(), node.client(), node.client());
+    assert_eq!(query(&mut early, "SUBSCRIBE a"), "[subscribe a 1]");
+    faults.begin("syncs-hang");
+    submit(&mut late, "SUBSCRIBE b");
+    faults.wait_until_hanging();
+    assert_eq!(query(&mut publisher, "PUBLISH a 1"), "1");
+    assert_eq!(next_reply(&mut early), "[message a 1]");
+    submit(&mut publisher, "PUBLISH b 2\r\nEXISTS k");
+    faults.end("syncs-hang");
+    assert_eq!([next_reply(&mut publisher), next_reply(&mut publisher)], ["1", "0"]);
+    assert_eq!(
+        [next_reply(&mut late), next_reply(&mut late)],
+        ["[subscribe b 1]", "[message b 2]"]
+    );
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn member_waits_for_its_own_name_and_can_be_stopped_meanwhile() {
+    let faults = Faults::new();
+    let list = format!("1=node.test:{},2=node.test:{}", free_port(), free_port());
+    let log = faults.0.path().join("log").display().to_string();
+    let [mut one, _two] = ["1", "2"]
+        .map(|id| faults.start(id, &["--node-id", id, "--cluster", &list, "--logfile", &log]));
+    let wait_for_log =
+        |text| wait_for(text, || fs::read_to_string(&log).ok().filter(|it| it.contains(text)));
+    assert_eq!(query(&mut one.client(), "SET k v"), "OK");
+    wait_for_log("node.test resolves to a loopback address");
+    faults.begin("lookups-fail");
+    one.kill();
+    one.restart();
+    wait_for_log("cannot resolve this node's host name");
+    faults.end("lookups-fail");
+    assert_eq!(query(&mut one.client(), "GET k"), "v");
+
+    faults.begin("lookups-hang");
+    one.kill();
+    one.restart();
+    wait_for("the node answers", || Client::connect(one.port).ok()?.call(&["PING"]).ok());
+    one.signal("TERM");
+    assert_eq!(one.exit_code(), Some(0));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn port_can_be_changed_while_lookups_hang() {
+    let faults = Faults::new();
+    let node = faults.start("data", &["--bind", "node.test"]);
+    let (mut client, port) = (node.client(), free_port());
+    faults.begin("lookups-hang");
+    assert_eq!(query(&mut client, &format!("CONFIG SET port {port}")), "OK");
+    assert_eq!(query(&mut Client::connect(port).expect("connect to node"), "PING"), "PONG");
+}
+
+#[test]
+fn unread_log_delays_neither_commands_nor_the_exit() {
+    let dir = TempDir::new();
+    let pipe = dir.path().join("log");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("run mkfifo").success());
+    let mut node =
+        Node::start(&dir.path().join("data"), &["--logfile", &pipe.display().to_string()]);
+    let mut client = node.client();
+    for _ in 0..900 {
+        client
+            .call(&["EVAL_RO", "redis.log(redis.LOG_WARNING, string.rep('x', 1000))", "0"])
+            .expect("the node replies");
+    }
+    // With write access, the pipe does not end when the node closes it after a line.
+    let reader = File::options().read(true).write(true).open(&pipe).expect("open pipe");
+    assert!(
+        BufReader::new(reader)
+            .lines()
+            .map_while(Result::ok)
+            .any(|line| line.contains("log lines were dropped"))
+    );
+    node.signal("TERM");
+    assert_eq!(node.exit_code(), Some(0));
+}
+
+#[test]
+fn failed_start_exits_although_its_output_is_full() {
+    let (mut output, _unread) = UnixStream::pair().expect("create sockets");
+    output.set_nonblocking(true).expect("set mode");
+    while output.write(&[0; 512]).is_ok() {}
+    output.set_nonblocking(false).expect("set mode");
+    let copy = || OwnedFd::from(output.try_clone().expect("duplicate socket"));
+    let mut command = steadfast(&["server", "--dir", "/dev/null/data", "--log-format", "json"]);
+    let mut child = command.stdout(copy()).stderr(copy()).spawn().expect("spawn steadfast");
+    wait_for("the process exits", || child.try_wait().expect("query process"));
+    assert_eq!(child.wait().expect("query process").code(), Some(1));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "systemd needs Linux")]
+fn node_serves_while_the_socket_of_systemd_is_full() {
+    let dir = TempDir::new();
+    let path = dir.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("bind socket");
+    let send = || {
+        let socket = UnixDatagram::unbound()?;
+        socket.set_nonblocking(true)?;
+        socket.send_to(b"x", &path)
+    };
+    while send().is_ok() {}
+    let node = Node::start_with_env(vec![("NOTIFY_SOCKET", path)], &dir.path().join("data"), &[]);
+    assert_eq!(query(&mut node.client(), "SET k v"), "OK");
+    systemd.set_nonblocking(true).expect("set mode");
+    let mut message = [0; 8];
+    wait_for("the notification arrives", || {
+        while systemd.recv(&mut message).is_ok() {}
+        (message == *b"READY=1\n").then_some(())
+    });
+}
