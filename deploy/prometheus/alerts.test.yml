@@ -85,6 +85,20 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisRequestsCancelled"}', value: 1 }] }
+  - name: a stalled disk
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_health_problems{job="redis", instance="a", level="error"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisUnavailable"}', value: 1 }] }
+  - name: an expiring certificate
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_health_problems{job="redis", instance="a", level="warning"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisHealthWarning"}', value: 1 }] }
   - name: a full disk
     interval: 1m
     input_series:

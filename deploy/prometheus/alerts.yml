@@ -15,6 +15,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /readyz states the reason"
+      - alert: RedisUnavailable
+        expr: steadfast_health_problems{level="error"} > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve clients. INFO health states the reason and the remedy"
+      - alert: RedisHealthWarning
+        expr: steadfast_health_problems{level="warning"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} needs attention. INFO health states the reason and the remedy"
       - alert: RedisNoLeader
         expr: max by (job) (steadfast_raft_leader_known) == 0
         for: 30s
@@ -63,7 +75,7 @@ groups:
         expr: increase(steadfast_requests_unknown_outcome_total[5m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has replied UNKNOWN. Those writes may or may not have been applied"
+          summary: "{{ $labels.instance }} has closed connections with writes in flight. Those writes may or may not have been applied"
       - alert: RedisClockOffset
         expr: abs(steadfast_clock_offset_seconds) > 5
         for: 10m

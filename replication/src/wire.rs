@@ -231,6 +231,52 @@ pub struct PeerFrame {
     /// Set if the sender is on hold.
     #[prost(message, optional, tag = "12")]
     pub hold: Option<HoldMessage>,
+    /// The sender's periodic report of its progress.
+    #[prost(message, optional, tag = "30")]
+    pub progress: Option<ProgressReport>,
+}
+
+/// The state of a node, which it sends to all peers several times a second.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ProgressReport {
+    /// How long the sender has been running, in milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub sent_ms: u64,
+    /// The id of the sender's leader, or 0 if it knows none.
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+    /// The sender's commit index.
+    #[prost(uint64, tag = "3")]
+    pub commit_index: u64,
+    /// The sender's longest recent wait for its disk, in milliseconds.
+    #[prost(uint32, tag = "4")]
+    pub write_ms: u32,
+    /// Whether the sender's blocked clients would receive the values popped for them.
+    #[prost(bool, tag = "5")]
+    pub serves_clients: bool,
+    /// Whether the sender has been unable to serve clients for several seconds.
+    #[prost(bool, tag = "6")]
+    pub is_unavailable: bool,
+    /// One echo for each node from which the sender has recently received a report.
+    #[prost(message, repeated, tag = "7")]
+    pub echoes: Vec<ProgressEcho>,
+}
+
+/// Confirms the latest `ProgressReport` of a node, and tells it which of its proposals are committed.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ProgressEcho {
+    /// The id of the node that sent the report.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The `sent_ms` of the report.
+    #[prost(uint64, tag = "2")]
+    pub sent_ms: u64,
+    /// The node's incarnation in the committed log, or 0 if it has not registered.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    /// The last committed sequence number of that incarnation.
+    #[prost(uint64, tag = "4")]
+    pub committed_sequence: u64,
 }
 
 /// The wire form of a `HoldReport`.

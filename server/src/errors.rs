@@ -1,19 +1,17 @@
 //! The error replies of a node, and [`RunError`], which describes why a node stopped.
 //!
-//! Clients act on the first word of an error reply (docs/consistency.md). `CLUSTERDOWN` and
-//! `TRYAGAIN` mean that the command was not applied, `LOADING` that the node is not serving yet,
-//! and `UNKNOWN` that the outcome is unknown. The rest of the message states what failed, whether
-//! the command was applied, and what to do.
+//! Clients act on the first word of an error reply (docs/errors.md). An error that Redis also has
+//! uses Redis's text. Any other message states what failed, whether the command was applied, and
+//! what to do. A node that cannot answer sends no error, and closes the connection instead
+//! (`replica/unavailable.rs`).
 
 use std::io;
 
-use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_replication::driver::OpenError;
-use steadfast_replication::types::StateHealth;
 
 /// The codes of the errors that Steadfast itself returns.
-const CODES: &str = "BUSY BUSYGROUP BUSYKEY CANCELLED CLUSTERDOWN DENIED ERR EXECABORT FENCED \
+const CODES: &str = "BUSY BUSYGROUP BUSYKEY CANCELLED DENIED ERR EXECABORT FENCED \
     INVALIDOBJ LOADING NOAUTH NOGROUP NOPERM NOPROTO NOQUORUM NOREPLICAS NOREPLY NOSCRIPT NOTBUSY \
     OOM TRYAGAIN UNBLOCKED UNKILLABLE UNKNOWN WRONGPASS WRONGTYPE";
 
@@ -64,11 +62,9 @@ pub(crate) const PROTECTED: ReplyError = ReplyError::from_static(
      (--requirepass or the REDIS_PASSWORD environment variable), or start it with \
      --protected-mode no if the network is trusted",
 );
-/// The node is still importing Redis's files.
-pub(crate) const IMPORTING: ReplyError = ReplyError::from_static(
-    "LOADING this node is importing Redis data from its data directory; nothing was applied. Try \
-     again shortly",
-);
+/// The node is not serving. Some clients retry only after this exact text.
+pub(crate) const LOADING: ReplyError =
+    ReplyError::from_static("LOADING Redis is loading the dataset in memory");
 /// REPLICAOF and SLAVEOF.
 pub(crate) const NO_REPLICAOF: ReplyError = ReplyError::from_static(
     "ERR REPLICAOF is not needed and has no effect: the nodes listed in --cluster replicate \
@@ -256,15 +252,17 @@ pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::from_static(
     "OOM this node does not have enough free memory for the reply; nothing was changed. Request \
      less data at a time, or give the node more memory",
 );
-/// Another connection does not fit into the memory budget for clients.
-pub(crate) const NO_MEMORY_FOR_CONNECTION: ReplyError = ReplyError::from_static(
-    "ERR max number of clients reached: this node does not have enough free memory for another connection",
-);
 
 /// EXEC after a WATCH was rejected.
 pub(crate) const EXEC_AFTER_FAILED_WATCH: ReplyError = ReplyError::from_static(
     "EXECABORT Transaction discarded because a preceding WATCH failed; nothing was applied. Try \
      again, starting with WATCH",
+);
+
+/// The recorded reply of a ONCE transaction is shorter than the repeated transaction.
+pub(crate) const REPLY_MISSING: ReplyError = ReplyError::from_static(
+    "ERR this ONCE number was used for another transaction; the command was not applied. Use a \
+     higher number",
 );
 
 /// EXEC itself was rejected with `error`.
@@ -287,59 +285,11 @@ pub(crate) const fn no_auth() -> ReplyError {
     ReplyError::from_static("NOAUTH Authentication required.")
 }
 
-/// This node is not serving yet. `reason` describes what it is waiting for, or is empty.
-pub(crate) fn loading(reason: &str) -> ReplyError {
-    if reason.is_empty() {
-        return ReplyError::from_static(
-            "LOADING this node is joining its cluster; nothing was applied. Try again shortly, or \
-             on another node. If this persists, check this node's server log",
-        );
-    }
+/// A RAFT command on a node that is not serving. `reason` describes what the node is waiting for.
+pub(crate) fn loading_because(reason: &str) -> ReplyError {
     ReplyError::new(format!(
         "LOADING {reason}; nothing was applied. Try again later, or on another node"
     ))
-}
-
-/// This node's state differs from another voter's, and it is not yet known which one is correct.
-pub(crate) const STATE_DISPUTED: ReplyError = ReplyError::from_static(
-    "LOADING this node's data differs from another node's, and it is waiting for more voters to \
-     confirm which is correct; the command was not applied. Try again later, or on another node",
-);
-
-/// The state of this node has diverged, and is being replaced.
-pub(crate) const STATE_DIVERGED: ReplyError = ReplyError::from_static(
-    "LOADING this node's data has diverged from the cluster's and is being replaced; the command was not applied. Try again later, or on \
-     another node",
-);
-
-/// This node stopped trusting its own state after the command had been proposed.
-pub(crate) fn reply_untrusted(health: StateHealth) -> ReplyError {
-    let reason = if health == StateHealth::Diverged {
-        "has diverged from the cluster's"
-    } else {
-        "differs from another node's"
-    };
-    ReplyError::new(format!(
-        "UNKNOWN the command was submitted to the cluster and may be applied, but this node \
-         cannot return its reply because its data {reason}. Check on another node whether it was \
-         applied before you retry"
-    ))
-}
-
-/// A write timed out while waiting for a leader, and was never proposed.
-pub(crate) const fn no_quorum() -> ReplyError {
-    ReplyError::from_static(
-        "CLUSTERDOWN no quorum can be reached; the command was not applied. Try again, or use \
-         another node",
-    )
-}
-
-/// A write timed out before it was proposed, although a leader is known.
-pub(crate) const fn no_progress() -> ReplyError {
-    ReplyError::from_static(
-        "TRYAGAIN the log has made no progress for --request-timeout; the command was not \
-         applied. Try again, or use another node",
-    )
 }
 
 /// The disk is full.
@@ -350,119 +300,26 @@ pub(crate) const fn disk_full() -> ReplyError {
     )
 }
 
-/// The command reached the state machine after its deadline.
-pub(crate) const fn deadline_passed() -> ReplyError {
-    ReplyError::from_static(
-        "TRYAGAIN the command reached the log after its deadline (--request-timeout); it was not \
-         applied. Try again",
-    )
-}
-
-/// The node is shutting down.
-pub(crate) const fn shutting_down() -> ReplyError {
-    ReplyError::from_static(
-        "CLUSTERDOWN this node is shutting down; the command was not applied. Try again on \
-         another node, or after this node has restarted",
-    )
-}
-
-/// The reply to commands that will not be run because the node has stopped with the given result.
-pub(crate) const fn node_stopped<E>(result: &Result<(), E>) -> ReplyError {
-    match result {
-        Ok(()) => shutting_down(),
-        Err(_) => ReplyError::from_static(
-            "CLUSTERDOWN this node had to stop because of an error (see its server log); the \
-             command was not applied. Try again on another node, or after this node has restarted",
-        ),
-    }
-}
-
-/// A read timed out while waiting for a quorum.
-pub(crate) const fn read_timed_out() -> ReplyError {
-    ReplyError::from_static(
-        "CLUSTERDOWN no quorum answered in time; nothing was read or changed. Try again, or use \
-         another node",
-    )
-}
-
-/// A write was proposed, and timed out before its outcome was known.
-pub(crate) const fn unknown_outcome() -> ReplyError {
-    ReplyError::from_static(
-        "UNKNOWN the command was submitted to the cluster but timed out, so it may or may not be \
-         applied; earlier replies remain valid. Check whether it was applied before you retry",
-    )
-}
-
-/// The node installed a snapshot instead of applying the entry that held the command.
-pub(crate) fn reply_lost() -> ReplyError {
-    if is_injected(Canary::LostReplyRejected) {
-        return no_quorum();
-    }
-    ReplyError::from_static(
-        "UNKNOWN the command was either applied or timed out, and its reply was lost when this \
-         node caught up from a snapshot; earlier replies remain valid. Check whether it was \
-         applied before you retry",
-    )
-}
-
-/// A blocking command was cancelled because this node's session expired.
-pub(crate) const fn session_expired() -> ReplyError {
-    ReplyError::from_static(
-        "CLUSTERDOWN this node's session expired while it was unreachable; the blocking command \
-         was cancelled and not applied. Try again, or use another node",
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn errors_state_outcome_and_advice() {
-        let failed = Err("the disk failed".to_owned());
         let definite = [
-            ("LOADING ", loading("")),
-            ("LOADING ", IMPORTING),
-            ("LOADING ", STATE_DISPUTED),
-            ("LOADING ", STATE_DIVERGED),
-            ("LOADING ", loading("it waits for node 2")),
-            ("CLUSTERDOWN ", no_quorum()),
-            ("TRYAGAIN ", no_progress()),
+            ("LOADING ", loading_because("it waits for node 2")),
             ("TRYAGAIN ", disk_full()),
-            ("TRYAGAIN ", deadline_passed()),
-            ("CLUSTERDOWN ", shutting_down()),
-            ("CLUSTERDOWN ", node_stopped(&failed)),
-            ("CLUSTERDOWN ", read_timed_out()),
-            ("CLUSTERDOWN ", session_expired()),
             ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),
             ("ERR ", TRANSACTION_TOO_LARGE),
             ("OOM ", NO_MEMORY_FOR_REQUEST),
         ];
         let text = |error: &ReplyError| String::from_utf8_lossy(error.text()).into_owned();
-        let advice = [
-            "Try again",
-            "try again",
-            "use another node",
-            "starting with WATCH",
-            "Split it into smaller",
-        ];
+        let advice = ["Try again", "try again", "starting with WATCH", "Split it into smaller"];
         for (prefix, error) in definite {
             let text = text(&error);
             assert!(text.starts_with(prefix), "{text}");
             assert!(text.contains("not applied") || text.contains("nothing was"), "{text}");
             assert!(advice.iter().any(|advice| text.contains(advice)), "{text}");
         }
-        for error in [unknown_outcome(), reply_lost()] {
-            let text = text(&error);
-            assert!(text.starts_with("UNKNOWN ") && text.contains("earlier replies remain valid"));
-            assert!(text.ends_with("Check whether it was applied before you retry"), "{text}");
-        }
-    }
-
-    #[test]
-    fn node_stopped_error_reflects_the_cause() {
-        assert_eq!(node_stopped::<()>(&Ok(())), shutting_down());
-        let failed = node_stopped(&Err("the disk failed".to_owned()));
-        assert!(failed != shutting_down() && failed != no_quorum());
     }
 }

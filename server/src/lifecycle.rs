@@ -62,7 +62,7 @@ pub(crate) enum FatalError {
 enum Shutdown {
     #[default]
     None,
-    /// New commands are rejected, and commands in flight are completed.
+    /// No new command runs, and commands in flight are completed.
     Draining,
     /// The Raft driver is closing the log.
     ClosingLog,
@@ -130,7 +130,7 @@ impl Lifecycle {
         self.is_shutdown_requested
     }
 
-    /// Returns whether new commands are rejected, because the node is shutting down or has failed.
+    /// Returns whether connections are being closed, because the node is shutting down or has failed.
     pub(crate) fn is_closing(&self) -> bool {
         self.shutdown != Shutdown::None
     }

@@ -54,6 +54,12 @@ pub trait Process {
     fn stop_cause(&self) -> Option<StopCause> {
         None
     }
+
+    /// If a TLS certificate in use has expired or will soon, returns the name of the setting for its
+    /// file, and its expiry time as text.
+    fn expiring_certificate(&self) -> Option<(&'static str, String)> {
+        None
+    }
 }
 
 /// A request to stop the process that does not come through the event loop.

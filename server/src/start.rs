@@ -157,10 +157,10 @@ fn run_on(
     let stop = stop_signal(dir.into(), record);
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
-        peers: Box::new(PeerNet::new(credentials, config.bind_source_addr)),
+        peers: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
         disk,
         clock: Arc::new(SystemClock),
-        process: Rc::new(SystemProcess),
+        process: Rc::new(SystemProcess::new(credentials)),
         seed,
         observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
         placement: Placement::Threads,

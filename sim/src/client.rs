@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::history::value::{Argv, Parsed, ReplyScanner, Value, argv, encode_command, parse};
 use crate::history::{
-    ConnectionId, Outcome, Request, SLOW_READ_BYTES, SLOW_READ_PAUSE, SharedHistory,
-    SubscriptionRecord, TRUNCATED_BY_CLIENT,
+    CLOSED, CLOSED_AT_STALE_READ, ConnectionId, Outcome, Request, SLOW_READ_BYTES, SLOW_READ_PAUSE,
+    SharedHistory, SubscriptionRecord, TRUNCATED_BY_CLIENT,
 };
 
 use crate::base::Violation;
@@ -61,7 +61,6 @@ struct Connection {
 }
 
 /// A simulated client with at most one connection to a node.
-#[allow(clippy::struct_excessive_bools)] // the flags are chosen independently
 pub struct Client {
     name: String,
     node: u64,
@@ -72,9 +71,7 @@ pub struct Client {
     pub resp3: bool,
     /// Whether the client reads replies in small chunks, with a pause before each.
     pub reads_slowly: bool,
-    /// Whether the client keeps its connection after an `UNKNOWN` error, as most real clients do.
-    pub stays_after_unknown: bool,
-    /// Whether the client gives up on a node that is slow to reply, or that rejects `PING`.
+    /// Whether the client gives up on a node that is slow to reply.
     has_timeouts: bool,
     recorder: Recorder,
 }
@@ -89,13 +86,12 @@ impl Client {
             abandoned: None,
             resp3: false,
             reads_slowly: false,
-            stays_after_unknown: false,
             has_timeouts: true,
             recorder,
         }
     }
 
-    /// Makes the client keep its connection after errors, and however long the replies take.
+    /// Makes the client keep its connection however long the replies take.
     #[must_use]
     pub fn without_timeouts(self) -> Self {
         Self { has_timeouts: false, ..self }
@@ -138,11 +134,7 @@ impl Client {
 
     /// Sends `requests` as one pipeline and waits for all outcomes.
     pub async fn pipeline(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
-        let mut connection = self.take_connection().await;
-        if let Some(connection) = &mut connection {
-            self.check_no_unsolicited_data(connection).await;
-        }
-        let Some(mut connection) = connection else {
+        let Some(mut connection) = self.take_connection().await else {
             return requests.iter().map(|_| Outcome::NotApplied("no connection".into())).collect();
         };
         let until = Instant::now() + self.limit(REPLY_TIMEOUT);
@@ -151,32 +143,29 @@ impl Client {
         requests.iter().for_each(|request| encode(&mut bytes, request));
         let op_indexes: Vec<usize> =
             requests.iter().map(|request| self.invoke(connection.id, request)).collect();
-        let mut is_connected = connection.stream.write_all(&bytes).await.is_ok();
+        let closed = || Outcome::Unknown(CLOSED.into());
+        let mut failure = connection.stream.write_all(&bytes).await.err().map(|_| closed());
         let mut outcomes = Vec::with_capacity(requests.len());
         for (request, op_index) in requests.iter().zip(op_indexes) {
-            let outcome = if is_connected {
-                let reply = timeout_at(until, connection.read_outcome(request)).await;
-                reply.ok().and_then(Result::ok)
-            } else {
-                None
+            let outcome = match failure.clone() {
+                Some(failure) => failure,
+                None => match timeout_at(until, connection.read_outcome(request)).await {
+                    Ok(Ok(outcome)) => outcome,
+                    Ok(Err(_)) => failure.insert(closed()).clone(),
+                    Err(_) => failure.insert(Outcome::Unknown("no reply".into())).clone(),
+                },
             };
             if let Some(text) = connection.violation.take() {
                 self.report_violation(&format!("{}: {text}", request.readable()));
             }
-            is_connected &= outcome.is_some();
             // An unknown outcome also has a return time: the time at which the client gave up.
-            let outcome = outcome.unwrap_or_else(|| Outcome::Unknown("no reply".into()));
             let now = self.recorder.now();
             self.recorder.history.borrow_mut().complete(op_index, outcome.clone(), now);
             outcomes.push(outcome);
         }
         self.trace_outcomes(&requests, &outcomes);
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
-        if is_connected
-            && (is_known
-                || !self.has_timeouts
-                || self.stays_after_unknown && connection.is_open().await)
-        {
+        if is_known {
             self.connection = Some(connection);
         }
         outcomes
@@ -240,7 +229,6 @@ impl Client {
         let Some(mut connection) = self.take_connection().await else {
             return vec![Outcome::NotApplied("no connection".into())];
         };
-        self.check_no_unsolicited_data(&mut connection).await;
         let mut record = SubscriptionRecord {
             client: self.name.clone(),
             connection: connection.id,
@@ -333,7 +321,11 @@ impl Client {
         let op_index = self.invoke(connection.id, request);
         let mut outcome = Outcome::Unknown("no reply".into());
         if connection.stream.write_all(&bytes).await.is_ok() {
-            while let Ok(Ok(value)) = timeout_at(until, connection.read_value()).await {
+            while let Ok(value) = timeout_at(until, connection.read_value()).await {
+                let Ok(value) = value else {
+                    outcome = Outcome::Unknown(CLOSED.into());
+                    break;
+                };
                 if is_message(&value) {
                     messages.push(value);
                 } else {
@@ -350,8 +342,7 @@ impl Client {
 
     /// Reports a violation if the server sent data between two requests. An extra reply would be
     /// mistaken for the reply to the next request.
-    async fn check_no_unsolicited_data(&self, connection: &mut Connection) {
-        connection.read_available().await;
+    fn check_no_unsolicited_data(&self, connection: &Connection) {
         if !connection.input.is_empty() {
             let text = readable(&connection.input);
             self.report_violation(&format!("received {text} with no request outstanding"));
@@ -387,8 +378,11 @@ impl Client {
     /// Takes the open connection, or opens a new one. After connecting, the client fetches its
     /// client id and checks that the node is serving requests.
     async fn take_connection(&mut self) -> Option<Connection> {
-        if let Some(connection) = self.connection.take() {
-            return Some(connection);
+        if let Some(mut connection) = self.connection.take() {
+            let is_open = connection.read_available().await;
+            self.check_no_unsolicited_data(&connection);
+            // The caller may rely on the state of this connection, so it is not replaced silently.
+            return is_open.then_some(connection);
         }
         let connect = ClientStream::connect(self.node);
         let stream = timeout(CONNECT_TIMEOUT, connect).await.ok()?.ok()?;
@@ -414,8 +408,7 @@ impl Client {
         else {
             return None;
         };
-        let may_stay = !self.has_timeouts && !pong.is_error("LOADING");
-        if !matches!(pong, Value::Simple(_)) && !may_stay {
+        if !matches!(pong, Value::Simple(_)) {
             return None;
         }
         let incarnation = self.recorder.observations.borrow().incarnation_of(self.node);
@@ -430,15 +423,6 @@ impl Connection {
         read_reply(&mut self.stream, &mut self.input, self.reads_slowly).await
     }
 
-    /// Returns whether the node still answers on this connection.
-    async fn is_open(&mut self) -> bool {
-        let exchange = async {
-            self.stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
-            self.read_value().await
-        };
-        matches!(timeout(CONNECT_TIMEOUT, exchange).await, Ok(Ok(Value::Simple(_))))
-    }
-
     /// Enables `CLIENT TRACKING` with the given mode. Returns whether the node accepted it.
     async fn enable_tracking(&mut self, mode: &[&[u8]]) -> bool {
         let args = [&b"CLIENT"[..], b"TRACKING", b"ON"].into_iter().chain(mode.iter().copied());
@@ -451,17 +435,17 @@ impl Connection {
         matches!(timeout(REPLY_TIMEOUT, exchange).await, Ok(Ok(reply)) if reply == Value::ok())
     }
 
-    /// Reads buffered input without waiting. A closed stream is detected by the next request.
-    async fn read_available(&mut self) {
+    /// Reads buffered input without waiting. Returns false if the stream has ended.
+    async fn read_available(&mut self) -> bool {
         let mut bytes = [0; 4096];
         let mut buffer = ReadBuf::new(&mut bytes);
         let stream = &mut self.stream;
         let read = poll_fn(|context| {
             Poll::Ready(Pin::new(&mut *stream).poll_read(context, &mut buffer).is_ready())
         });
-        if read.await {
-            self.input.extend_from_slice(buffer.filled());
-        }
+        let is_ready = read.await;
+        self.input.extend_from_slice(buffer.filled());
+        !is_ready || !buffer.filled().is_empty()
     }
 
     /// Reads the outcome of `request`. The outcome of a transaction is the reply to `EXEC` or
@@ -486,13 +470,14 @@ impl Connection {
         Ok(Outcome::from_reply(exec))
     }
 
-    /// Reads the outcome of a read that was sent between two `CLIENT CONSISTENCY` commands. A node
-    /// that is shutting down may reject those commands too.
+    /// Reads the outcome of a read that was sent between two `CLIENT CONSISTENCY` commands.
     async fn read_stale_outcome(&mut self) -> io::Result<Outcome> {
         let before = self.read_value().await?;
-        let outcome = Outcome::from_reply(self.read_value().await?);
+        let Ok(outcome) = self.read_value().await.map(Outcome::from_reply) else {
+            return Ok(Outcome::Unknown(CLOSED_AT_STALE_READ.into()));
+        };
         for switched in [before, self.read_value().await?] {
-            if switched != Value::ok() && !matches!(switched, Value::Error(_)) {
+            if switched != Value::ok() {
                 let text = format!("CLIENT CONSISTENCY returned {}", switched.readable());
                 self.violation = Some(text);
             }
@@ -538,17 +523,14 @@ pub async fn read_reply(
 /// Checks the replies to a transaction, and returns a description of the first problem.
 ///
 /// `MULTI` must return OK, and each command must return QUEUED. If a command is rejected, `EXEC`
-/// must fail too. A node that is shutting down may reject `MULTI` itself. The node must then also
-/// reject all following commands, which would otherwise run outside the transaction.
+/// must fail too.
 fn check_transaction_replies(before: &[Value], exec: &Value) -> Option<String> {
     let queued = Value::Simple("QUEUED".to_owned());
     let (multi, calls) = before.split_first()?;
     let is_error = |reply: &Value| matches!(reply, Value::Error(_));
     let refused = calls.iter().any(is_error);
     let unexpected = calls.iter().find(|reply| **reply != queued && !is_error(reply));
-    if is_error(multi) && calls.iter().all(is_error) && is_error(exec) {
-        None
-    } else if *multi != Value::ok() {
+    if *multi != Value::ok() {
         Some(format!("MULTI returned {}", multi.readable()))
     } else if let Some(reply) = unexpected {
         Some(format!("a command inside MULTI returned {}", reply.readable()))
@@ -559,15 +541,12 @@ fn check_transaction_replies(before: &[Value], exec: &Value) -> Option<String> {
     }
 }
 
-/// Like `check_transaction_replies`, but for `DISCARD`, which must return OK unless `MULTI` was
-/// rejected.
+/// Like `check_transaction_replies`, but for `DISCARD`, which must return OK.
 fn check_discard_replies(before: &[Value], discard: &Value) -> Option<String> {
     let unexpected = || format!("DISCARD returned {}", discard.readable());
     let refused = Value::Error(String::new());
-    let multi_rejected =
-        [before.first(), Some(discard)].iter().all(|reply| matches!(reply, Some(Value::Error(_))));
-    let is_expected = multi_rejected || *discard == Value::ok();
-    check_transaction_replies(before, &refused).or_else(|| (!is_expected).then(unexpected))
+    check_transaction_replies(before, &refused)
+        .or_else(|| (*discard != Value::ok()).then(unexpected))
 }
 
 fn encode(out: &mut Vec<u8>, request: &Request) {
@@ -622,7 +601,7 @@ mod tests {
         assert!(is_valid(&ok, &queued, &ran) && is_valid(&ok, &queued, &Value::Nil));
         assert!(is_valid(&ok, &refused, &aborted));
         assert!(!is_valid(&ok, &refused, &ran));
-        assert!(is_valid(&refused, &refused, &aborted));
+        assert!(!is_valid(&refused, &refused, &aborted));
         assert!(!is_valid(&refused, &queued, &aborted) && !is_valid(&refused, &refused, &ran));
         assert!(!is_valid(&refused, &ran, &aborted), "the command ran outside a transaction");
         assert!(!is_valid(&queued, &queued, &ran));
@@ -633,6 +612,5 @@ mod tests {
         };
         assert!(discard(&queued, &ok) && discard(&refused, &ok));
         assert!(!discard(&queued, &ran) && !discard(&ok, &ok) && !discard(&queued, &refused));
-        assert!(check_discard_replies(&[refused.clone(), refused.clone()], &refused).is_none());
     }
 }

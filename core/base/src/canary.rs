@@ -361,8 +361,6 @@ pub enum Canary {
     FairLockEvicted,
 
     // ---- QUEUE ----
-    /// A connection stays open after a snapshot install has lost the reply with its job.
-    UnseenJobAcknowledged,
     /// The job of a closed connection stays pending.
     JobKeptAfterDisconnect,
     /// The jobs of a node's clients stay pending when the node restarts.
@@ -385,6 +383,16 @@ pub enum Canary {
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.
     SubmittedWriteRejected,
+    /// An unavailable node keeps its connections open.
+    ConnectionsStayOpen,
+    /// A node that makes no progress reports that it is ready.
+    ReadyWithoutProgress,
+    /// A node counts as stalled whenever its disk is slow, even if all disks are.
+    StallIgnoresCommitIndex,
+    /// The leader ignores a node's report that it cannot serve its blocked clients.
+    StalledNodeReachable,
+    /// A write can be logged at any time after its connection was closed.
+    WriteWithoutDeadline,
     /// Immediate replies overtake earlier pending replies.
     LocalRepliesOvertake,
     /// A client's commands keep running even though the client is not reading the replies.

@@ -105,7 +105,7 @@ marks! {
     BatchSplit Rare "batch-split" "A large request was split into several proposals.";
     PartsJoined Rare "parts-joined" "The state machine received the last part of a batch.";
     TooLate Common "too-late" "A request was logged after its deadline and was not executed.";
-    UnknownReturned Common "unknown-returned" "A request timed out with an UNKNOWN error.";
+    OutcomeUnknown Common "outcome-unknown" "A connection was closed while the outcome of its write was unknown.";
     ReplyLost Designed "reply-lost" "A request was applied through a snapshot while its client was still waiting for the \
          reply.";
 
@@ -193,16 +193,15 @@ marks! {
     LockLeftToWaiter Designed "lock-left-to-waiter" "BSETNX did not take a free lock, because an earlier client was waiting for it.";
     JobReturned Designed "job-returned" "A pending job went back to its queue.";
     JobDead Designed "job-dead" "A pending job went to a dead-letter list.";
-    JobReplyLost Designed "job-reply-lost" "A connection was closed because a snapshot install had lost the reply with its job.";
     FeedEntryRolledBack Designed "feed-entry-rolled-back" "A rollback discarded an entry that was buffered for a feed.";
 
     // Client connections.
     RequestTruncated Common "request-truncated" "A connection closed in the middle of a request.";
     OutputPaused Designed "output-paused" "A read was paused because its client was not reading replies.";
     RejectedLoading Common "rejected-loading" "A node that was not serving yet returned LOADING.";
-    RejectedNoQuorum Rare "rejected-no-quorum" "A write that no leader accepted failed with CLUSTERDOWN.";
-    RejectedBusy Rare "rejected-busy" "A write that was queued for too long failed with TRYAGAIN.";
-    RejectedAtShutdown Rare "rejected-at-shutdown" "A stopping node rejected the requests that it had not submitted.";
+    RejectedNoQuorum Rare "rejected-no-quorum" "A write was dropped because no leader was known.";
+    RejectedBusy Rare "rejected-busy" "A write was dropped because it was queued for too long.";
+    RejectedAtShutdown Rare "rejected-at-shutdown" "A stopping node dropped the requests that it had not submitted.";
 
     // Peer connections.
     PeerRejected Designed "peer-rejected" "A peer was rejected during the handshake.";

@@ -88,11 +88,6 @@ impl StateMachine {
         self.memory_limit().filter(|_| is_relevant).map(|_| self.state.lock_share())
     }
 
-    /// Returns the error for a command that is rejected because memory is full.
-    pub fn out_of_memory(&self) -> ReplyError {
-        self.state.out_of_memory()
-    }
-
     /// Returns whether the limit comes from the smallest node's capacity rather than from
     /// `maxmemory`.
     pub fn is_limited_by_capacity(&self) -> bool {
@@ -302,10 +297,10 @@ impl StateMachine {
             resolve(&argv).is_ok_and(|spec| spec.flags.contains(Flags::DENY_OOM))
         };
         match body {
-            RequestBody::Command(call) => may_grow(call).then(|| self.out_of_memory()),
+            RequestBody::Command(call) => may_grow(call).then_some(ReplyError::OUT_OF_MEMORY),
             RequestBody::Transaction(transaction) => {
                 let may_grow = transaction.calls().any(|call| may_grow(&call));
-                may_grow.then(|| self.out_of_memory().to_exec_abort())
+                may_grow.then(|| ReplyError::OUT_OF_MEMORY.to_exec_abort())
             }
             RequestBody::Unblock { .. } => None,
         }

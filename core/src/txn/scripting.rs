@@ -120,7 +120,7 @@ impl Txn<'_> {
         let no_writes = script.flags.contains(ScriptFlags::NO_WRITES) || self.is_local();
         let is_full = self.state.is_full() && !script.flags.contains(ScriptFlags::ALLOW_OOM);
         if is_full && script.has_shebang && !no_writes {
-            return Err(self.state.out_of_memory());
+            return Err(ReplyError::OUT_OF_MEMORY);
         }
         if self.state.lacks_replicas() && script.has_shebang && !no_writes {
             return Err(ReplyError::NO_REPLICAS);
@@ -277,7 +277,7 @@ impl<'a> Txn<'a> {
             self.state.authorize(acl_caller, spec, &real_argv)?;
         }
         if spec.flags.contains(Flags::DENY_OOM) && self.state.is_full() {
-            return Err(self.state.out_of_memory());
+            return Err(ReplyError::OUT_OF_MEMORY);
         }
         self.run(spec, &real_argv)
     }
@@ -322,7 +322,7 @@ impl<'a> Txn<'a> {
         // slightly exceeding the limit.
         let has_not_written = !self.state.has_changed_since(&self.script.start);
         if self.script.is_full && has_not_written && spec.flags.contains(Flags::DENY_OOM) {
-            return Err(self.state.out_of_memory());
+            return Err(ReplyError::OUT_OF_MEMORY);
         }
         if self.state.needs_acl_check(self.principal) {
             self.state.authorize(self.acl_caller(), spec, argv)?;

@@ -93,6 +93,9 @@ pub enum DriverRequest {
     },
     /// A cancellation or a snapshot has ended this node's hold (`node/hold.rs`).
     HoldEnded,
+    /// Set when the node closes all connections because it is unavailable, and cleared once the log
+    /// records their end. In between, the leader lets no value be popped for this node's waiters.
+    SetHasClosedClients(bool),
     /// The snapshot is invalid or truncated. Truncation is expected if the log was closed during
     /// the restore.
     RestoreFailed {

@@ -12,7 +12,7 @@ use super::MemberInfo;
 use crate::histogram::LatencyHistogram;
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
-use crate::types::{Role, StateHealth};
+use crate::types::{Progress, Role, StateHealth};
 
 /// Number of rejected membership changes that are remembered.
 const REJECTIONS_MAX: usize = 32;
@@ -52,6 +52,8 @@ pub struct Status {
     /// lease.
     lease_until_us: AtomicU64,
     disk_full: AtomicBool,
+    disk_space_low: AtomicBool,
+    progress: Mutex<Progress>,
     last_leader_id: AtomicU64,
     /// The peers to which a link is up.
     connected: Mutex<BTreeSet<u64>>,
@@ -246,6 +248,26 @@ impl Status {
     /// Sets whether the disk is full.
     pub fn set_disk_full(&self, full: bool) {
         self.disk_full.store(full, Ordering::Release);
+    }
+
+    /// Whether the disk lacks the space for the next log segments, snapshot and RDB file.
+    pub fn is_disk_space_low(&self) -> bool {
+        self.disk_space_low.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_disk_space_low(&self, is_low: bool) {
+        self.disk_space_low.store(is_low, Ordering::Release);
+    }
+
+    /// Returns whether this node and its peers can serve clients.
+    pub fn progress(&self) -> Progress {
+        lock(&self.progress).clone()
+    }
+
+    /// Publishes the progress. Returns whether this node's unavailability has changed.
+    pub fn set_progress(&self, progress: Progress) -> bool {
+        let unavailability = progress.unavailability;
+        std::mem::replace(&mut *lock(&self.progress), progress).unavailability != unavailability
     }
 
     /// Returns this node's estimate of the current log time, in milliseconds.

@@ -377,6 +377,7 @@ impl RunningDriver {
             DriverInput::Tick => {
                 self.log.send_hint()?;
                 self.step(Input::Tick);
+                self.publish_progress();
                 self.tick_pending_member();
                 self.retry_meta_save()?;
                 self.tick_history()?;
@@ -411,6 +412,9 @@ impl RunningDriver {
                 }
                 if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
                     self.step(Input::PeerState { from, report });
+                }
+                if let Some(report) = frame.progress {
+                    self.step(Input::PeerProgress(from, report));
                 }
                 if let Some(hold) = frame.hold {
                     self.step(Input::PeerHold(from, hold.into()));
@@ -478,6 +482,7 @@ impl RunningDriver {
             }
             Some(DriverRequest::Checkpoint(checkpoint)) => self.step(Input::Checkpoint(checkpoint)),
             Some(DriverRequest::HoldEnded) => self.step(Input::HoldEnded),
+            Some(DriverRequest::SetHasClosedClients(it)) => self.step(Input::HasClosedClients(it)),
             Some(DriverRequest::Flushed(flush)) => self.record_flush(flush)?,
             Some(DriverRequest::SetHistoryLimits(limits)) => {
                 self.history.limits = limits;
@@ -575,6 +580,7 @@ impl RunningDriver {
             }
             Some(LogEvent::History(summary)) => {
                 self.status.set_history_bytes(summary.bytes);
+                self.status.set_disk_space_low(summary.is_space_low);
                 self.status.set_history_oldest_ms(summary.oldest_ms);
             }
             Some(LogEvent::PurgeStarted { index }) => self.begin_purge(index),
@@ -687,6 +693,7 @@ impl RunningDriver {
             }
             Output::ChangeRejected { ticket, error: reason } => self.reject_change(ticket, &reason),
             Output::SendStateReport { to, report } => self.send_report(to, report),
+            Output::SendProgressReport(report) => self.send_progress_report(report),
             Output::SendHoldReport(report) => self.send_hold_report(report),
             Output::ReplaceSnapshots { meta, received } => {
                 self.trim_history()?;

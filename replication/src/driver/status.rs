@@ -1,7 +1,9 @@
 //! Publishes the node's state in `Status`.
 
 use super::RunningDriver;
+use crate::api::DriverEvent;
 use crate::types::Role;
+use crate::wire::{PeerFrame, ProgressReport};
 
 impl RunningDriver {
     /// Publishes and logs what a node that is rejoining or on hold is waiting for.
@@ -14,6 +16,16 @@ impl RunningDriver {
         if has_changed && self.has_wait_reason {
             tracing::warn!("{reason}");
         }
+    }
+
+    pub(super) fn publish_progress(&mut self) {
+        if self.status.set_progress(self.node.progress()) {
+            self.emit(DriverEvent::StatusChanged);
+        }
+    }
+
+    pub(super) fn send_progress_report(&self, report: ProgressReport) {
+        self.links.send_all(&PeerFrame { progress: Some(report), ..PeerFrame::default() });
     }
 
     /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.

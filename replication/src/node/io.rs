@@ -13,7 +13,7 @@ use crate::types::{
     Checkpoint, ClockReading, CommittedEntry, EntryRange, HardState, HoldReport, LogEntry,
     SnapshotMeta, StateReport, TimeSample,
 };
-use crate::wire::{RaftMessage, RejoinReply};
+use crate::wire::{ProgressReport, RaftMessage, RejoinReply};
 
 /// An event that the driver passes to the node.
 #[derive(Debug)]
@@ -71,6 +71,10 @@ pub enum Input {
     PeerHold(u64, HoldReport),
     /// The state machine no longer skips requests, and its state is correct.
     HoldEnded,
+    /// A progress report from the peer with this id.
+    PeerProgress(u64, ProgressReport),
+    /// Whether the state may have waiters of connections that this node has closed.
+    HasClosedClients(bool),
     /// A state report from a peer.
     PeerState {
         /// The peer.
@@ -304,6 +308,8 @@ pub enum Output {
     },
     /// Tell all peers that this node is on hold.
     SendHoldReport(HoldReport),
+    /// Send a progress report to all peers.
+    SendProgressReport(ProgressReport),
     /// Send a state report to a peer.
     SendStateReport {
         /// The peer.

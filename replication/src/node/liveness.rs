@@ -32,7 +32,7 @@ impl Node {
 
     /// Returns whether this incarnation of a node is connected and has responded within an election
     /// timeout. A later incarnation does not count, because the earlier incarnation's clients are
-    /// gone.
+    /// gone. Neither does a node that is stalled or has closed its connections (`progress.rs`).
     ///
     /// If a node has not responded yet, its timeout is measured from when this node became leader.
     /// The exception is the previous leader, whose timeout is measured from its last message. That
@@ -40,7 +40,10 @@ impl Node {
     /// waiters.
     fn is_reachable(&self, node: u64, incarnation: u64) -> bool {
         if node == self.config.node_id {
-            return incarnation == self.config.incarnation;
+            return incarnation == self.config.incarnation && self.progress.serves_clients();
+        }
+        if !self.progress.peer_serves_clients(node) && !is_injected(Canary::StalledNodeReachable) {
+            return false;
         }
         let (previous_leader, previous_leader_seen_at) = self.changes.last_leader;
         let since =

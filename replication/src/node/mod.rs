@@ -15,7 +15,7 @@
 //! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state,
 //!   `rejoin` recovers from a lost log, and `empty_disks` readmits a member that has lost its disk.
 //!   `hold` recovers from a request that kills the nodes.
-//! * Status: `status` answers the driver's queries.
+//! * Status: `status` answers the driver's queries. `progress` decides if clients can be served.
 //! * Checks: `invariants` has the assertions; `marks` and `canaries` are used by the simulator.
 
 mod canaries;
@@ -36,6 +36,7 @@ mod logging;
 mod marks;
 mod membership;
 mod outbox;
+mod progress;
 mod raft_log;
 mod reads;
 mod ready;
@@ -124,7 +125,7 @@ pub struct Node {
     leader_since: Option<u64>,
     tick_requested: bool,
     no_space: bool,
-    disk_lag: transfer::DiskLag,
+    progress: progress::ProgressTracker,
     /// The free disk space when the last snapshot was saved, or 0 if none was saved since startup.
     free_bytes: u64,
     taking_snapshot: bool,
@@ -231,7 +232,7 @@ impl Node {
             leader_since: None,
             tick_requested: false,
             no_space: false,
-            disk_lag: transfer::DiskLag::default(),
+            progress: progress::ProgressTracker::default(),
             free_bytes: 0,
             taking_snapshot: false,
             snapshot_requested: false,
@@ -284,6 +285,8 @@ impl Node {
             Input::PeerState { from, report } => self.on_state_report(from, report),
             Input::PeerHold(peer, report) => self.on_hold_report(peer, report),
             Input::HoldEnded => self.holds.end(),
+            Input::PeerProgress(id, it) => self.progress.record_report(self.config.node_id, id, it),
+            Input::HasClosedClients(value) => self.progress.set_has_closed_clients(value),
             Input::SnapshotsReplaced(meta) => self.on_snapshots_replaced(meta),
             Input::Restored { index, stamp, level, gateways } => {
                 self.clock.observe_stamp(stamp.time.0);
@@ -340,6 +343,7 @@ impl Node {
         self.follow_wall_clocks(now, wall_us);
         let active = self.raw.raft.prs().iter().filter(|(_, progress)| progress.recent_active);
         self.last_active.extend(active.map(|(id, _)| (*id, self.ticks)));
+        self.tick_progress(now);
         self.tick_membership();
         self.raise_level();
         self.expire_sessions();

@@ -183,6 +183,7 @@ impl Node {
     pub(super) fn is_unfit_to_lead(&self) -> bool {
         let timeout = LEADERLESS_TIMEOUTS * self.config.election_ticks as u64;
         self.repair.is_diverged() && self.ticks < self.repair.leader_seen_at + timeout
+            || self.progress.is_disk_stalled()
     }
 
     /// Marks this node as diverged because its digest lost against `winner`.

@@ -4,6 +4,7 @@
 mod checkpoint;
 mod crashes;
 mod log;
+mod progress;
 mod write_order;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ pub use checkpoint::{
 pub use crashes::{EarlierRuns, Hold, HoldReport};
 pub(crate) use log::stamp_of;
 pub use log::{CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta};
+pub use progress::{Progress, UNAVAILABLE_AFTER, Unavailability};
 pub(crate) use write_order::WriteOrder;
 
 /// The maximum size of a proposal. A larger batch is sent in parts, so that heartbeats never queue

@@ -284,6 +284,7 @@ impl TestCluster {
                 }
                 Output::ReadIndex { round, index } => process.read_indexes.push((round, index)),
                 Output::TakeSnapshot => process.to_apply.push_back(ApplyTask::Snapshot),
+                Output::SendProgressReport(_) => {} // these tests have no clients
                 Output::AbandonSnapshot => process.encoded = None,
                 Output::ChangeRejected { ticket, error } => {
                     panic!("unexpected rejection of ticket {ticket}: {error}")

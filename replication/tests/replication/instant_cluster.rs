@@ -89,6 +89,11 @@ impl InstantCluster {
                     Output::Send { message, time_sample } => {
                         follow_ups.push((message.to, Input::Peer { message, time_sample }));
                     }
+                    Output::SendProgressReport(report) => {
+                        let peers = (1..=3).filter(|peer| *peer != id);
+                        follow_ups
+                            .extend(peers.map(|to| (to, Input::PeerProgress(id, report.clone()))));
+                    }
                     Output::Apply { entries } => {
                         let payloads = entries.iter().filter(|entry| !entry.payload.is_empty());
                         let decoded = payloads.filter_map(|e| entry::decode_entry(&e.payload).ok());

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failure::{Failure, Result};
-use crate::info::{Info, attribute};
+use crate::info::{HealthProblem, Info, attribute};
 use crate::page_request::PageRequest;
 use crate::ports::{NodeState, Supervisor};
 use crate::resp::Value;
@@ -22,6 +22,7 @@ pub(crate) enum Health {
     Healthy,
     Loading,
     Diverged,
+    NotReady,
     Paused,
     Stopped,
     Unreachable,
@@ -29,7 +30,7 @@ pub(crate) enum Health {
 
 impl Health {
     pub(crate) const fn is_up(self) -> bool {
-        matches!(self, Self::Healthy | Self::Loading | Self::Diverged)
+        matches!(self, Self::Healthy | Self::Loading | Self::Diverged | Self::NotReady)
     }
 }
 
@@ -62,7 +63,8 @@ pub(crate) struct ClusterStatus {
 impl ClusterStatus {
     /// Describes the cluster's health with a CSS class, a label and a sentence.
     pub(crate) fn summary(&self) -> (&'static str, &'static str, String) {
-        let is_healthy = self.members.iter().all(|member| member.health == Health::Healthy);
+        let is_healthy = self.members.iter().all(|member| member.health == Health::Healthy)
+            && self.problems().next().is_none();
         match self.leader {
             _ if !self.has_quorum() => {
                 ("bad", "No quorum", "Reads and writes fail until a majority is back.".to_owned())
@@ -133,6 +135,13 @@ impl ClusterStatus {
         Self { reports, members, leader: is_led.then_some((leader_id, term)) }
     }
 
+    /// Returns the health problems of the nodes that replied, each with the ID of its node.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = (u64, HealthProblem)> {
+        self.reports.iter().flat_map(|Report { info, .. }| {
+            info.health_problems().into_iter().map(|problem| (info.node_id(), problem))
+        })
+    }
+
     /// Whether a majority of the voters is up.
     pub(crate) fn has_quorum(&self) -> bool {
         let voters = self.members.iter().filter(|member| member.is_voter);
@@ -186,6 +195,7 @@ fn health(own: Option<&Info>, process: Option<NodeState>, listing: &str) -> Heal
         (Some(info), _) if info.number("loading") + info.number("raft_rejoining") > 0 => {
             Health::Loading
         }
+        (Some(info), _) if info.text("health_ready") == "0" => Health::NotReady,
         (Some(_), _) => Health::Healthy,
         (None, None) if attribute(listing, ',', "link") == "up" => Health::Healthy,
         (None, _) => Health::Unreachable,

@@ -55,10 +55,8 @@ impl ExecPlan {
         mut run: impl FnMut(&[Vec<u8>]) -> Reply<'static>,
     ) -> Reply<'static> {
         let mut applied = applied.into_iter();
-        let mut next = || {
-            let lost = || Reply::Error(errors::unknown_outcome());
-            applied.next().unwrap_or_else(lost)
-        };
+        // ONCE returns the recorded reply of any transaction with the same hash.
+        let mut next = || applied.next().unwrap_or(Reply::Error(errors::REPLY_MISSING));
         let replies = self.calls.into_iter().map(|call| match call {
             PlannedCall::Logged => next(),
             PlannedCall::Refused(error) => Reply::Error(error),

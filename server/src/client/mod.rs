@@ -68,9 +68,6 @@ pub(crate) struct Client {
     quota: Cell<ProposalQuota>,
     /// The index of the last applied entry that contained a request from this client.
     last_write: Cell<u64>,
-    /// The sequence number that must be applied before the outcome of a timed-out request is known,
-    /// or 0 if no request has timed out.
-    unknown_until: Cell<u64>,
     /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
     /// Scripts whose reply slot has a lower ticket are rejected (`replica/script_suspension.rs`).
@@ -94,7 +91,6 @@ impl Client {
             block_state: BlockState::default(),
             quota: Cell::new(ProposalQuota::None),
             last_write: Cell::new(0),
-            unknown_until: Cell::new(0),
             input: Cell::new((0, 0)),
             scripts_suspended_until: Cell::new(0),
             is_subscriber: Cell::new(false),
@@ -210,22 +206,9 @@ impl Client {
         self.last_write.set(index);
     }
 
-    /// Records that a request with a sequence number up to `sequence` timed out and may still be
-    /// applied.
-    pub(crate) fn record_unknown_outcome(&self, sequence: u64) {
-        self.unknown_until.set(sequence);
-    }
-
-    /// Returns a log index that covers all writes of this client, or `None` while a timed-out write
-    /// may still be applied.
-    pub(crate) fn last_write(&self, applied_sequence: u64, applied_index: u64) -> Option<u64> {
-        if self.unknown_until.get() > applied_sequence {
-            return None;
-        }
-        if self.unknown_until.take() > 0 {
-            self.last_write.set(applied_index);
-        }
-        Some(self.last_write.get())
+    /// Returns a log index that covers all applied writes of this client.
+    pub(crate) fn last_write(&self) -> u64 {
+        self.last_write.get()
     }
 
     /// Rejects the read-only scripts that the client has in flight.
@@ -350,6 +333,20 @@ impl ReplyTo {
     pub(crate) fn send(&self, clients: &Clients, reply: &Reply<'_>) {
         if self.fill(reply) {
             clients.mark_ready(&self.client);
+        }
+    }
+
+    /// Ends the request without a reply. The connection closes once its other requests have ended.
+    /// Only the earlier ones get their replies.
+    pub(crate) fn close_without_reply(&self) {
+        let mut replies = self.client.replies.borrow_mut();
+        replies.drop_replies_from(self.ticket);
+        replies.fill(self.ticket, &Reply::Ok);
+        // A later command that is blocked on keys would keep the connection open forever.
+        let state = &self.client.block_state;
+        if let Some(ticket) = state.blocking_ticket().filter(|_| state.is_blocked()) {
+            replies.drop_replies_from(ticket);
+            replies.fill(ticket, &Reply::Ok);
         }
     }
 

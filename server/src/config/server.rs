@@ -244,8 +244,8 @@ pub(super) const CLIENTS: &[Directive] = &[
     directive(
         "request-timeout",
         ValueSyntax::Text("duration"),
-        "how long a request may wait while the cluster makes no progress. For example, 10s or \
-         1500ms",
+        "how long a request may wait while the cluster makes no progress, before its connection is \
+         closed. For example, 10s or 1500ms",
         Effect::Runtime(accessors(
             |c| c.request_timeout.as_millis().to_string(),
             |c, text| {

@@ -71,11 +71,9 @@ impl EventLoop {
                 Err(errors::no_auth())
             }
             // Admin commands need a permission check, and the ACL users are not loaded yet.
-            () if flags.contains(Flags::ADMIN) => {
-                Err(self.replica.loading_error(&self.front.lifecycle))
-            }
+            () if flags.contains(Flags::ADMIN) => Err(errors::LOADING),
             () if is_authenticated || self.is_open() => Ok(()),
-            () => Err(self.replica.loading_error(&self.front.lifecycle)),
+            () => Err(errors::LOADING),
         }
     }
 

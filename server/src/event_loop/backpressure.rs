@@ -8,7 +8,6 @@ use super::EventLoop;
 use crate::client::Client;
 use crate::client::session::Consistency;
 use crate::commands::{LocalHandler, ResolvedCommand, find};
-use crate::frontend::Frontend;
 use crate::replica::Replica;
 
 /// The parked connections, in arrival order.
@@ -24,10 +23,9 @@ impl Backpressure {
     }
 
     /// Unparks connections in order while the queue has capacity.
-    pub(super) fn unpark(&mut self, replica: &Replica, front: &Frontend) {
+    pub(super) fn unpark(&mut self, replica: &Replica) {
         let mut capacity = replica.queue_free_bytes();
-        let admits_all = || front.lifecycle.is_closing() || replica.is_stalled(&front.env);
-        while !self.parked.is_empty() && (capacity > 0 || admits_all()) {
+        while !self.parked.is_empty() && capacity > 0 {
             let client = self.parked.pop_front().expect("the queue is not empty");
             capacity = capacity.saturating_sub(client.unread_bytes().max(1));
             client.grant_quota();
@@ -52,8 +50,7 @@ impl EventLoop {
     #[cold]
     fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]], is_once: bool) -> bool {
         if client.has_quota(self.replica.proposals().waiting_bytes())
-            || self.front.lifecycle.is_closing()
-            || self.replica.is_stalled(&self.front.env)
+            || self.replica.is_unavailable()
             || !self.is_logged(client, argv, is_once)
         {
             return false;
@@ -65,12 +62,13 @@ impl EventLoop {
     }
 
     /// Whether a command may add a request to the queue.
-    fn is_logged(&self, client: &Client, argv: &[&[u8]], is_once: bool) -> bool {
+    pub(super) fn is_logged(&self, client: &Client, argv: &[&[u8]], is_once: bool) -> bool {
         let session = client.session.borrow();
-        let logs_reads =
-            self.machine().notifies_misses() && session.consistency == Consistency::Linearizable;
+        let logs_reads = self.machine().notifies_misses()
+            && session.consistency == Consistency::Linearizable
+            && !self.replica.is_unavailable();
         match find(argv) {
-            _ if !session.authenticated => false,
+            _ if !session.authenticated && !self.is_open() => false,
             Ok(ResolvedCommand::Core(spec)) => {
                 let is_read = spec.handler.reader(argv).is_some()
                     || self.machine().is_read_only_script(spec, argv);

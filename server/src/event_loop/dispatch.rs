@@ -24,9 +24,20 @@ use crate::client::session::Consistency;
 use crate::client::{Client, ReadPurpose, ReplySlot};
 use crate::commands::{LocalHandler, ONCE, ResolvedCommand, find, known_name, unwrap_once};
 use crate::errors;
+use crate::info::health;
 use crate::replica::sandbox::contain_read;
 use crate::resp::Protocol;
 use crate::stats::{Counter, RunningCommand};
+
+/// The commands with which clients choose a node. An unavailable node might name itself.
+const DISCOVERY_COMMANDS: [&str; 6] = [
+    "CLUSTER|NODES",
+    "CLUSTER|SHARDS",
+    "CLUSTER|SLOTS",
+    "SENTINEL|GET-MASTER-ADDR-BY-NAME",
+    "SENTINEL|MASTER",
+    "SENTINEL|MASTERS",
+];
 
 /// A copy of the session's state, taken when a command arrives.
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
@@ -90,6 +101,9 @@ impl EventLoop {
             return; // an empty multibulk is not a command and gets no reply
         }
         self.front.stats.counters.add(Counter::CommandsReceived, 1);
+        if self.replica.is_unavailable() && self.close_if_cluster_is_needed(client, argv) {
+            return;
+        }
         let (in_subscriber_mode, served) =
             (self.in_subscriber_mode(client), self.front.lifecycle.serves(client.id));
         let call = {
@@ -239,8 +253,35 @@ impl EventLoop {
         } else {
             self.front.stats.counters.record_rejection(&error);
             client.session.borrow_mut().fail_multi();
-            send_reply(client, call, &Reply::Error(erased.unwrap_or(error)));
+            let error = erased.or_else(|| self.explain_loading(call, argv)).unwrap_or(error);
+            send_reply(client, call, &Reply::Error(error));
         }
+    }
+
+    /// On an unavailable node, closes the connection if its command needs the log or the address of
+    /// the leader, and returns true in that case. A read that has to wait ends at the next tick.
+    #[cold]
+    fn close_if_cluster_is_needed(&mut self, client: &Client, argv: &[&[u8]]) -> bool {
+        let in_multi = client.session.borrow().multi.is_some();
+        let is_needed = self.is_logged(client, argv, false)
+            || find(argv).is_ok_and(|found| match found {
+                ResolvedCommand::Core(spec) => in_multi && spec.handler.is_write(),
+                ResolvedCommand::Local(spec) => DISCOVERY_COMMANDS.contains(&spec.name),
+            });
+        if is_needed {
+            self.front.stats.counters.add(Counter::Refused, 1);
+            client.replies.borrow_mut().mute_and_close();
+        }
+        is_needed
+    }
+
+    /// Returns the error for a RAFT command on a node that is not serving yet. It states the reason,
+    /// because such a node cannot check the password that INFO may need.
+    fn explain_loading(&self, call: &CallState<'_>, argv: &[&[u8]]) -> Option<ReplyError> {
+        if call.served || !argv[0].eq_ignore_ascii_case(b"RAFT") {
+            return None;
+        }
+        health::readiness_problem(self.view()).map(|it| errors::loading_because(&it.message))
     }
 
     /// Returns `NOREPLY` if the command repeats a ONCE request whose reply was erased. A permission
@@ -250,7 +291,7 @@ impl EventLoop {
     }
 
     /// Checks authentication, the node's lifecycle phase, the connection's mode and, for a write,
-    /// the memory and queue limits.
+    /// the free memory and disk space.
     pub(super) fn admit_command(
         &mut self,
         call: &CallState<'_>,
@@ -259,8 +300,13 @@ impl EventLoop {
     ) -> Result<(), ReplyError> {
         let flags = found.flags();
         self.check_authenticated(call.served, call.authenticated, flags)?;
-        if self.front.lifecycle.is_closing() {
-            return Err(errors::shutting_down());
+        if self.replica.is_unavailable()
+            && found.name() == "PING"
+            && !call.in_multi
+            && call.consistency == Consistency::Linearizable
+        {
+            // Clients take PONG as proof that their next command will work.
+            return Err(errors::LOADING);
         }
         if self.replica.check_health().is_err() {
             self.admit_while_unhealthy(found)?;
@@ -269,7 +315,7 @@ impl EventLoop {
         let serving = call.served || early;
         if !serving && !flags.contains(Flags::STALE) {
             coverage::reached(Mark::RejectedLoading);
-            return Err(self.replica.loading_error(&self.front.lifecycle));
+            return Err(errors::LOADING);
         }
         if call.in_subscriber_mode && !is_allowed_for_subscribers(flags) {
             return Err(errors::subscriber_mode(found.name()));
@@ -291,7 +337,7 @@ impl EventLoop {
                 if self.machine().lacks_replicas() && is_checked && spec.writes_data() {
                     return Err(ReplyError::NO_REPLICAS);
                 }
-                self.replica.admit_write(&self.front.env, spec.flags).or_else(|error| {
+                self.replica.admit_write(spec.flags).or_else(|error| {
                     if !call.in_multi && self.is_script_read(call, spec, argv)
                         || self.is_local_publish(call, flags, argv)
                     {
@@ -384,7 +430,7 @@ impl EventLoop {
                 let may_wait = spec.handler.may_block(argv);
                 if may_wait
                     && !spec.handler.is_write()
-                    && let Err(error) = self.replica.admit_write(&self.front.env, spec.flags)
+                    && let Err(error) = self.replica.admit_write(spec.flags)
                 {
                     // write commands were already checked on admission
                     return send_reply(client, call, &Reply::Error(error));

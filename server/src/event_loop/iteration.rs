@@ -51,6 +51,7 @@ impl EventLoop {
                 self.deferred_commands.record_match_indexes(query_id, match_indexes);
             }
             DriverEvent::StatusChanged => {
+                self.replica.update_availability(&self.front);
                 self.announce_leader();
                 self.front.env.request_flush();
             }
@@ -153,7 +154,7 @@ impl EventLoop {
                 return;
             }
         }
-        self.backpressure.unpark(&self.replica, &self.front);
+        self.backpressure.unpark(&self.replica);
         self.budget().set_queue_bytes(self.replica.proposals().memory_bytes());
         self.budget().serve_waiters();
     }
@@ -195,22 +196,22 @@ impl EventLoop {
         }
     }
 
-    /// Rejects new commands, finishes those in flight, and then closes the log.
+    /// Finishes the commands in flight, closes the connections, and then closes the log.
     pub(crate) fn begin_shutdown(&mut self) {
         if !self.front.lifecycle.is_closing() {
-            self.replica.clean_up_all_clients(&self.front);
+            self.front.lifecycle.begin_closing();
+            self.replica.close_all_clients(&self.front);
         }
-        self.front.lifecycle.begin_closing();
         self.replica.begin_shutdown(self.front.env.now());
         self.poll_deferred_commands(false);
         self.close_log_if_drained();
     }
 
-    /// Closes the log once no write is waiting for its reply. Without a quorum, this happens when
-    /// all writes have timed out.
+    /// Closes the log once no request is waiting for its reply. Without a quorum, this happens when
+    /// all of them have timed out.
     pub(super) fn close_log_if_drained(&mut self) {
         if self.front.lifecycle.is_draining()
-            && !self.replica.proposals().has_outstanding_replies()
+            && !self.replica.has_pending_requests()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)
             && !self.replica.awaits_last_snapshot(&self.front)
         {

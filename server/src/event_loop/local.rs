@@ -193,9 +193,9 @@ impl EventLoop {
     fn rewrite_for_log(&self, rewrite: RewriteFn, argv: &[&[u8]]) -> Result<OwnedArgv, ReplyError> {
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
-            return Err(self.replica.loading_error(&self.front.lifecycle));
+            return Err(errors::LOADING);
         }
-        self.replica.admit_write(&self.front.env, Flags::empty())?;
+        self.replica.admit_write(Flags::empty())?;
         rewrite(self.config(), argv)
     }
 
@@ -231,7 +231,7 @@ impl EventLoop {
         let purge = is(b"RAFT", b"PURGE").then(|| vec![b"RAFT".to_vec(), b"PURGE".to_vec()]);
         if let Some(logged) = kill.or(purge) {
             self.replica.check_health()?;
-            self.replica.admit_write(&self.front.env, Flags::empty())?;
+            self.replica.admit_write(Flags::empty())?;
             return Ok(Some(logged));
         }
         let is_set = is(b"CONFIG", b"SET");
@@ -245,9 +245,9 @@ impl EventLoop {
         let Some(args) = replicated else { return Ok(None) };
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
-            return Err(self.replica.loading_error(&self.front.lifecycle));
+            return Err(errors::LOADING);
         }
-        self.replica.admit_write(&self.front.env, Flags::empty())?;
+        self.replica.admit_write(Flags::empty())?;
         Ok(Some(args))
     }
 
@@ -283,7 +283,7 @@ impl EventLoop {
     /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
     /// same request.
     fn settle_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, once: OnceId<'_>) {
-        if let Err(error) = self.replica.admit_write(&self.front.env, Flags::empty()) {
+        if let Err(error) = self.replica.admit_write(Flags::empty()) {
             return send_reply(client, call, &Reply::Error(error));
         }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });

@@ -48,6 +48,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::frontend::{Admission, Frontend};
 use crate::info::NodeView;
+use crate::info::health::HealthLog;
 use crate::lifecycle::FatalError;
 use crate::ports::{Observer, Reconfigure};
 use crate::replica::rdb_save::RdbDirectory;
@@ -75,6 +76,7 @@ pub(crate) struct EventLoop {
     scripts: Scripts,
     sentinel: Sentinel,
     timers: Timers,
+    health_log: HealthLog,
 }
 
 impl EventLoop {
@@ -99,6 +101,7 @@ impl EventLoop {
             scripts: Scripts::new(replica.node_id(), replica.shared_status()),
             sentinel: Sentinel::default(),
             timers: Timers::new(now),
+            health_log: HealthLog::default(),
             front: Frontend::new(env, replica.node_id()),
             replica,
         }
@@ -155,7 +158,7 @@ impl EventLoop {
             unregistered: 0,
             is_closing: lifecycle.is_closing(),
             is_open: self.is_open(),
-            loading: (!lifecycle.is_serving()).then(|| self.replica.loading_error(lifecycle)),
+            is_loading: !lifecycle.is_serving(),
             wall_ms: env.wall_ms(),
             log_time: self.replica.log_time(env),
         };

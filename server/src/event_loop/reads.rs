@@ -63,7 +63,7 @@ impl EventLoop {
     pub(super) fn logs_reads(&self, call: &CallState<'_>) -> bool {
         self.machine().notifies_misses()
             && call.consistency == Consistency::Linearizable
-            && !self.replica.rejects_writes(&self.front.env)
+            && !self.replica.is_unavailable()
             && !self.replica.status().disk_full()
     }
 

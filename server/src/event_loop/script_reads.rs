@@ -21,7 +21,6 @@ use super::EventLoop;
 use super::busy::NodeParts;
 use crate::client::Client;
 use crate::client::login::UserName;
-use crate::errors;
 use crate::stats::{FinishedCommand, RunningCommand};
 
 const REPLACED_DURING_PAUSE: ReplyError = ReplyError::from_static(
@@ -64,6 +63,13 @@ impl EventLoop {
             }
         }
         match outcome {
+            // The shutdown has killed the script.
+            ScriptReadOutcome::Done(FinishedScript { reply: Reply::Error(_), .. })
+                if self.front.env.process().is_stop_requested() =>
+            {
+                client.replies.borrow_mut().drop_replies_from(0);
+                false
+            }
             ScriptReadOutcome::Done(FinishedScript {
                 reply,
                 touched,
@@ -171,12 +177,10 @@ impl EventLoop {
     /// Ordering is preserved: if a later write on the connection had been proposed, the script
     /// would have been proposed along with it.
     fn propose_script(&mut self, client: &Rc<Client>, spec: &CommandSpec<Handler>) -> bool {
-        let admitted = if self.front.lifecycle.is_closing() {
-            Err(errors::shutting_down())
-        } else if self.front.clients.pause_mode().is_some() {
+        let admitted = if self.front.clients.pause_mode().is_some() {
             Err(REPLACED_DURING_PAUSE)
         } else {
-            self.replica.admit_write(&self.front.env, spec.flags)
+            self.replica.admit_write(spec.flags)
         };
         if let Err(error) = admitted {
             self.front.stats.activity.record_rejection(Some(spec.name), &error);

@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{EventLoop, SharedEventLoop};
+use crate::info::health;
 use crate::replica::Evictor;
 
 /// How often the deadlines of requests and keys are checked.
@@ -64,23 +65,13 @@ impl EventLoop {
         let now = front.env.now();
         replica.raft().send_applied();
         replica.update_health(front);
-        let waited = replica.check_progress(now);
-        if replica.is_stalled(&front.env) {
-            replica.time_out_requests(front, now);
-        } else if replica.machine().applied_index() >= replica.status().commit_index()
-            && !replica.is_sole_voter()
-        {
-            // Applying more entries does not help a read whose stamp is far ahead of the leader's
-            // clock.
-            replica.time_out_tick_waits(front, now);
-        }
-        self.backpressure.unpark(replica, front);
+        let waited = replica.check_progress(front, now);
+        self.backpressure.unpark(replica);
         self.budget().check_uploads(waited, self.config().request_timeout() / 10);
         self.budget().limit_unauthenticated();
         self.budget().resume_unauthenticated(TICK_EVERY);
         self.update_budget();
         self.expire_memory_waits(waited);
-        self.replica.check_session(&self.front, now);
         self.poll_deferred_commands(true);
         self.front.clients.expire_pause(self.front.env.now());
         self.run_ready_reads();
@@ -99,6 +90,9 @@ impl EventLoop {
         }
         self.front.evict_clients(self.replica.machine());
         self.announce_leader();
+        if self.health_log.is_due(now) {
+            self.health_log.record(health::problems(self.view()));
+        }
         Evictor::report_reads(&mut self.replica, &self.front);
         self.close_log_if_drained();
     }
@@ -111,7 +105,7 @@ impl EventLoop {
         self.budget().expire_waiters(
             elapsed,
             self.config().request_timeout() / 2,
-            has_large_backlog && !self.replica.is_stalled(&self.front.env),
+            has_large_backlog && !self.replica.has_timed_out(&self.front.env),
         );
     }
 
@@ -144,6 +138,7 @@ impl EventLoop {
         let is_due = replica.machine().next_deadline().is_some_and(|due| due.0 <= until);
         let is_in_service = front.lifecycle.has_started()
             && !front.lifecycle.is_closing()
+            && !replica.is_unavailable()
             && replica.status().leader_id() != 0;
         let is_busy = replica.has_pending_requests()
             || self.budget().has_waiters()

@@ -34,8 +34,8 @@ pub(crate) struct Admission<'a> {
     pub(crate) is_closing: bool,
     /// Whether the default user needs no password.
     pub(crate) is_open: bool,
-    /// The `LOADING` error, if the node has not loaded its ACL users yet.
-    pub(crate) loading: Option<ReplyError>,
+    /// Whether the node has yet to load its ACL users.
+    pub(crate) is_loading: bool,
     pub(crate) wall_ms: u64,
     pub(crate) log_time: UnixMillis,
 }
@@ -46,13 +46,11 @@ impl Admission<'_> {
     /// # Errors
     /// Returns the error reply to send before closing the connection.
     pub(crate) fn admit(self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
-        if self.is_closing {
-            return Err(errors::shutting_down());
-        }
         let is_refused = self.config.protected_mode && !endpoints.client.is_local() && self.is_open;
         // Until the ACL users are known, a password may be required.
-        let open = self.loading.is_none() && self.is_open;
-        let rejection = is_refused.then(|| self.loading.clone().unwrap_or(errors::PROTECTED));
+        let open = !self.is_loading && self.is_open;
+        let rejection =
+            is_refused.then_some(if self.is_loading { errors::LOADING } else { errors::PROTECTED });
         // A rejected TLS connection gets the error after the handshake, and counts as a client
         // until then. Otherwise an attacker could open an unlimited number of pending handshakes.
         if let Some(error) = rejection.as_ref().filter(|_| !endpoints.is_tls) {
@@ -72,6 +70,8 @@ impl Admission<'_> {
             let mut replies = client.replies.borrow_mut();
             replies.reply(Protocol::Resp2, &Reply::Error(error));
             replies.close_after_replies();
+        } else if self.is_closing {
+            client.replies.borrow_mut().close_after_replies();
         }
         Ok(client)
     }
@@ -84,7 +84,7 @@ impl Admission<'_> {
         {
             return Err(errors::TOO_MANY_CLIENTS);
         }
-        if budget.claim_connection(bytes) { Ok(()) } else { Err(errors::NO_MEMORY_FOR_CONNECTION) }
+        if budget.claim_connection(bytes) { Ok(()) } else { Err(errors::TOO_MANY_CLIENTS) }
     }
 
     /// Whether a result of [`Self::admit`] counts as a rejected connection.

@@ -157,7 +157,8 @@ impl Monitoring {
         if !self.has_started() {
             return Err(NotReady::Starting);
         }
-        self.request_report().await.ok_or(NotReady::Busy)?.ready
+        let report = self.request_report().await.ok_or(NotReady::Busy)?;
+        report.readiness_problem().map_or(Ok(()), |it| Err(NotReady::Problem(it.message.clone())))
     }
 
     fn has_started(&self) -> bool {
@@ -213,31 +214,9 @@ enum NotReady {
     #[error("the event loop has not responded for {} s: a long command or script is running, or the \
          node is hung", REPORT_TIMEOUT.as_secs())]
     Busy,
-    #[error("this node is shutting down")]
-    ShuttingDown,
-    #[error("the state of this node has diverged from the cluster's and is being replaced")]
-    Diverged,
-    #[error(
-        "the state of this node differs from another voter's, and it is waiting for more voters \
-         to confirm which is correct"
-    )]
-    Disputed,
-    /// The Raft driver is waiting, for the given reason.
+    /// The message of a problem in `info/health.rs`.
     #[error("{0}")]
-    Waiting(String),
-    #[error("no leader: a majority of the nodes is unreachable, or an election is in progress")]
-    NoLeader,
-    #[error("this node is loading its data or joining its cluster")]
-    Joining,
-    #[error("this node is far behind and is installing a snapshot from another node")]
-    Restoring,
-    #[error("this node is recovering its log from the other nodes and cannot vote yet")]
-    Rejoining,
-    #[error(
-        "node {0} is running but has not connected to this node yet: it may have an outdated \
-         address for this node"
-    )]
-    AwaitingVoter(u64),
+    Problem(String),
 }
 
 impl IntoResponse for NotReady {

@@ -7,6 +7,7 @@
 
 mod commands;
 mod eviction;
+pub(crate) mod health;
 mod memory;
 mod node;
 mod persistence;
@@ -147,7 +148,7 @@ enum Inclusion {
 
 type Section = (&'static str, Inclusion, fn(SectionContext<'_>, &mut SectionFields));
 
-const SECTIONS: [Section; 14] = [
+const SECTIONS: [Section; 15] = [
     ("Server", Inclusion::Always, node::server),
     ("Clients", Inclusion::Always, node::clients),
     ("Memory", Inclusion::Always, memory::memory),
@@ -160,6 +161,7 @@ const SECTIONS: [Section; 14] = [
     ("Errorstats", Inclusion::Always, commands::errorstats),
     ("Latencystats", Inclusion::WithAll, commands::latencystats),
     ("Raft", Inclusion::Always, node::raft),
+    ("Health", Inclusion::Always, health::section),
     ("Cluster", Inclusion::Always, node::cluster),
     ("Keyspace", Inclusion::Always, stats::keyspace),
 ];

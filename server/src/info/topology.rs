@@ -96,6 +96,9 @@ fn nodes_for(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> Vec<TopologyN
     let leader = advertised_leader(status, self_id);
     let members = status.members();
     let others = members.iter().filter(|member| member.id != self_id);
+    let progress = status.progress();
+    let is_down =
+        |id| progress.silent_peers.contains(&id) || progress.unavailable_peers.contains(&id);
     let node_at = |id, announced: AnnouncedAddress| TopologyNode {
         id,
         port: announced.port_for(endpoints.is_some_and(|caller| caller.is_tls)),
@@ -104,7 +107,7 @@ fn nodes_for(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> Vec<TopologyN
         host: announced.host,
         is_leader: id == leader,
         is_self: id == self_id,
-        is_up: id == self_id || status.is_connected(id),
+        is_up: id == self_id || status.is_connected(id) && !is_down(id),
     };
     let to_node = |member: &MemberInfo| node_at(member.id, member_address(node, member));
     let mut nodes: Vec<TopologyNode> = others.map(to_node).collect();

@@ -54,11 +54,7 @@ impl<'a> NodeView<'a> {
 
     /// Fails with `LOADING` until the node serves clients.
     pub(crate) fn check_serving(self) -> Result<(), ReplyError> {
-        if self.front.lifecycle.is_serving() {
-            Ok(())
-        } else {
-            Err(errors::loading(&self.status().wait_reason()))
-        }
+        if self.front.lifecycle.is_serving() { Ok(()) } else { Err(errors::LOADING) }
     }
 
     /// Whether the node reports itself as a replica.

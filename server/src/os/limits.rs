@@ -97,7 +97,7 @@ pub fn detect_memory_limit(config: &mut Config) {
             text.trim().parse().ok().filter(|bytes| *bytes < NO_LIMIT_BYTES)
         })
     });
-    let machine = SystemProcess.usage().total_bytes;
+    let machine = SystemProcess::default().usage().total_bytes;
     let limits = limits.filter(|limit| machine == 0 || *limit < machine);
     config.memory_limit =
         limits.min().unwrap_or(if machine <= SMALL_MACHINE_BYTES { machine } else { 0 });

@@ -5,12 +5,21 @@ use std::time::{Duration, Instant};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{allocator, disk, platform, service, watchdog};
+use super::{Credentials, allocator, disk, platform, service, watchdog};
 use crate::ports::{Process, ProcessUsage, StopCause};
 
 /// The current OS process.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct SystemProcess;
+#[derive(Default)]
+pub struct SystemProcess {
+    credentials: Option<Credentials>,
+}
+
+impl SystemProcess {
+    /// Returns the process of a node that uses these TLS credentials.
+    pub const fn new(credentials: Credentials) -> Self {
+        Self { credentials: Some(credentials) }
+    }
+}
 
 /// How often a sleep checks for SIGTERM.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,6 +75,10 @@ impl Process for SystemProcess {
         watchdog::has_received_signal()
     }
 
+    fn expiring_certificate(&self) -> Option<(&'static str, String)> {
+        self.credentials.as_ref()?.expiring_certificate()
+    }
+
     fn stop_cause(&self) -> Option<StopCause> {
         watchdog::STOP_CAUSE.get().copied()
     }
@@ -77,12 +90,12 @@ mod tests {
 
     #[test]
     fn usage_is_plausible() {
-        let usage = SystemProcess.usage();
+        let usage = SystemProcess::default().usage();
         assert!(usage.resident_bytes > 1 << 20 && usage.resident_bytes < usage.total_bytes);
         let kernel = if cfg!(target_os = "macos") { "Darwin " } else { "Linux " };
         assert!(usage.system.starts_with(kernel) && !usage.executable.is_empty());
         let has_spent =
             |usage: &ProcessUsage| !usage.cpu.0.is_zero() && !usage.main_cpu.0.is_zero();
-        while !has_spent(&SystemProcess.usage()) {} // spin until some CPU time has been counted
+        while !has_spent(&SystemProcess::default().usage()) {} // spin until some CPU time has been counted
     }
 }

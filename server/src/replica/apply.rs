@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::acl::{Denial, UserChange};
-use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
@@ -19,14 +18,13 @@ use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::{Handler, Sandbox};
 use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
 
-use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup};
+use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
 use super::publish::{Publisher, WaitingPublishes};
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
 use crate::config::limits::OutputLimits;
 use crate::env::Env;
-use crate::errors;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
 use crate::stats::events::Event;
@@ -192,15 +190,6 @@ fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
     }
 }
 
-/// Converts the outcome of a request into its reply.
-fn outcome_to_reply(outcome: Outcome<'_>) -> Reply<'_> {
-    match outcome {
-        Outcome::Reply(reply) => reply,
-        Outcome::TooLate => Reply::Error(errors::deadline_passed()),
-        Outcome::SessionExpired => Reply::Error(errors::session_expired()),
-    }
-}
-
 /// Receives the effects of applied entries for this node's clients.
 struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
@@ -269,10 +258,17 @@ impl ClientSink<'_, '_> {
         let to = self.proposals.take_owner(sequence, position)?;
         let (client, ticket) = (&to.client, to.ticket);
         let reader = client.replies.borrow_mut().take_tracked(ticket).then_some(client.id);
+        if ticket == UNBLOCK_TICKET {
+            self.blocked.cancel(client);
+        }
         if client.block_state.blocking_ticket() == Some(ticket) || ticket == UNBLOCK_TICKET {
             client.block_state.unblock_from_keys();
         }
-        let mut reply = outcome_to_reply(outcome);
+        let Outcome::Reply(mut reply) = outcome else {
+            self.cx.counters.add(Counter::Refused, 1);
+            to.close_without_reply();
+            return None;
+        };
         if let Reply::Array(applied) = &mut reply {
             let plan = client.replies.borrow_mut().take_plan(ticket);
             if let Some(plan) = plan {
@@ -385,7 +381,10 @@ impl Sink for ClientSink<'_, '_> {
         if let Some(to) = self.blocked.remove((sequence, position)) {
             reader = to.client.replies.borrow_mut().take_tracked(to.ticket).then_some(to.client.id);
             to.client.record_write(self.index);
-            to.send(self.cx.clients, &outcome_to_reply(outcome));
+            match outcome {
+                Outcome::Reply(reply) => to.send(self.cx.clients, &reply),
+                Outcome::TooLate | Outcome::SessionExpired => to.close_without_reply(),
+            }
         }
         self.finish_tracking(reader);
     }
@@ -430,9 +429,8 @@ impl Sink for ClientSink<'_, '_> {
 
     fn proposal_applied(&mut self, sequence: u64) {
         self.proposals.mark_applied(sequence, |to| {
-            coverage::reached(Mark::ReplyLost);
             self.cx.counters.add(Counter::UnknownOutcomes, 1);
-            to.send(self.cx.clients, &Reply::Error(errors::reply_lost()));
+            report_lost_reply(self.cx.clients, &to);
         });
     }
 }

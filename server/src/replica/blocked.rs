@@ -7,11 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, UnblockMode};
@@ -42,17 +40,12 @@ pub(super) const fn is_cleanup(ticket: u64) -> bool {
 }
 
 /// The requests of this node that are blocked on keys.
+#[derive(Default)]
 pub(super) struct BlockedRequests {
     requests: BTreeMap<RequestId, ReplyTo>,
-    /// When this node was last known to be following the log, and its applied index at that time.
-    last_progress: (Duration, u64),
 }
 
 impl BlockedRequests {
-    pub(super) const fn new(now: Duration) -> Self {
-        Self { requests: BTreeMap::new(), last_progress: (now, 0) }
-    }
-
     /// Records that the state machine has blocked a request. If the connection has closed, a
     /// request to unblock it is already in flight.
     pub(super) fn insert(&mut self, request: RequestId, to: ReplyTo) {
@@ -61,6 +54,9 @@ impl BlockedRequests {
         }
         to.client.block_state.block_on_keys(to.ticket, request);
         to.client.replies.borrow_mut().wake(); // the connection may already have seen EOF
+        if to.client.replies.borrow().drops_replies() {
+            to.close_without_reply();
+        }
         self.requests.insert(request, to);
     }
 
@@ -69,18 +65,15 @@ impl BlockedRequests {
         self.requests.remove(&request).inspect(|to| to.client.block_state.unblock_from_keys())
     }
 
-    /// Disconnects blocked clients, subscribers and tracking clients. Blocked clients receive
-    /// `error` first.
-    pub(super) fn disconnect_all(&self, clients: &Clients, error: &ReplyError) {
-        let reply = Reply::Error(error.clone());
-        for to in self.requests.values() {
-            to.client.replies.borrow_mut().close_after_replies();
-            to.send(clients, &reply);
-        }
-        for client in clients.iter() {
-            if client.is_replicated_subscriber() || client.session.borrow().tracking.is_some() {
-                client.replies.borrow_mut().mute_and_close();
-            }
+    /// Closes the connections of all blocked clients.
+    pub(super) fn close_all(&self) {
+        self.requests.values().for_each(ReplyTo::close_without_reply);
+    }
+
+    /// Closes a client's connection after the log has cancelled its blocked command, if it had one.
+    pub(super) fn cancel(&mut self, client: &Client) {
+        if let Some(to) = client.block_state.blocked_request().and_then(|it| self.remove(it)) {
+            to.close_without_reply();
         }
     }
 }
@@ -154,38 +147,6 @@ impl Replica {
         env.request_flush();
     }
 
-    /// Cleans up after all clients at the start of a shutdown, if there is a leader. Subscribers
-    /// get no further messages.
-    pub(crate) fn clean_up_all_clients(&mut self, front: &Frontend) {
-        for client in front.clients.iter() {
-            if client.is_subscriber() {
-                client.replies.borrow_mut().mute();
-            }
-            if self.status().leader_id() != 0 {
-                self.clean_up_client(&front.env, client);
-            }
-        }
-    }
-
-    /// Disconnects blocked clients, subscribers and tracking clients if this node has been unable
-    /// to follow the log for longer than the session timeout. By then the other nodes have dropped
-    /// this node's blocked commands and subscriptions, or soon will.
-    pub(crate) fn check_session(&mut self, front: &Frontend, now: Duration) {
-        let applied = self.machine.applied_index();
-        let has_leader = self.status().leader_id() != 0;
-        let is_following =
-            applied >= self.status().commit_index() || applied != self.blocked.last_progress.1;
-        // During a restore this node still responds to the leader, so its session does not expire.
-        if self.is_restoring() || has_leader && is_following {
-            self.blocked.last_progress = (now, applied);
-        }
-        if now <= self.blocked.last_progress.0 + front.env.config().session_timeout() {
-            return;
-        }
-        self.blocked.last_progress.0 = now;
-        self.blocked.disconnect_all(&front.clients, &errors::unknown_outcome());
-    }
-
     /// Disconnects subscribers that missed messages because a snapshot was installed. `before` is
     /// the state that the snapshot replaced. The connections are closed immediately, because
     /// replying to an in-flight UNSUBSCRIBE would wrongly imply that no message was missed.
@@ -217,25 +178,21 @@ impl Replica {
         let requests = std::mem::take(&mut self.blocked.requests).into_iter();
         let (kept, lost) = requests.partition(|(request, _)| still_blocked.contains(request));
         self.blocked.requests = kept;
-        lost.into_values().for_each(|to| report_lost_reply(&self.machine, clients, &to));
+        lost.into_values().for_each(|to| report_lost_reply(clients, &to));
     }
 }
 
-/// Tells a client that its request was applied as part of a snapshot, which has no replies.
-pub(super) fn report_lost_reply(machine: &StateMachine, clients: &Clients, to: &ReplyTo) {
+/// Closes the connection of a request that was applied as part of a snapshot, which has no replies.
+pub(super) fn report_lost_reply(clients: &Clients, to: &ReplyTo) {
     coverage::reached(Mark::ReplyLost);
-    let client = &to.client;
-    if client.block_state.blocking_ticket() == Some(to.ticket) {
-        client.block_state.unblock_from_keys();
-        // The client has not seen the job that it holds, and its next pop would acknowledge it.
-        if machine.holds_job(clients.subscriber(client.id))
-            && !is_injected(Canary::UnseenJobAcknowledged)
-        {
-            coverage::reached(Mark::JobReplyLost);
-            client.replies.borrow_mut().close_after_replies();
-        }
+    if to.client.block_state.blocking_ticket() == Some(to.ticket) {
+        to.client.block_state.unblock_from_keys();
     }
-    to.send(clients, &Reply::Error(errors::reply_lost()));
+    if is_injected(Canary::LostReplyRejected) {
+        to.send(clients, &Reply::Error(errors::LOADING));
+    } else if !is_cleanup(to.ticket) {
+        to.close_without_reply();
+    }
 }
 
 fn push_unsubscribe(batch: &mut Vec<u8>, client: u64, latest: UnixMillis) {

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::reply::Reply;
 use steadfast_replication::types::StateHealth;
 
 use super::Replica;
+use super::blocked::is_cleanup;
 use crate::errors;
 use crate::frontend::Frontend;
 
@@ -28,8 +28,7 @@ impl Replica {
     pub(crate) const fn check_health(&self) -> Result<(), ReplyError> {
         match self.health {
             StateHealth::Healthy => Ok(()),
-            StateHealth::Disputed => Err(errors::STATE_DISPUTED),
-            StateHealth::Diverged => Err(errors::STATE_DIVERGED),
+            StateHealth::Disputed | StateHealth::Diverged => Err(errors::LOADING),
         }
     }
 
@@ -47,13 +46,18 @@ impl Replica {
 
     #[cold]
     fn stop_serving(&mut self, front: &mut Frontend, error: &ReplyError) {
-        let unknown = errors::reply_untrusted(self.health);
-        self.expire_writes(front, Duration::MAX, error, &unknown);
-        self.reads.reject_overdue(front, Duration::MAX, &Reply::Error(error.clone()));
-        self.blocked.disconnect_all(&front.clients, &unknown);
+        self.expire_unsent_writes(front, Duration::MAX, Some(error));
+        self.reads.reject_overdue(front, Duration::MAX, Some(error));
+        for to in self.proposals.owners().filter(|to| !is_cleanup(to.ticket)) {
+            to.client.replies.borrow_mut().drop_replies_from(to.ticket);
+        }
+        self.blocked.close_all();
         // a possibly corrupt state must not overwrite the RDB file
         self.snapshots.cancel_file_copy();
         for client in front.clients.iter() {
+            if client.is_replicated_subscriber() || client.session.borrow().tracking.is_some() {
+                client.replies.borrow_mut().mute_and_close();
+            }
             // The transaction would be based on values that may be wrong.
             let mut session = client.session.borrow_mut();
             session.watch_failed |= !session.watched.is_empty();

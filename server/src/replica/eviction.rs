@@ -226,7 +226,7 @@ impl Evictor {
             u64::from(replica.machine.is_full_of_protected_keys()),
         );
         self.log_rejections(replica, front);
-        replica.machine.out_of_memory()
+        ReplyError::OUT_OF_MEMORY
     }
 
     /// Logs a warning if lock-like keys are being evicted, or if protected keys are causing writes

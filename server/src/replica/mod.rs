@@ -4,7 +4,7 @@
 //! (`proposals.rs`), and goes to the Raft driver (`raft.rs`). Each node replies to its own clients
 //! when it applies the entry (`apply.rs`). A read waits until the state has reached a read index
 //! (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` tracks the client
-//! that gets its reply.
+//! that gets its reply. `unavailable.rs` ends the requests that cannot be answered.
 //!
 //! `Replica` never runs a client's command itself. Its methods return the follow-up work to the
 //! event loop, or mark clients as ready.
@@ -29,6 +29,7 @@ mod script_suspension;
 mod scrub;
 pub(crate) mod snapshot;
 mod startup;
+mod unavailable;
 pub(crate) mod wait;
 mod writes;
 
@@ -37,8 +38,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::machine::script_reads::{ScriptRead, ScriptReadOutcome};
@@ -62,12 +61,11 @@ use blocked::BlockedRequests;
 use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
-use writes::StallTracker;
+use unavailable::StallTracker;
 
 use crate::client::ReplyTo;
 use crate::config::Config;
 use crate::env::Env;
-use crate::errors;
 use crate::frontend::Frontend;
 use crate::lifecycle::{FatalError, Lifecycle};
 use crate::ports::Observer;
@@ -111,7 +109,7 @@ impl Replica {
             proposals: Proposals::new(),
             progress: StallTracker::default(),
             reads: PendingReads::new(),
-            blocked: BlockedRequests::new(env.now()),
+            blocked: BlockedRequests::default(),
             publishes: WaitingPublishes::default(),
             resume_sequence: 0,
             snapshots: Snapshots::default(),
@@ -177,15 +175,6 @@ impl Replica {
     #[inline]
     pub(crate) fn log_time_at(&self, now: Duration) -> UnixMillis {
         UnixMillis(self.status().log_time_ms_at(now)).max(self.machine.last_stamp().time)
-    }
-
-    /// Returns the error reply to use while the node is not serving clients yet.
-    pub(crate) fn loading_error(&self, lifecycle: &Lifecycle) -> ReplyError {
-        if lifecycle.is_importing() {
-            errors::IMPORTING
-        } else {
-            errors::loading(&self.status().wait_reason())
-        }
     }
 
     /// Returns this incarnation's gateway record from the replicated state, or `None` if it has not
@@ -261,20 +250,18 @@ impl Replica {
         self.raft.send(DriverRequest::Shutdown);
     }
 
-    /// Fails all pending requests and stops the node. Does nothing if it has already stopped.
+    /// Closes all connections and stops the node. Does nothing if it has already stopped.
     pub(crate) fn stop(&mut self, front: &mut Frontend, result: Result<(), FatalError>) {
         if front.lifecycle.has_stopped() {
             return;
         }
-        let rejection = Reply::Error(errors::node_stopped(&result));
-        let reject = |to: ReplyTo| {
+        let drop_unsent = |to: ReplyTo| {
             coverage::reached(Mark::RejectedAtShutdown);
-            to.fill(&rejection);
+            to.close_without_reply();
         };
-        let unknown =
-            |to: ReplyTo| to.send(&front.clients, &Reply::Error(errors::unknown_outcome()));
-        self.proposals.abandon(reject, unknown);
-        self.reads.reject_overdue(front, Duration::MAX, &rejection);
+        self.proposals.abandon(drop_unsent, |to| to.close_without_reply());
+        self.reads.reject_overdue(front, Duration::MAX, None);
+        front.clients.iter().for_each(|client| client.replies.borrow_mut().mute_and_close());
         front.lifecycle.stop(result);
     }
 }

@@ -54,9 +54,10 @@ struct NumberedBatch<O> {
     last_sequence: u64,
     proposals: usize,
     bytes: usize,
-    owners: Vec<Option<(Duration, O)>>,
-    /// All owners before this position have been answered or have timed out.
-    settled: usize,
+    /// The owner of each request, until the request has been answered or has timed out.
+    owners: Vec<Option<O>>,
+    /// The time after which no request of the batch can be logged with effect.
+    deadline: Duration,
 }
 
 /// The source of a proposal: a gateway and its incarnation.
@@ -105,15 +106,14 @@ impl<O> Proposals<O> {
 
     /// Returns true if any request still needs a reply.
     pub(crate) fn has_outstanding_replies(&self) -> bool {
-        let is_outstanding =
-            |batch: &NumberedBatch<O>| batch.owners.iter().skip(batch.settled).any(Option::is_some);
+        let is_outstanding = |batch: &NumberedBatch<O>| batch.owners.iter().any(Option::is_some);
         self.has_waiting() || self.numbered.iter().any(is_outstanding)
     }
 
     /// Returns the owners of the requests that still need a reply.
     pub(super) fn owners(&self) -> impl Iterator<Item = &O> {
         let numbered = self.numbered.iter().flat_map(|batch| batch.owners.iter().flatten());
-        numbered.map(|(_, owner)| owner).chain(self.waiting.iter().map(|request| &request.owner))
+        numbered.chain(self.waiting.iter().map(|request| &request.owner))
     }
 
     /// Returns true if the proposal with this sequence number has been applied.
@@ -157,11 +157,12 @@ impl<O> Proposals<O> {
     /// `emit`. Does nothing if no request is waiting.
     ///
     /// A batch fits in one proposal, unless a single request is larger and must be split. `finish`
-    /// may modify each request just before it is numbered.
+    /// may modify each request just before it is numbered. It returns the time after which the
+    /// request can no longer be logged.
     pub(super) fn assign_sequence(
         &mut self,
         origin: Origin,
-        finish: impl Fn(&mut [u8]),
+        finish: impl Fn(&mut [u8]) -> Duration,
         mut emit: impl FnMut(u64, Bytes),
     ) {
         let Some(first) = self.waiting.front() else { return };
@@ -174,13 +175,14 @@ impl<O> Proposals<O> {
             count += 1;
         }
         let (mut open, mut at) = (std::mem::take(&mut self.open), self.start);
+        let mut deadline = Duration::ZERO;
         let owners = self.waiting.drain(..count).map(|request| {
-            finish(&mut open[at..at + request.bytes]);
+            deadline = deadline.max(finish(&mut open[at..at + request.bytes]));
             at += request.bytes;
-            Some((request.deadline, request.owner))
+            Some(request.owner)
         });
         let owners = owners.collect();
-        self.emit_batch(origin, &open[self.start..self.start + bytes], owners, &mut emit);
+        self.emit_batch(origin, &open[self.start..self.start + bytes], owners, deadline, &mut emit);
         self.open = open;
         self.discard_front(bytes);
     }
@@ -211,7 +213,7 @@ impl<O> Proposals<O> {
     ) -> u64 {
         let mut request = Vec::new();
         encode(&mut request);
-        self.emit_batch(origin, &request, Vec::new(), &mut emit);
+        self.emit_batch(origin, &request, Vec::new(), Duration::ZERO, &mut emit);
         self.last_sequence()
     }
 
@@ -220,7 +222,8 @@ impl<O> Proposals<O> {
         &mut self,
         origin: Origin,
         batch: &[u8],
-        owners: Vec<Option<(Duration, O)>>,
+        owners: Vec<Option<O>>,
+        deadline: Duration,
         emit: &mut dyn FnMut(u64, Bytes),
     ) {
         let bytes = batch.len();
@@ -260,7 +263,7 @@ impl<O> Proposals<O> {
         self.inflight += part_count;
         self.bytes_inflight += bytes;
         let numbered_batch =
-            NumberedBatch { last_sequence, proposals: part_count, bytes, owners, settled: 0 };
+            NumberedBatch { last_sequence, proposals: part_count, bytes, owners, deadline };
         self.numbered.push_back(numbered_batch);
     }
 
@@ -269,7 +272,7 @@ impl<O> Proposals<O> {
     pub(super) fn take_owner(&mut self, sequence: u64, position: u32) -> Option<O> {
         let at = self.numbered.binary_search_by_key(&sequence, |b| b.last_sequence).ok()?;
         let batch = self.numbered.get_mut(at)?;
-        batch.owners.get_mut(position as usize)?.take().map(|(_, owner)| owner)
+        batch.owners.get_mut(position as usize)?.take()
     }
 
     /// Removes the batches that were applied up to `sequence`. Owners that got no reply, because a
@@ -279,18 +282,14 @@ impl<O> Proposals<O> {
         while self.numbered.front().is_some_and(|batch| batch.last_sequence <= sequence) {
             let batch = self.numbered.pop_front().expect("the batch queue is not empty");
             self.release(&batch);
-            batch.owners.into_iter().flatten().for_each(|(_, owner)| unanswered(owner));
+            batch.owners.into_iter().flatten().for_each(&mut unanswered);
         }
     }
 
-    /// Caps all deadlines at `deadline`. Called after the timeout has been shortened, to keep the
-    /// deadlines in ascending order. `expire_waiting` and `expire_numbered` rely on that order.
+    /// Caps the deadlines of waiting requests at `deadline`. Called after the timeout has been
+    /// shortened, to keep them in ascending order. A numbered request has its deadline in its bytes.
     pub(super) fn cap_deadlines(&mut self, deadline: Duration) {
-        let numbered = self.numbered.iter_mut().flat_map(|batch| batch.owners.iter_mut().flatten());
-        let all = numbered
-            .map(|(current, _)| current)
-            .chain(self.waiting.iter_mut().map(|w| &mut w.deadline));
-        all.for_each(|current| *current = deadline.min(*current));
+        self.waiting.iter_mut().for_each(|it| it.deadline = deadline.min(it.deadline));
     }
 
     /// Removes waiting requests whose deadline has passed. These requests are guaranteed never to
@@ -305,18 +304,18 @@ impl<O> Proposals<O> {
         self.discard_front(bytes);
     }
 
-    /// Calls `unknown` with the owner of each numbered request whose deadline has passed. The
-    /// batches stay in flight, so the outcome of these requests is unknown.
-    pub(super) fn expire_numbered(&mut self, now: Duration, mut unknown: impl FnMut(O)) {
+    /// Calls `unknown` with the owner of each numbered request that cannot take effect after a write
+    /// that is sent from now on: its deadline has passed, or its sequence number is at most
+    /// `committed`. The batches stay in flight.
+    pub(super) fn expire_numbered(
+        &mut self,
+        now: Duration,
+        committed: u64,
+        mut unknown: impl FnMut(O),
+    ) {
         for batch in &mut self.numbered {
-            while let Some(slot) = batch.owners.get_mut(batch.settled) {
-                if slot.as_ref().is_some_and(|(deadline, _)| *deadline > now) {
-                    return;
-                }
-                if let Some((_, owner)) = slot.take() {
-                    unknown(owner);
-                }
-                batch.settled += 1;
+            if batch.deadline <= now || batch.last_sequence <= committed {
+                batch.owners.iter_mut().filter_map(Option::take).for_each(&mut unknown);
             }
         }
         if is_injected(Canary::SequenceReused) {
@@ -326,7 +325,7 @@ impl<O> Proposals<O> {
 
     /// Injected bug: reuses the sequence numbers of timed-out batches for other requests.
     fn reuse_timed_out_numbers(&mut self) {
-        while self.numbered.back().is_some_and(|batch| batch.settled == batch.owners.len()) {
+        while self.numbered.back().is_some_and(|batch| batch.owners.iter().all(Option::is_none)) {
             let last = self.numbered.pop_back().expect("the batch queue is not empty");
             self.next_sequence = last.last_sequence + 1 - last.proposals as u64;
             self.release(&last);
@@ -373,39 +372,28 @@ mod tests {
         let mut proposals = Vec::new();
         batches.assign_sequence(
             ORIGIN,
-            |_| (),
+            |_| at(5),
             |sequence, op| proposals.push((sequence, op.len())),
         );
         proposals
     }
 
-    /// Each request times out only once.
     #[test]
-    fn timeout_rejects_waiting_request_but_leaves_numbered_unknown() {
+    fn numbered_request_expires_once_it_is_committed_or_can_no_longer_be_logged() {
         let mut batches = Proposals::new();
-        push(&mut batches, 1, 10, 8);
-        push(&mut batches, 2, 11, 8);
-        assert_eq!(assign_sequence(&mut batches).len(), 1);
-        push(&mut batches, 3, 12, 8);
-        push(&mut batches, 9, 13, 8);
-
-        let (mut rejected, mut unknown) = (Vec::new(), Vec::new());
-        batches.expire_waiting(at(3), |owner| rejected.push(owner));
-        batches.expire_numbered(at(1), |owner| unknown.push(owner));
-        batches.expire_numbered(at(1), |owner| unknown.push(owner));
-        assert_eq!((rejected, unknown), (vec![12], vec![10]));
-        assert_eq!(batches.waiting_bytes(), 8);
-        assert_eq!(batches.take_owner(1, 0), None);
-        assert_eq!(batches.take_owner(1, 1), Some(11));
-        assert_eq!(
-            batches.proposals_inflight(),
-            1,
-            "the proposal stays in flight until it is applied"
-        );
-        batches.expire_waiting(at(9), drop);
-        assert!(!batches.is_empty());
-        batches.mark_applied(1, |owner| panic!("{owner} was already answered"));
-        assert!(batches.is_empty() && batches.proposals_inflight() == 0);
+        for owner in [10, 11] {
+            push(&mut batches, 1, owner, 8);
+            assign_sequence(&mut batches);
+        }
+        batches.cap_deadlines(at(1));
+        for (now, committed, expected) in [(4, 0, vec![]), (4, 1, vec![10]), (5, 1, vec![11])] {
+            let mut unknown = Vec::new();
+            batches.expire_numbered(at(now), committed, |owner| unknown.push(owner));
+            assert_eq!(unknown, expected);
+        }
+        assert_eq!(batches.proposals_inflight(), 2, "proposals are in flight until applied");
+        batches.mark_applied(2, |owner| panic!("{owner} has already expired"));
+        assert!(batches.is_empty());
     }
 
     /// Otherwise a newer request would wait for an older request's deadline.
@@ -417,10 +405,9 @@ mod tests {
         push(&mut batches, 10, 2, 8);
         batches.cap_deadlines(at(2));
         push(&mut batches, 3, 3, 8);
-        let (mut rejected, mut unknown) = (Vec::new(), Vec::new());
-        batches.expire_numbered(at(2), |owner| unknown.push(owner));
+        let mut rejected = Vec::new();
         batches.expire_waiting(at(2), |owner| rejected.push(owner));
-        assert_eq!((&rejected[..], &unknown[..]), (&[2][..], &[1][..]));
+        assert_eq!(rejected, [2]);
         batches.expire_waiting(at(3), |owner| rejected.push(owner));
         assert_eq!(rejected, [2, 3]);
     }
@@ -461,7 +448,7 @@ mod tests {
             let before = last(&batches);
             batches.assign_sequence(
                 ORIGIN,
-                |_| (),
+                |_| at(5),
                 |_, op| assert!(op.ends_with(&vec![owner; BYTES])),
             );
             assert_eq!(batches.waiting_bytes(), usize::from(99 - owner) * BYTES);

@@ -39,6 +39,7 @@ impl Startup {
         }
         if replica.local_gateway().is_none_or(|gateway| gateway.last_applied < self.sequence)
             || front.lifecycle.is_closing()
+            || replica.status().progress().unavailability.is_some()
         {
             return false;
         }

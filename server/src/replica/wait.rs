@@ -75,9 +75,8 @@ struct DeferredWaiter {
 #[derive(Clone, Copy)]
 struct WaitStart {
     at: Duration,
-    /// The log index that must be persisted, or `None` while a timed-out write from the client may
-    /// still be applied. For SAVE, this is the number of the save, or `None` if another save was in
-    /// progress.
+    /// The log index that must be persisted. For SAVE, this is the number of the save, or `None` if
+    /// another save was in progress.
     target: Option<u64>,
     /// The first query whose response is recent enough for this command.
     query: u64,
@@ -155,19 +154,13 @@ impl DeferredCommands {
             }
             let start =
                 waiter.start.get_or_insert_with(|| begin(replica, front, saves, client, command));
-            if command.is_durability() && start.target.is_none() {
-                start.target = last_write(replica, client);
-            }
             let outcome = match (command, waiter.unblocked) {
                 (_, Some(UnblockMode::Error)) => Some(Reply::Error(errors::UNBLOCKED)),
                 (DeferredCommand::Dump, _) => {
-                    start.target.and_then(|index| dump_outcome(replica, front, index))
+                    start.target.and_then(|index| dump_outcome(replica, index))
                 }
                 (DeferredCommand::Save, _) => match start.target {
                     None => Some(Reply::Error(errors::SAVE_IN_PROGRESS)),
-                    Some(_) if front.lifecycle.is_closing() => {
-                        Some(Reply::Error(errors::shutting_down()))
-                    }
                     Some(number) => saves.reply(number),
                 },
                 (DeferredCommand::Durability(requirement), unblocked) => self.durability_outcome(
@@ -179,6 +172,13 @@ impl DeferredCommands {
                 ),
             };
             let Some(reply) = outcome else {
+                if front.lifecycle.is_closing()
+                    || client.replies.borrow().drops_replies()
+                    || replica.is_unavailable() && command != DeferredCommand::Save
+                {
+                    waiter.to.close_without_reply();
+                    return false;
+                }
                 let is_first = start.query > replica.raft.last_query();
                 must_query |= command.is_durability() && (query_all || is_first);
                 return true;
@@ -243,7 +243,7 @@ impl DeferredCommands {
         let DeferredCommand::Durability(requirement) = command else {
             return Err(errors::NOT_IN_MULTI);
         };
-        let (local, replicas) = self.count_durable(replica, config, last_write(replica, client));
+        let (local, replicas) = self.count_durable(replica, config, Some(client.last_write()));
         Ok(requirement.reply(local, replicas))
     }
 
@@ -288,13 +288,11 @@ fn begin(
     let applied = replica.machine.applied_index();
     let target = match command {
         DeferredCommand::Durability(requirement) => {
-            let index = last_write(replica, client);
-            if requirement.local == Some(true)
-                && !index.is_some_and(|index| is_synced(replica, front.env.config(), index))
-            {
+            let index = client.last_write();
+            if requirement.local == Some(true) && !is_synced(replica, front.env.config(), index) {
                 replica.raft.request_sync(applied);
             }
-            index
+            Some(index)
         }
         DeferredCommand::Save => saves.request(replica, front).ok(),
         DeferredCommand::Dump => {
@@ -307,10 +305,6 @@ fn begin(
     WaitStart { at: front.env.now(), target, query: replica.raft.last_query() + 1 }
 }
 
-fn last_write(replica: &Replica, client: &Client) -> Option<u64> {
-    client.last_write(replica.applied_sequence(), replica.machine.applied_index())
-}
-
 /// Returns true if this node has synced the log up to the applied entry `index`.
 fn is_synced(replica: &Replica, config: &Config, index: u64) -> bool {
     !config.persistence.is_off()
@@ -319,14 +313,11 @@ fn is_synced(replica: &Replica, config: &Config, index: u64) -> bool {
 
 /// Returns OK once a snapshot that includes `index` is saved, an error if that failed, or `None`
 /// while one is being written.
-fn dump_outcome(replica: &Replica, front: &Frontend, index: u64) -> Option<Reply<'static>> {
+fn dump_outcome(replica: &Replica, index: u64) -> Option<Reply<'static>> {
     // Check this first: under load, snapshots may run back to back, so there may always be one in
     // progress.
     if replica.has_dump_since(index) {
         return Some(Reply::Ok);
-    }
-    if front.lifecycle.is_closing() {
-        return Some(Reply::Error(errors::shutting_down()));
     }
     if let Err(error) = replica.check_health() {
         return Some(Reply::Error(error));

@@ -1,5 +1,4 @@
-//! The write path up to the log: admission, queueing, sending and timeouts. Requests time out only
-//! while the cluster makes no progress, so that overload causes back-pressure rather than errors.
+//! The write path up to the log: admission, queueing and sending.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,7 +7,6 @@ use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
 use steadfast_core::spec::Flags;
@@ -16,13 +14,11 @@ use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
 
 use super::Replica;
-use super::blocked::is_cleanup;
 use crate::client::{Client, ReplySlot, ReplyTo, WaitingRead};
 use crate::config::Config;
 use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
-use crate::stats::Counter;
 
 /// Maximum number of in-flight proposals on a single node. One proposal is synced while the next
 /// one accumulates requests. Allowing more would only make each proposal smaller.
@@ -32,26 +28,8 @@ const INFLIGHT_MAX_SINGLE_NODE: usize = 2;
 const INFLIGHT_MAX_CLUSTER: usize = 8;
 /// The queue is full when the requests without a sequence number reach this size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// The maximum time between two checks that counts as waiting. A longer gap means that the event
-/// loop was busy and could not observe progress.
-const CHECK_GAP_MAX: Duration = Duration::from_millis(200);
 /// Placeholder for a request's `latest` stamp until the request gets its sequence number.
 const LATEST_UNSET: UnixMillis = UnixMillis(0);
-
-/// Measures how long requests have waited without any entry being applied.
-#[derive(Debug, Default)]
-pub(super) struct StallTracker {
-    checked_at: Duration,
-    applied_index: u64,
-    stalled_for: Duration,
-}
-
-impl StallTracker {
-    /// Resets the stall timer. Used when the node makes progress without applying an entry.
-    pub(super) const fn record_progress(&mut self) {
-        self.stalled_for = Duration::ZERO;
-    }
-}
 
 /// Appends a request from `user` to a batch. If `password` is given, the request runs only if the
 /// password is still valid for that user.
@@ -86,17 +64,13 @@ fn encode_read(
 }
 
 impl Replica {
-    /// Rejects a write if the disk is full, or if the queue is full and the cluster is stalled.
-    pub(crate) fn admit_write(&self, env: &Env, flags: Flags) -> Result<(), ReplyError> {
+    /// Rejects a write if the disk is full.
+    pub(crate) fn admit_write(&self, flags: Flags) -> Result<(), ReplyError> {
         let frees_space =
             || flags.contains(Flags::ONLY_DELETES) && !is_injected(Canary::DeletesNeedDiskSpace);
         if self.status().disk_full() && !frees_space() {
             coverage::reached(Mark::RejectedDiskFull);
             return Err(errors::disk_full());
-        }
-        if self.rejects_writes(env) {
-            let no_leader = self.status().leader_id() == 0;
-            return Err(if no_leader { errors::no_quorum() } else { errors::no_progress() });
         }
         Ok(())
     }
@@ -155,7 +129,7 @@ impl Replica {
     /// Proposes an internal command immediately, ahead of the queue. Returns its last sequence
     /// number.
     pub(super) fn propose_internal(&mut self, env: &Env, db: u16, argv: &[Vec<u8>]) -> u64 {
-        self.propose_internal_until(self.latest_by_size(env)(0), db, argv)
+        self.propose_internal_until(self.deadlines_by_size(env)(0).0, db, argv)
     }
 
     /// Proposes an internal command that may be applied only until log time `latest`. Returns its
@@ -177,18 +151,22 @@ impl Replica {
         })
     }
 
-    /// Returns a function that computes a request's `latest` stamp from its size. The state machine
-    /// rejects the request after this stamp, so that no write takes effect long after its client
-    /// timed out. A large request gets an additional timeout period for each proposal window that
-    /// it fills.
-    fn latest_by_size(&self, env: &Env) -> impl Fn(usize) -> UnixMillis + use<> {
+    /// Returns a function that computes two deadlines from a request's size. The state machine
+    /// rejects the request after the first, which is in log time. This node may close the client's
+    /// connection after the second. The difference covers the error of the node's estimate of log
+    /// time. A large request gets an additional timeout for each proposal window that it fills.
+    fn deadlines_by_size(&self, env: &Env) -> impl Fn(usize) -> (UnixMillis, Duration) + use<> {
+        let (now, timeout) = (env.now(), env.config().request_timeout());
         // A sole voter needs no deadline, because it never resends. It stamps entries on the event
         // loop's thread, so a late stamp would only mean that the thread was busy.
-        let now = if self.is_sole_voter() { UnixMillis(u64::MAX) } else { self.log_time(env) };
-        let timeout = u64::try_from(env.config().request_timeout().as_millis()).unwrap_or(u64::MAX);
+        let has_deadline = !self.is_sole_voter() && !is_injected(Canary::WriteWithoutDeadline);
+        let log_time = if has_deadline { self.log_time_at(now).0 } else { u64::MAX };
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         move |bytes| {
             let windows = 1 + (bytes / PROPOSAL_WINDOW_BYTES) as u64;
-            UnixMillis(now.0.saturating_add(timeout.saturating_mul(windows)))
+            let total_ms = timeout_ms.saturating_mul(windows);
+            let latest = UnixMillis(log_time.saturating_add(total_ms - timeout_ms / 5));
+            (latest, now.saturating_add(Duration::from_millis(total_ms)))
         }
     }
 
@@ -210,10 +188,14 @@ impl Replica {
             && self.proposals.proposals_inflight() < inflight_max
             && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
         {
-            let latest = self.latest_by_size(env);
+            let deadlines = self.deadlines_by_size(env);
+            let of_small_request = deadlines(0);
             let stamp = |request: &mut [u8]| {
-                entry::raise_latest(request, latest(request.len()))
-                    .expect("a locally encoded request is valid");
+                let is_small = request.len() < PROPOSAL_WINDOW_BYTES;
+                let (latest, deadline) =
+                    if is_small { of_small_request } else { deadlines(request.len()) };
+                entry::raise_latest(request, latest).expect("a locally encoded request is valid");
+                deadline
             };
             self.proposals.assign_sequence(self.raft.origin(), stamp, |sequence, op| {
                 is_sent &= self.raft.try_send(DriverRequest::Proposal { sequence, op });
@@ -226,83 +208,5 @@ impl Replica {
     #[inline]
     pub(crate) fn queue_free_bytes(&self) -> usize {
         QUEUE_BYTES_MAX.saturating_sub(self.proposals.waiting_bytes())
-    }
-
-    /// Returns true if writes are rejected immediately, because the queue is full and the cluster
-    /// makes no progress.
-    #[inline]
-    pub(crate) fn rejects_writes(&self, env: &Env) -> bool {
-        self.queue_free_bytes() == 0 && self.is_stalled(env)
-    }
-
-    /// Returns true if requests have waited for `request-timeout` without any entry being applied.
-    pub(crate) fn is_stalled(&self, env: &Env) -> bool {
-        self.progress.stalled_for >= env.config().request_timeout()
-    }
-
-    /// Checks whether an entry was applied since the last call. Returns how much of the time since
-    /// that call counts as waiting.
-    pub(crate) fn check_progress(&mut self, now: Duration) -> Duration {
-        let is_idle = self.proposals.is_empty() && self.reads.is_empty();
-        let (state, applied) = (&mut self.progress, self.machine.applied_index());
-        let waited =
-            now.saturating_sub(std::mem::replace(&mut state.checked_at, now)).min(CHECK_GAP_MAX);
-        let has_applied = std::mem::replace(&mut state.applied_index, applied) != applied;
-        state.stalled_for =
-            if has_applied || is_idle { Duration::ZERO } else { state.stalled_for + waited };
-        waited
-    }
-
-    /// Fails the requests whose deadline has passed.
-    pub(crate) fn time_out_requests(&mut self, front: &mut Frontend, now: Duration) {
-        let no_leader = self.status().leader_id() == 0;
-        let unsent = if no_leader { errors::no_quorum() } else { errors::no_progress() };
-        let definite = is_injected(Canary::SubmittedWriteRejected);
-        let sent = if definite { errors::no_quorum() } else { errors::unknown_outcome() };
-        self.expire_writes(front, now, &unsent, &sent);
-        self.reads.reject_overdue(front, now, &Reply::Error(errors::read_timed_out()));
-    }
-
-    /// Fails the writes whose deadline is at or before `until`. Writes that never left this node
-    /// get the error `unsent`, and the others get `sent`.
-    pub(super) fn expire_writes(
-        &mut self,
-        front: &mut Frontend,
-        until: Duration,
-        unsent: &ReplyError,
-        sent: &ReplyError,
-    ) {
-        let no_leader = self.status().leader_id() == 0;
-        let (clients, counters) = (&front.clients, &mut front.stats.counters);
-        let mut cleanups = Vec::new();
-        self.proposals.expire_waiting(until, |to| {
-            if is_cleanup(to.ticket) {
-                return cleanups.push(to);
-            }
-            if to.client.block_state.blocking_ticket() == Some(to.ticket) {
-                to.client.block_state.unblock_from_keys(); // it will never be applied
-            }
-            coverage::reached(if no_leader { Mark::RejectedNoQuorum } else { Mark::RejectedBusy });
-            counters.add(Counter::Refused, 1);
-            to.send(clients, &Reply::Error(unsent.clone()));
-        });
-        let numbered = self.proposals.last_sequence();
-        self.proposals.expire_numbered(until, |to| {
-            coverage::reached(Mark::UnknownReturned);
-            counters.add(Counter::UnknownOutcomes, 1);
-            to.client.record_unknown_outcome(numbered);
-            // The request may still be applied and block or subscribe the client. Closing the
-            // connection cleans up in that case.
-            let may_block = to.client.block_state.blocking_ticket() == Some(to.ticket);
-            if may_block || to.client.replies.borrow().is_subscribing() {
-                to.client.replies.borrow_mut().close_after_replies();
-            }
-            to.send(clients, &Reply::Error(sent.clone()));
-        });
-        if !front.lifecycle.is_closing() {
-            // Disconnected clients must not stay in the state, so cleanup requests are never
-            // dropped.
-            cleanups.into_iter().for_each(|to| self.propose_cleanup(&front.env, to));
-        }
     }
 }

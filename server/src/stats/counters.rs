@@ -31,10 +31,10 @@ pub(crate) enum Counter {
     OutputLimitDisconnections,
     /// Syncs of the log that took longer than [`DELAYED_SYNC`].
     DelayedSyncs,
-    /// Requests that failed with CLUSTERDOWN, TRYAGAIN or LOADING. CONFIG RESETSTAT does not reset
-    /// this counter or the ones after it.
+    /// Requests that were not applied because the node could not serve them. CONFIG RESETSTAT does
+    /// not reset this counter or the ones after it.
     Refused,
-    /// Requests that failed with UNKNOWN.
+    /// Writes whose connection the node closed without knowing their outcome.
     UnknownOutcomes,
     /// Completed scrubs of the whole state. This must stay the last variant.
     ScrubRounds,
@@ -71,7 +71,7 @@ impl Counters {
     /// Counts a rejected command if its error is transient.
     pub(crate) fn record_rejection(&mut self, error: &ReplyError) {
         let has_code = |code: &&str| error.text().starts_with(code.as_bytes());
-        let is_temporary = ["CLUSTERDOWN ", "TRYAGAIN ", "LOADING "].iter().any(has_code);
+        let is_temporary = ["TRYAGAIN ", "LOADING "].iter().any(has_code);
         self.add(Counter::Refused, u64::from(is_temporary));
     }
 

@@ -79,6 +79,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("availability"),
     checker("client-progress"),
     checker("readiness"),
+    checker("late-write"),
     checker("outage"),
     checker("departures"),
     checker("backup"),

@@ -8,7 +8,7 @@ use steadfast_core::base::canary::Canary;
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
     fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison, queues,
-    reliable_queues, search, settings, snapshots, streams,
+    reliable_queues, search, settings, snapshots, streams, unavailable,
 };
 
 /// All injected bugs.
@@ -210,13 +210,12 @@ pub const ALL: &[CanarySpec] = &[
         &["stability"],
     )
     .found_in("slow-disks", 10),
-    CanarySpec::new(
-        "slow-leader-stays",
-        InjectedBug::Product(Canary::SlowLeaderStays),
-        "a leader whose disk stays slow keeps its leadership",
-        &["stability"],
-    )
-    .found_in("slow-leader", 20),
+    unavailable::SLOW_LEADER_STAYS,
+    unavailable::CONNECTIONS_STAY_OPEN,
+    unavailable::READY_WITHOUT_PROGRESS,
+    unavailable::STALL_IGNORES_COMMIT_INDEX,
+    unavailable::STALLED_NODE_REACHABLE,
+    unavailable::WRITE_WITHOUT_DEADLINE,
     CanarySpec::new(
         "conflict-keeps-one",
         InjectedBug::Product(Canary::ConflictKeepsOne),
@@ -780,7 +779,6 @@ pub const ALL: &[CanarySpec] = &[
     fair_locks::NEWEST_WAITER_FIRST,
     fair_locks::EXPIRY_WAKES_NOBODY,
     fair_locks::EVICTED,
-    reliable_queues::UNSEEN_JOB_ACKNOWLEDGED,
     reliable_queues::KEPT_AFTER_DISCONNECT,
     reliable_queues::KEPT_AFTER_RESTART,
     feeds::KEEPS_ROLLED_BACK,

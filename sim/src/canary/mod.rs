@@ -30,6 +30,7 @@ mod search;
 mod settings;
 mod snapshots;
 mod streams;
+mod unavailable;
 
 pub use checkers::{CHECKERS, CheckerSpec};
 pub use list::ALL;

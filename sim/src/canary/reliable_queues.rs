@@ -4,16 +4,6 @@ use steadfast_core::base::canary::Canary;
 
 use super::{CanarySpec, InjectedBug};
 
-/// The job is lost.
-pub(super) const UNSEEN_JOB_ACKNOWLEDGED: CanarySpec = CanarySpec::new(
-    "unseen-job-acknowledged",
-    InjectedBug::Product(Canary::UnseenJobAcknowledged),
-    "a worker's next pop acknowledges a job whose reply a snapshot install lost",
-    &["reliable-queue"],
-)
-.found_in("queue-snapshots", 40)
-.alone();
-
 pub(super) const KEPT_AFTER_DISCONNECT: CanarySpec = CanarySpec::new(
     "job-kept-after-disconnect",
     InjectedBug::Product(Canary::JobKeptAfterDisconnect),

@@ -3,7 +3,7 @@
 //!
 //! There is one exception with unbounded clocks. If the leader was suspended together with its
 //! clocks, log time lags behind the followers' estimate. If a key has expired according to that
-//! estimate, a read of the key waits for log time to catch up. The read is rejected if the key
+//! estimate, a read of the key waits for log time to catch up. Its connection is closed if the key
 //! keeps being rewritten with a TTL that is shorter than the lag.
 
 use std::time::Duration;
@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::base::Violation;
 use crate::history::value::Value;
 use crate::history::{
-    HASH_PREFIX, Operation, Outcome, SubscriptionRecord, TRUNCATED_BY_CLIENT, slow_read_duration,
+    CLOSED, HASH_PREFIX, Operation, Outcome, SubscriptionRecord, TRUNCATED_BY_CLIENT,
+    slow_read_duration,
 };
 use crate::model::block_timeout_ms;
 
@@ -23,8 +24,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The prefixes of the keys that expire.
 const EXPIRING_PREFIXES: [&[u8]; 4] = [b"short:", b"watched:", b"lock", HASH_PREFIX];
-/// A fragment of the error for a read that timed out.
-const READ_TIMED_OUT: &str = "nothing was read or changed";
 
 /// Checks the requests sent after healing. Applies only to runs in which all faults were healed.
 pub fn check(
@@ -33,9 +32,11 @@ pub fn check(
     healed: Duration,
     bounded_clocks: bool,
 ) -> Vec<Violation> {
+    let reads = operations.iter().filter(|it| !bounded_clocks && waits_for_log_time(it));
+    let closed: Vec<_> = reads.map(|read| read.connection).collect();
     let mut later = operations.iter().filter(|operation| {
         operation.invoked > healed + SETTLED_AFTER
-            && (bounded_clocks || !waits_for_log_time(operation))
+            && (operation.outcome.reply().is_some() || !closed.contains(&operation.connection))
     });
     let wrong = later
         .find_map(|operation| Some((operation, problem(operation, operations, subscriptions)?)));
@@ -45,12 +46,12 @@ pub fn check(
     wrong.map(|wrong| Violation::new("availability", text(wrong))).into_iter().collect()
 }
 
-/// Returns whether the operation is a read that may have been rejected because log time lags.
+/// Returns whether the operation is a read that may have timed out because log time lags.
 fn waits_for_log_time(operation: &Operation) -> bool {
-    let Outcome::NotApplied(text) = &operation.outcome else { return false };
+    let Outcome::Unknown(text) = &operation.outcome else { return false };
     let expires = |key: &Vec<u8>| EXPIRING_PREFIXES.iter().any(|start| key.starts_with(start));
     let mut keys = operation.request.calls().iter().flat_map(|call| call.iter().skip(1));
-    operation.request.is_read() && text.contains(READ_TIMED_OUT) && keys.any(expires)
+    operation.request.is_read() && text == CLOSED && keys.any(expires)
 }
 
 fn problem(
@@ -137,8 +138,8 @@ mod tests {
     /// settled.
     #[test]
     fn healed_cluster_must_serve_promptly() {
-        let rejected = || Outcome::NotApplied("CLUSTERDOWN".to_owned());
-        let unknown = || Outcome::Unknown("UNKNOWN".to_owned());
+        let rejected = || Outcome::NotApplied("LOADING".to_owned());
+        let unknown = || Outcome::Unknown(CLOSED.to_owned());
         assert!(!found(14_000, Some(14_500), rejected()));
         assert!(found(16_000, Some(16_500), rejected()));
         assert!(found(16_000, Some(16_500), unknown()));
@@ -193,7 +194,7 @@ mod tests {
                 applied_at_invocation: 0,
                 returned: Some(at(16_800)),
                 applied_at_return: 0,
-                outcome: Outcome::NotApplied(format!("CLUSTERDOWN; {READ_TIMED_OUT}.")),
+                outcome: Outcome::Unknown(CLOSED.to_owned()),
             };
             !check(&[operation], &[], at(10_000), bounded_clocks).is_empty()
         };

@@ -1,7 +1,7 @@
 //! Checks leader discovery: a node must advertise a live node as the leader, even without a quorum.
 //!
 //! A client that is directed to a dead node can only give up. A live node, in contrast, holds the
-//! request until there is a leader, or rejects it as not applied.
+//! request until there is a leader, or closes the connection.
 
 use std::time::Duration;
 

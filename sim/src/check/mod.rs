@@ -2,6 +2,7 @@
 
 pub mod availability;
 pub mod client_cache;
+pub mod closed_connections;
 pub mod corruption;
 pub mod cycles;
 pub mod departures;

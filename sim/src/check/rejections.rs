@@ -1,13 +1,11 @@
 //! Checks for unjustified rejections.
 //!
-//! A stale read must not be rejected for lack of a quorum, and a delete must not be rejected for
-//! lack of disk space. The log checker verifies the replies themselves.
+//! A delete must not be rejected for lack of disk space. The log checker verifies the replies
+//! themselves.
 
 use crate::base::Violation;
 use crate::history::{Operation, Outcome, Request};
 
-/// A fragment of the error for a read that timed out waiting for a quorum.
-const NO_QUORUM: &str = "no quorum answered in time; nothing was read";
 /// A fragment of the error for a write to a node with a full disk.
 const DISK_FULL: &str = "the disk is full";
 
@@ -15,14 +13,9 @@ const DISK_FULL: &str = "the disk is full";
 pub fn check(operations: &[Operation]) -> Vec<Violation> {
     let found = operations.iter().find_map(|operation| {
         let Outcome::NotApplied(error) = &operation.outcome else { return None };
-        let reason = if operation.request.is_stale() && error.contains(NO_QUORUM) {
-            "a stale read waited for a quorum"
-        } else if frees_space(&operation.request) && error.contains(DISK_FULL) {
-            "a delete was rejected because the disk is full"
-        } else {
-            return None;
-        };
-        Some(Violation::new("rejections", format!("{}: {reason}", operation.readable())))
+        let reason = "a delete was rejected because the disk is full";
+        (frees_space(&operation.request) && error.contains(DISK_FULL))
+            .then(|| Violation::new("rejections", format!("{}: {reason}", operation.readable())))
     });
     found.into_iter().collect()
 }
@@ -53,15 +46,6 @@ mod tests {
         !check(&[operation]).is_empty()
     }
 
-    #[test]
-    fn stale_reads_need_no_quorum() {
-        let error = format!("CLUSTERDOWN {NO_QUORUM} or changed");
-        let read = || argv([b"GET", b"a"]);
-        assert!(is_violation(Request::Stale(read()), &error));
-        assert!(!is_violation(Request::Command(read()), &error));
-        assert!(!is_violation(Request::Stale(read()), "LOADING the node is starting"));
-    }
-
     /// A delete may be rejected for other reasons, and a transaction with a delete may be rejected
     /// on a full disk.
     #[test]
@@ -71,6 +55,6 @@ mod tests {
         assert!(is_violation(Request::Command(delete()), &error));
         assert!(!is_violation(Request::Command(argv([b"SET", b"a", b"b"])), &error));
         assert!(!is_violation(Request::Transaction(vec![delete()]), &error));
-        assert!(!is_violation(Request::Command(delete()), "CLUSTERDOWN no leader"));
+        assert!(!is_violation(Request::Command(delete()), "LOADING"));
     }
 }

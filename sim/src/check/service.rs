@@ -3,6 +3,7 @@
 //! * `client-progress`: a client without timeouts completes writes while a majority serves.
 //! * `readiness`: a node that completes no write stops reporting that it is ready.
 //! * `outage`: the cluster completes writes while a majority is running and connected.
+//! * `sessions`: the waiters of a node whose disk hangs get no values while a majority serves.
 //! * `disk-usage`: a node with a working disk does not stay above the limits of `disk_usage.rs`.
 //!
 //! Whether a node serves is observed and not derived from the faults: each node has a client that
@@ -36,6 +37,7 @@ pub struct Sample {
 
 /// One node at one point in time.
 #[derive(Debug, Clone, Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct NodeSample {
     /// Whether `/readyz` succeeds.
     pub is_ready: bool,
@@ -44,6 +46,8 @@ pub struct NodeSample {
     pub is_exempt: bool,
     /// Whether the node is running, and its faults only slow it down.
     pub should_serve: bool,
+    /// Whether the node's disk hangs, and the log still lets its waiters pop values.
+    pub is_hung_but_reachable: bool,
     /// When the node last completed a write.
     pub last_write: Duration,
     /// The violation of the limits on disk usage, if the node is able to remove files.
@@ -66,6 +70,10 @@ impl Sample {
         self.nodes.iter().filter(|node| counts(node)).count() * 2 > self.nodes.len()
     }
 
+    fn majority_serves(&self) -> bool {
+        self.has_majority(|node| self.at < node.last_write + SERVING_FOR)
+    }
+
     fn node_of(&self, client: usize) -> &NodeSample {
         &self.nodes[self.clients[client].node as usize - 1]
     }
@@ -77,6 +85,7 @@ pub fn check(samples: &[Sample], request_timeout: Duration) -> Vec<Violation> {
     let mut violations: Vec<Violation> = check_outages(samples).collect();
     for index in 0..first.nodes.len() {
         violations.extend(check_readiness(samples, index));
+        violations.extend(check_hung_waiters(samples, index));
         let excess = |sample: &Sample| sample.nodes[index].excess_files.clone();
         let mut long = periods(samples, REACTION_TIME, |sample| excess(sample).map(drop));
         violations.extend(long.find_map(|period| excess(period.last()?)));
@@ -98,14 +107,23 @@ fn check_readiness(samples: &[Sample], index: usize) -> impl Iterator<Item = Vio
     })
 }
 
+fn check_hung_waiters(samples: &[Sample], index: usize) -> impl Iterator<Item = Violation> {
+    let is_served = move |sample: &Sample| {
+        (sample.majority_serves() && sample.nodes[index].is_hung_but_reachable).then_some(())
+    };
+    periods(samples, REACTION_TIME, is_served).map(move |period| {
+        let text = format!("n{} had a hung disk, but was reachable {}", index + 1, span(period));
+        Violation::new("sessions", text)
+    })
+}
+
 fn check_client(
     samples: &[Sample],
     client: usize,
     limit: Duration,
 ) -> impl Iterator<Item = Violation> {
     let last_write = move |sample: &Sample| {
-        let majority_serves = sample.has_majority(|node| sample.at < node.last_write + SERVING_FOR);
-        (majority_serves && !sample.node_of(client).is_exempt)
+        (sample.majority_serves() && !sample.node_of(client).is_exempt)
             .then_some(sample.clients[client].last_write)
     };
     periods(samples, limit, last_write).map(move |period| {

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::base::Violation;
-use crate::history::{Operation, Outcome, TRUNCATED_BY_CLIENT};
+use crate::history::{CLOSED, Operation, Outcome, TRUNCATED_BY_CLIENT};
 use crate::plan::{Fault, Impairment, Plan, PlannedFault, Target, Trigger};
 
 /// The maximum number of elections after healing, not counting those caused by removing a leader.
@@ -26,8 +26,6 @@ const TRANSFERRED_WITHIN_MS: u64 = 7000;
 /// A disk definitely counts as lagging if its syncs are delayed by this much, which is about two
 /// election timeouts.
 const LAGGING_SYNC_MS: u64 = 1500;
-/// A fragment of the error for a command whose entry was skipped by a snapshot install.
-const REPLY_LOST: &str = "its reply was lost when this node caught up from a snapshot";
 
 /// The start of a node's leadership in one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,8 +78,7 @@ pub fn check(
         // An install loses replies by design. Whether the install itself was justified is checked
         // below.
         let is_skipped = |operation: &Operation| {
-            installs > 0
-                && matches!(&operation.outcome, Outcome::Unknown(text) if text.contains(REPLY_LOST))
+            installs > 0 && matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
         };
         found.extend(
             operations
@@ -288,8 +285,8 @@ mod tests {
             applied_at_return: 0,
             outcome,
         };
-        let rejected = || Outcome::NotApplied("CLUSTERDOWN".to_owned());
-        let unknown = || Outcome::Unknown("UNKNOWN".to_owned());
+        let rejected = || Outcome::NotApplied("LOADING".to_owned());
+        let unknown = || Outcome::Unknown("no reply".to_owned());
         for (operation, disturbed) in [
             (operation(3000, rejected(), true), true),
             (operation(3000, unknown(), true), true),
@@ -302,7 +299,7 @@ mod tests {
         }
         // A lost reply is accepted only after a snapshot install, and only if the retained log is
         // short enough to justify that install.
-        let lost = || Outcome::Unknown(format!("UNKNOWN {REPLY_LOST}"));
+        let lost = || Outcome::Unknown(CLOSED.to_owned());
         for (outcome, installs, log_bytes, fails) in [
             (lost(), 1, 8192, false),
             (lost(), 0, 8192, true),

@@ -54,8 +54,8 @@ impl OnceId {
     }
 }
 
-/// The error of a blocked attempt whose waiter a later attempt has taken over. Unlike other
-/// `UNKNOWN` errors, it follows from the log, so it counts as a reply.
+/// The error of a blocked attempt whose waiter a later attempt has taken over. It follows from the
+/// log, so it counts as a reply.
 pub const TAKEN_OVER: &str = "UNKNOWN another attempt of this ONCE request has taken its place";
 
 /// Commands that are served from the applied state. They go through the log only when they precede
@@ -170,6 +170,12 @@ impl Request {
 /// The reason that is recorded when a client disconnects after sending only part of a request.
 pub const TRUNCATED_BY_CLIENT: &str = "truncated by the client";
 
+/// The reason that is recorded when the connection ends before the reply.
+pub const CLOSED: &str = "connection closed";
+/// The reason that is recorded when the connection ends between the replies to
+/// `CLIENT CONSISTENCY stale` and to the read.
+pub const CLOSED_AT_STALE_READ: &str = "connection closed at the stale read";
+
 /// The outcome of a request, as the client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
@@ -194,8 +200,7 @@ impl Outcome {
     pub fn from_reply(value: Value) -> Self {
         match value {
             Value::Error(text) => match code(&text) {
-                "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "EXECABORT" => Self::NotApplied(text),
-                "UNKNOWN" if !text.starts_with(TAKEN_OVER) => Self::Unknown(text),
+                "TRYAGAIN" | "LOADING" | "EXECABORT" => Self::NotApplied(text),
                 _ => Self::Reply(Value::Error(text)),
             },
             value => Self::Reply(value),

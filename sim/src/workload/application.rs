@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{SharedClientState, now};
+use crate::check::closed_connections::APPLICATION_KEY;
 use crate::check::service::ClientSample;
 use crate::client::Client;
 use crate::history::value::Value;
@@ -67,7 +68,7 @@ impl Application {
     async fn write_until_closed(&self, client: &mut Client, shared: &RefCell<SharedClientState>) {
         while !shared.borrow().healed {
             let value = now().as_millis().to_string();
-            let set = Request::command([b"SET", b"session", value.as_bytes(), b"EX", b"600"]);
+            let set = Request::command([b"SET", APPLICATION_KEY, value.as_bytes(), b"EX", b"600"]);
             match client.call(set).await {
                 Outcome::Reply(reply) if reply == Value::ok() => {
                     self.progress.update(|progress| ClientSample { last_write: now(), ..progress });

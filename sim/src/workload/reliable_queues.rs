@@ -31,13 +31,10 @@ impl WorkloadClient {
             self.send(pushes).await;
             return;
         }
-        self.client.stays_after_unknown = true;
         let mut has_unknown = false;
         for _ in 0..self.rng.between(1, 4) {
             has_unknown |= self.work_on_job().await;
         }
-        self.client.stays_after_unknown = false;
-        // The other workloads expect that no earlier request of their connection is in flight.
         if has_unknown {
             self.move_to_random_node();
         }

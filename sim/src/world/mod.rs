@@ -22,9 +22,9 @@ use crate::check::observer::LogRecord;
 use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    CheckerResults, availability, discovery, disk_usage, divergence, fair_locks, feeds,
-    final_state, log, memory, messages, once, rejections, reliable_queues, retained_history,
-    sessions, stability,
+    CheckerResults, availability, closed_connections, discovery, disk_usage, divergence,
+    fair_locks, feeds, final_state, log, memory, messages, once, rejections, reliable_queues,
+    retained_history, sessions, stability,
 };
 use crate::client::Recorder;
 use crate::history::Operation;
@@ -185,6 +185,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.extend(check_history(plan, bug, &operations, &log, &mut fault_counters));
     violations.extend(reliable_queues::check(plan, &operations, all_healed));
     violations.extend(rejections::check(&operations));
+    violations.extend(closed_connections::check(plan, &operations, &log));
     violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
     violations.extend(messages::check(plan, &operations, &subscriptions, &log));
     violations.extend(is_modeled.then(|| final_state::check(&log, &finals)).into_iter().flatten());

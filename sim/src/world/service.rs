@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::entry::{self, Op};
 use steadfast_server::http::HttpRequests;
 use tokio::time::sleep;
 
@@ -105,6 +106,17 @@ impl World<'_> {
         violations
     }
 
+    fn is_logged_as_reachable(&self, id: u64) -> bool {
+        let reachability = |op: Op<'_>| match op {
+            Op::Register { node, .. } if node == id => Some(true),
+            Op::Unreachable { node, is_unreachable, .. } if node == id => Some(!is_unreachable),
+            _ => None,
+        };
+        self.recorder.observations.borrow().log.values().rev().find_map(|record| {
+            entry::decode_entry(&record.payload).ok()?.1.flatten().filter_map(reachability).last()
+        }) == Some(true)
+    }
+
     fn sample_node(&self, index: usize) -> NodeSample {
         use FaultEffect::{Delay, DiskFull, HungDisk, Paused, SlowDisk, SlowLookups, Throttled};
         let node = &self.nodes[index];
@@ -128,6 +140,8 @@ impl World<'_> {
                 && effects().all(|it| {
                     matches!(it, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
                 }),
+            is_hung_but_reachable: effects().any(|it| matches!(it, HungDisk(_)))
+                && self.is_logged_as_reachable(node.id),
             last_write: self.service.on_one_node[index].sample().last_write,
             excess_files: files.and_then(|it| disk_usage::check(&self.plan.header, node.id, &it)),
             situations: self.situations_of(index),

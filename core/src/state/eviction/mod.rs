@@ -10,7 +10,6 @@ mod patterns;
 mod victims;
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -23,7 +22,6 @@ use super::{Replicated, State};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
-use crate::base::error::ReplyError;
 use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
@@ -234,22 +232,6 @@ impl Replicated {
         self.gateways.min_capacity().is_some_and(|capacity| {
             maxmemory == 0 || capacity.saturating_sub(self.keyspace.table_bytes()) < maxmemory
         })
-    }
-
-    /// Returns the OOM error. It starts with Redis's message, which clients match on, and adds a
-    /// hint if the limit in effect is not `maxmemory`.
-    pub(crate) fn out_of_memory(&self) -> ReplyError {
-        let redis_error = ReplyError::OUT_OF_MEMORY;
-        if !self.is_limited_by_capacity() {
-            return redis_error;
-        }
-        let hint = format!(
-            " The limit in effect is the memory of the smallest node, which can hold {} bytes. \
-             Raise its container's memory (or `memory-limit`), delete keys, or enable eviction \
-             (`maxmemory-policy`)",
-            self.gateways.min_capacity().unwrap_or(0)
-        );
-        ReplyError::new([redis_error.text(), hint.as_bytes()].concat())
     }
 
     pub(crate) fn slack(&self, limit: u64) -> u64 {

@@ -61,6 +61,8 @@ pub struct HistorySummary {
     pub bytes: u64,
     /// The Unix time in milliseconds of the oldest recoverable state, or 0 if there is none.
     pub oldest_ms: u64,
+    /// Whether the disk would lack space for the next files even without the history.
+    pub is_space_low: bool,
 }
 
 /// Returns whether this is the original name of a segment or a snapshot.

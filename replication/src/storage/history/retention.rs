@@ -147,7 +147,7 @@ impl RetainedFiles {
             LogStart::At(ms) => ms,
             _ => saved.min().unwrap_or(0),
         };
-        HistorySummary { bytes: self.bytes(), oldest_ms }
+        HistorySummary { bytes: self.bytes(), oldest_ms, is_space_low: false }
     }
 
     /// Drops what exceeds the limits, and the segments that no base needs.

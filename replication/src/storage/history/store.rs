@@ -155,17 +155,23 @@ impl LogStore {
     }
 
     pub(in crate::storage) fn history_summary(&self) -> HistorySummary {
-        self.history.summary(&self.snapshots)
+        let free = self.disk.free_bytes().unwrap_or(u64::MAX);
+        let is_space_low = free.saturating_add(self.history.bytes()) < self.needed_bytes();
+        HistorySummary { is_space_low, ..self.history.summary(&self.snapshots) }
+    }
+
+    /// Returns the free space that the next segments, a snapshot and an RDB file need.
+    fn needed_bytes(&self) -> u64 {
+        let last = self.snapshots.last().map_or(0, |header| header.meta.bytes);
+        let next = last.max(self.history.policy().state_bytes);
+        let log = self.config.segment_bytes.saturating_mul(2);
+        [self.config.reserve_bytes, log, last, next, next].into_iter().fold(0, u64::saturating_add)
     }
 
     /// Removes history until the disk has space for `extra_bytes`, the next segments, a snapshot
     /// and an RDB file. The history also leaves at least as much space free as it uses.
     pub(in crate::storage) fn make_space(&mut self, extra_bytes: u64) -> Result<(), StoreError> {
-        let last = self.snapshots.last().map_or(0, |header| header.meta.bytes);
-        let next = last.max(self.history.policy().state_bytes);
-        let log = self.config.segment_bytes.saturating_mul(2);
-        let parts = [extra_bytes, self.config.reserve_bytes, log, last, next, next];
-        let needed = parts.into_iter().fold(0, u64::saturating_add);
+        let needed = self.needed_bytes().saturating_add(extra_bytes);
         // Some file systems report freed space only later.
         let mut expected = 0;
         loop {

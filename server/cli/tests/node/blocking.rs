@@ -220,8 +220,8 @@ fn immediately_closed_connections_leave_no_waiters() {
     wait_for_blocked(&node, 0);
 }
 
-/// A command that timed out with `UNKNOWN` may still be applied later and then block. The node
-/// closes the connection after the reply, which removes the waiter.
+/// A command that timed out may still be applied later and then block. Closing its connection
+/// removes the waiter.
 #[test]
 fn command_with_unknown_outcome_leaves_no_waiter() {
     let cluster = Cluster::start(&["--request-timeout", "1s"]);
@@ -231,9 +231,7 @@ fn command_with_unknown_outcome_leaves_no_waiter() {
     assert_eq!(query(&mut client, "PING"), "PONG");
     others.iter().for_each(|index| cluster.nodes[*index].pause());
     client.send(&["BLPOP", "q", "0"]).expect("send request");
-    let reply = next_reply(&mut client);
-    assert!(reply.starts_with("-UNKNOWN"), "{reply}");
-    assert!(client.receive().is_err(), "the connection is closed");
+    client.assert_closed();
     others.iter().for_each(|index| cluster.nodes[*index].signal("CONT"));
     wait_for("the cluster accepts writes", || {
         let mut pusher = cluster.nodes[leader].client();
@@ -271,9 +269,7 @@ fn waiters_of_unreachable_node_pop_nothing() {
         assert_eq!(query(&mut pusher, "LPOP q"), "x", "the removed waiter popped nothing");
         if !is_killed {
             cluster.nodes[lost].signal("CONT");
-            let reply = next_reply(&mut waiting);
-            assert!(reply.starts_with("-CLUSTERDOWN this node's session expired"), "{reply}");
-            assert_eq!(query(&mut waiting, "INCR n"), "1", "the connection is still usable");
+            waiting.assert_closed();
             // drains earlier messages until the connection closes
             while subscriber.receive().is_ok() {}
         }
@@ -291,12 +287,8 @@ fn isolated_node_disconnects_waiters_and_subscribers() {
     let mut subscriber = cluster.nodes[isolated].client();
     query(&mut subscriber, "SUBSCRIBE news");
     [leader, other].iter().for_each(|index| cluster.nodes[*index].pause());
-    let reply = next_reply(&mut waiting);
-    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
-    assert!(
-        waiting.receive().is_err() && subscriber.receive().is_err(),
-        "both connections are closed"
-    );
+    waiting.assert_closed();
+    subscriber.assert_closed();
     [leader, other].iter().for_each(|index| cluster.nodes[*index].signal("CONT"));
     let mut pusher = cluster.nodes[other].client();
     wait_for("the waiter is removed", || {

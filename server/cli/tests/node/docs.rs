@@ -26,7 +26,7 @@ from Redis 7.4, and which commands are missing.
 * **write**: The command goes through the log and is applied on every node.
 * **node**: The command concerns the connection or the client's node, and is not logged. Most of these cannot be called from scripts.
 
-Reads and writes can also fail with `CLUSTERDOWN`, `TRYAGAIN`, `LOADING` or `UNKNOWN`; see [Errors](errors.md).
+Reads and writes can also fail with `TRYAGAIN`, `LOADING` or a closed connection; see [Errors](errors.md).
 
 TTLs are measured in log time. Absolute timestamps and `TIME` use the cluster's wall time, which follows the clocks of a majority of the
 nodes; see [Consistency](consistency.md).

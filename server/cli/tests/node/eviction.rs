@@ -99,10 +99,7 @@ fn oom_error_names_the_memory_limit() {
     assert_eq!(query(&mut client, &format!("RPUSH queue {}", "x".repeat(2 << 20))), "1");
     let error = query(&mut client, "SET a 1");
     let redis = "-OOM command not allowed when used memory > 'maxmemory'.";
-    assert!(
-        error.starts_with(redis) && error.contains("the memory of the smallest node"),
-        "{error}"
-    );
+    assert!(error == redis, "{error}");
     assert!(read_log(&log).contains("give more memory to the smallest node"));
     for line in ["MULTI", "CONFIG SET maxmemory 1gb", "GET a", "EXEC"] {
         query(&mut client, line);

@@ -278,6 +278,21 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Asserts that the node closes the connection without sending anything more.
+    #[track_caller]
+    pub(crate) fn assert_closed(&mut self) {
+        use io::ErrorKind::{ConnectionReset, UnexpectedEof};
+        let error = self.receive().expect_err("the node sends no reply");
+        assert!(matches!(error.kind(), UnexpectedEof | ConnectionReset), "{error}");
+    }
+
+    /// Asserts that a command closes the connection without a reply.
+    #[track_caller]
+    pub(crate) fn assert_closed_by(&mut self, argv: &[&str]) {
+        self.send(argv).expect("send request");
+        self.assert_closed();
+    }
+
     pub(crate) fn connect(port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;

@@ -119,7 +119,10 @@ fn all_redis_fields_are_present(server: Server) {
     server.run("", |connect| {
         let sections = info_sections(&mut connect(), &["everything"]);
         let is_steadfast = sections[0].1.iter().any(|(name, _)| name == "steadfast_version");
-        let names = sections.iter().map(|(name, _)| &**name).filter(|name| *name != "Raft");
+        let names = sections
+            .iter()
+            .map(|(name, _)| &**name)
+            .filter(|name| !["Raft", "Health"].contains(name));
         assert_eq!(names.collect::<Vec<_>>(), REDIS_SECTIONS.map(|(name, _)| name));
         for (section, expected) in REDIS_SECTIONS {
             let (_, fields) =
@@ -140,7 +143,7 @@ fn arguments_select_sections(server: Server) {
         let mut client = connect();
         let mut names = |args: &[&str]| -> Vec<String> {
             let sections = info_sections(&mut client, args).into_iter().map(|(name, _)| name);
-            sections.filter(|name| name != "Raft").collect()
+            sections.filter(|name| name != "Raft" && name != "Health").collect()
         };
         let defaults = names(&[]);
         assert!(defaults.contains(&"Errorstats".to_owned()), "{defaults:?}");

@@ -69,5 +69,6 @@ mod tls_clients;
 mod tool_replies;
 mod tracking;
 mod unauthenticated;
+mod unavailable;
 mod unix_socket;
 mod wait_and_save;

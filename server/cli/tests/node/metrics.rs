@@ -224,8 +224,7 @@ fn a_node_without_a_quorum_is_not_ready() {
     assert!(body_text.starts_with("no leader: "), "{body_text}");
     assert_eq!(status_and_body(port, "/healthz"), (200, "ok".to_owned()));
     let mut client = Client::connect(cluster.nodes[0].port).expect("the node is listening");
-    let error = client.call_error(&["SET", "k", "v"]);
-    assert!(error.starts_with("CLUSTERDOWN"), "{error}");
+    client.assert_closed_by(&["SET", "k", "v"]);
     let body = get(port, "/metrics").body;
     for (series, expected) in
         [("redis_up", 1.0), ("steadfast_ready", 0.0), ("steadfast_raft_leader_known", 0.0)]

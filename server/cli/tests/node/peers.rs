@@ -193,7 +193,7 @@ fn wrong_initial_member_list_can_be_corrected() {
     let mut nodes = [start("1", &short), start("2", &full), start("3", &full)];
     for node in &nodes {
         wait_for("the node shows both lists", || {
-            let error = query(&mut Client::connect(node.port).ok()?, "PING");
+            let error = query(&mut Client::connect(node.port).ok()?, "RAFT NODES");
             let lists = error.split(' ').map(|token| token.trim_end_matches([',', '.']));
             (lists.filter(|token| [&short, &full].iter().any(|list| list == token)).count() == 2)
                 .then_some(())

@@ -146,23 +146,6 @@ fn repeated_control_requests_are_coalesced() {
     assert_eq!(query(&mut client, "INCR n"), "1");
 }
 
-/// `WAIT` returns 0 after a write with an unknown outcome, until the outcome is known.
-#[test]
-fn write_with_unknown_outcome_counts_no_replicas() {
-    let cluster = Cluster::start(&["--request-timeout", "2s"]);
-    let leader = cluster.leader();
-    let others = [1, 2].map(|step| (leader + step) % 3);
-    let mut client = cluster.nodes[leader].client();
-    assert_eq!(query(&mut client, "SET a 1"), "OK");
-    assert_eq!(query(&mut client, "WAIT 2 0"), "2");
-    others.iter().for_each(|index| cluster.nodes[*index].pause());
-    let reply = query(&mut client, "SET a 2");
-    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
-    assert_eq!(query(&mut client, "WAIT 2 50"), "0");
-    others.iter().for_each(|index| cluster.nodes[*index].signal("CONT"));
-    assert_eq!(query(&mut client, "WAIT 2 0"), "2", "the outcome is now known");
-}
-
 /// A client that has closed its write half gets its outstanding replies, even if its last command
 /// is a `WAIT` that blocks.
 #[test]

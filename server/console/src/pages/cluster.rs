@@ -131,6 +131,11 @@ fn content(request: &PageRequest, mut cluster: ClusterStatus, may_control: bool)
             (diagram::render(&cluster))
             (node_table(request, &cluster, may_control))
         }
+        div #problems {
+            @for (id, problem) in cluster.problems() {
+                p.banner.bad[!problem.is_warning] { "Node " (id) ": " (problem.message) "." }
+            }
+        }
         (section("Activity", &format!("{scope}, last minute. A dashed line marks an election."), Ok(charts)))
         (section("Recent events", "", events))
     }

@@ -12,6 +12,7 @@ pub(super) const fn describe(health: Health) -> (&'static str, &'static str) {
     match health {
         Health::Healthy => ("Healthy", "good"),
         Health::Loading => ("Catching up", "warn"),
+        Health::NotReady => ("Not ready", "warn"),
         Health::Diverged => ("Diverged", "bad"),
         Health::Paused => ("Paused", "warn"),
         Health::Stopped => ("Stopped", "bad"),

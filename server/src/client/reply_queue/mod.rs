@@ -118,6 +118,8 @@ pub(crate) struct ReplyQueue {
     /// its replies.
     backlog_bytes: usize,
     state: QueueFlags,
+    /// The ticket of the first request that gets no reply.
+    dropped_from: Option<u64>,
     /// The tickets of the requests whose reads are tracked for client-side caching, in order.
     tracked: VecDeque<u64>,
     /// The ticket of a read whose reply did not fit in memory, and the size of that reply in bytes.
@@ -199,11 +201,6 @@ impl ReplyQueue {
         self.has_flag(QueueFlags::SUBSCRIBING)
     }
 
-    /// Stops sending push messages to the client.
-    pub(crate) fn mute(&mut self) {
-        self.state.insert(QueueFlags::MUTED);
-    }
-
     /// Records the size of the connection's unread input.
     pub(crate) fn record_backlog(&mut self, bytes: usize) {
         self.backlog_bytes = bytes;
@@ -261,6 +258,35 @@ impl ReplyQueue {
     pub(crate) fn mute_and_close(&mut self) {
         self.state.insert(QueueFlags::MUTED | QueueFlags::CLOSING);
         self.wake();
+    }
+
+    /// Drops the replies from this ticket on. The connection closes once the earlier replies are
+    /// sent and all pending slots are filled, so it outlives the writes that it has in flight.
+    pub(crate) fn drop_replies_from(&mut self, ticket: u64) {
+        let end = self.dropped_from.unwrap_or(u64::MAX);
+        self.dropped_from = Some(ticket.min(end));
+        let [start, end] = [ticket, end].map(|it| it.saturating_sub(self.first) as usize);
+        for slot in self.slots.iter_mut().take(end).skip(start) {
+            match slot {
+                ReplySlot::Pending { protocol, exec } => {
+                    (*protocol, *exec) = (Protocol::Silent, None);
+                }
+                ReplySlot::Ready(bytes) => self.held_bytes -= std::mem::take(bytes).len(),
+                ReplySlot::Read(read) => {
+                    self.reads -= 1;
+                    self.read_bytes -= read.memory_bytes();
+                    *slot = ReplySlot::Ready(Vec::new());
+                }
+            }
+        }
+        self.flush_ready();
+        self.recharge();
+        self.mute_and_close();
+    }
+
+    /// Returns true after [`Self::drop_replies_from`].
+    pub(crate) fn drops_replies(&self) -> bool {
+        self.dropped_from.is_some()
     }
 
     /// Used only by an injected bug. Sends the header of an array whose elements follow as separate

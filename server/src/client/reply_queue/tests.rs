@@ -38,7 +38,7 @@ fn fill_reports_failed_watch() {
         queue.reserve(ReplySlot::Read(waiting))
     };
     let (watch, other) = (reserve_read(true), reserve_read(false));
-    let error = Reply::Error(errors::read_timed_out());
+    let error = Reply::Error(errors::LOADING);
     assert!(queue.fill(watch, &error) && !queue.fill(other, &error));
 }
 

@@ -182,7 +182,7 @@ struct ScriptTimer {
 impl ScriptMonitor for BusyMonitor<'_> {
     fn poll(&mut self, script: &RunningScript<'_>) -> Result<(), ReplyError> {
         if self.node.is_killable() && self.node.env.process().is_stop_requested() {
-            self.kill_error = Some(errors::shutting_down());
+            self.kill_error = Some(errors::SCRIPT_KILLED);
         }
         if self.kill_error.is_none() {
             self.serve_if_due(script);

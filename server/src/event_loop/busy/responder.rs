@@ -86,7 +86,7 @@ impl<'a, 'n> Responder<'a, 'n> {
             unregistered: accepted,
             is_closing: self.node.lifecycle.is_closing(),
             is_open: allows_unauthenticated(self),
-            loading: self.check_serving().err(),
+            is_loading: !self.node.lifecycle.is_serving(),
             wall_ms: self.wall_ms,
             log_time: self.log_time(),
         };
@@ -338,11 +338,7 @@ impl AuthContext for Responder<'_, '_> {
     }
 
     fn check_serving(&self) -> Result<()> {
-        if self.node.lifecycle.is_serving() {
-            Ok(())
-        } else {
-            Err(errors::loading(&self.status.wait_reason()))
-        }
+        if self.node.lifecycle.is_serving() { Ok(()) } else { Err(errors::LOADING) }
     }
 
     fn is_replica(&self) -> bool {

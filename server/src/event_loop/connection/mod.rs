@@ -416,9 +416,7 @@ fn decode(
     decoder
         .set_limits(RequestLimits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);
     match decoder.decode(input) {
-        Decoded::Error(error) if error == TOO_LARGE && is_early => {
-            Decoded::Error(event_loop.replica.loading_error(&event_loop.front.lifecycle))
-        }
+        Decoded::Error(error) if error == TOO_LARGE && is_early => Decoded::Error(errors::LOADING),
         Decoded::Error(error) if error == TOO_LARGE && usable < limits.request_bytes_max => {
             Decoded::Error(errors::NO_MEMORY_FOR_REQUEST)
         }

@@ -163,7 +163,7 @@ fn is_address_unavailable(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(libc::EAFNOSUPPORT) // the system has no IPv6
 }
 
-/// Accepts connections from a listener in a loop.
+/// Accepts connections from a listener until the node shuts down.
 async fn accept<N: Listeners>(
     event_loop: SharedEventLoop,
     net: N,
@@ -173,6 +173,8 @@ async fn accept<N: Listeners>(
 ) {
     loop {
         match net.accept(&mut bound_listener.listener).await {
+            // A client tries its next address only if the connection is refused.
+            Ok(_) if event_loop.borrow().front.lifecycle.is_closing() => return,
             Ok((stream, address)) => {
                 if is_injected(Canary::ListenerClosed)
                     && event_loop.borrow().front.clients.count() > 100

@@ -15,11 +15,10 @@ pub(super) mod redis;
 use std::sync::Arc;
 
 use steadfast_replication::api::Status;
-use steadfast_replication::types::StateHealth;
 use tokio::sync::{mpsc, oneshot};
 
-use super::NotReady;
 use crate::event_loop::SharedEventLoop;
+use crate::info::health::{self, Problem, Severity};
 use crate::info::{self, NodeView};
 use crate::stats::Counter;
 
@@ -32,8 +31,7 @@ pub(super) struct NodeReport {
     pub(super) node: u64,
     /// All sections of INFO.
     pub(super) info: String,
-    /// `Ok` if the node is serving clients. Otherwise, the reason it is not.
-    pub(super) ready: Result<(), NotReady>,
+    problems: Vec<Problem>,
     /// The node's start time, in Unix milliseconds.
     started_ms: u64,
     applied_index: u64,
@@ -47,6 +45,13 @@ pub(super) struct NodeReport {
     /// Number of proposals that have been submitted but not yet applied.
     proposals_in_flight: usize,
     pub(super) status: Arc<Status>,
+}
+
+impl NodeReport {
+    /// Returns the reason why the node is not ready, if there is one.
+    pub(super) fn readiness_problem(&self) -> Option<&Problem> {
+        self.problems.iter().find(|problem| problem.severity != Severity::Warning)
+    }
 }
 
 /// Responds to report requests until the HTTP thread closes the channel.
@@ -66,7 +71,7 @@ fn report(node: NodeView<'_>) -> NodeReport {
     NodeReport {
         node: node.replica.node_id(),
         info: info::sections(node, None, &[b"everything"]),
-        ready: check_ready(node),
+        problems: health::problems(node),
         started_ms: node.front.stats.samples().started_ms,
         applied_index: node.replica.machine().applied_index(),
         rejected: node.front.stats.counters.get(Counter::Refused),
@@ -76,23 +81,4 @@ fn report(node: NodeView<'_>) -> NodeReport {
         proposals_in_flight: node.replica.proposals().proposals_inflight(),
         status: node.replica.shared_status(),
     }
-}
-
-/// Checks whether a newly connected client would be able to read and write, and whether this node
-/// could help to elect a leader. A rolling update stops the next node once this check passes.
-fn check_ready(node: NodeView<'_>) -> Result<(), NotReady> {
-    let (lifecycle, waiting) = (&node.front.lifecycle, node.status().wait_reason());
-    let awaited_voter = node.status().awaited_voter();
-    Err(match node.replica.health() {
-        _ if lifecycle.is_closing() => NotReady::ShuttingDown,
-        StateHealth::Diverged => NotReady::Diverged,
-        StateHealth::Disputed => NotReady::Disputed,
-        _ if !lifecycle.has_started() && !waiting.is_empty() => NotReady::Waiting(waiting),
-        _ if node.status().leader_id() == 0 => NotReady::NoLeader,
-        _ if !lifecycle.is_serving() => NotReady::Joining,
-        _ if node.replica.is_restoring() => NotReady::Restoring,
-        _ if node.status().is_rejoining() => NotReady::Rejoining,
-        _ if awaited_voter != 0 => NotReady::AwaitingVoter(awaited_voter),
-        StateHealth::Healthy => return Ok(()),
-    })
 }

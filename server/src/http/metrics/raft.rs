@@ -9,6 +9,7 @@ use steadfast_replication::types::{Role, StateHealth};
 
 use super::NodeReport;
 use super::exposition::{MetricFamilies, MetricType};
+use crate::info::health::{Problem, Severity};
 
 /// Adds the metrics from the replication status.
 pub(in crate::http) fn add_status(
@@ -174,7 +175,7 @@ pub(in crate::http) fn add_report(families: &mut MetricFamilies, report: &NodeRe
         (
             "steadfast_ready",
             "Whether this node is ready, as reported by /readyz",
-            flag(report.ready.is_ok()),
+            flag(report.readiness_problem().is_none()),
         ),
         (
             "steadfast_raft_applied_index",
@@ -209,10 +210,23 @@ pub(in crate::http) fn add_report(families: &mut MetricFamilies, report: &NodeRe
     ] {
         families.gauge(name, help, value);
     }
-    let help = "Total number of requests that were rejected with CLUSTERDOWN, TRYAGAIN or LOADING and \
-         not applied";
+    add_health(families, &report.problems);
+    let help =
+        "Total number of requests that were not applied because this node could not serve them";
     families.counter("steadfast_requests_rejected_total", help, report.rejected as f64);
     let help =
-        "Total number of requests that failed with UNKNOWN and may or may not have been applied";
+        "Total number of writes whose connection this node closed without knowing their outcome";
     families.counter("steadfast_requests_unknown_outcome_total", help, report.unknown as f64);
+}
+
+fn add_health(families: &mut MetricFamilies, problems: &[Problem]) {
+    for severity in [Severity::Error, Severity::Notice, Severity::Warning] {
+        let count = problems.iter().filter(|it| it.severity == severity).count() as f64;
+        let (help, labels) = ("Number of health problems", [("level", severity.name())]);
+        families.add("steadfast_health_problems", MetricType::Gauge, help, &labels, count);
+    }
+    for problem in problems {
+        let (help, labels) = ("1 for each current health problem", [("problem", problem.name)]);
+        families.add("steadfast_health_problem", MetricType::Gauge, help, &labels, 1.0);
+    }
 }

@@ -53,7 +53,8 @@ const FIELDS: &[MetricMapping] = &[
     ("number_of_functions", "redis_number_of_functions", Gauge, 1.0),
     ("number_of_libraries", "redis_number_of_libraries", Gauge, 1.0),
     ("total_system_memory", "redis_total_system_memory_bytes", Gauge, 1.0),
-    ("maxmemory", "redis_memory_max_bytes", Gauge, 1.0),
+    // Alerts divide by this metric, so it must be the limit at which writes are refused.
+    ("maxmemory_effective", "redis_memory_max_bytes", Gauge, 1.0),
     ("maxmemory", "redis_config_maxmemory", Gauge, 1.0),
     ("maxmemory_effective", "steadfast_memory_data_limit_bytes", Gauge, 1.0),
     ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),

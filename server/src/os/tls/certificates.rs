@@ -26,6 +26,9 @@ use tokio_rustls::rustls::{
     version,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use x509_parser::certificate::Validity;
+use x509_parser::parse_x509_certificate;
+use x509_parser::time::ASN1Time;
 
 use super::acceptor::HandshakeJob;
 use super::verifier::LenientClientVerifier;
@@ -34,6 +37,9 @@ use crate::config::{AuthClients, TlsError, TlsSettings};
 /// How often the files are polled. A change is loaded only once two consecutive polls see the same
 /// files, because a certificate may be replaced before its key.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A certificate counts as expiring for its last 14 days, or for the last fifth of its lifetime if
+/// that is shorter. Tools usually renew a certificate when a third of its lifetime is left.
+const EXPIRY_WARNING_SECONDS: i64 = 14 * 86_400;
 
 /// The node's current TLS configuration. Clones share the same state.
 #[derive(Clone)]
@@ -48,6 +54,8 @@ struct LoadedTls {
     tls: TlsContexts,
     /// The versions of the files at the last load attempt.
     files: Vec<Option<FileVersion>>,
+    /// The validity of the certificates that the node depends on, each with its setting.
+    validities: Vec<(&'static str, Validity)>,
 }
 
 /// The active TLS contexts. A field is `None` if TLS is disabled for that kind of connection.
@@ -110,6 +118,16 @@ impl Credentials {
     /// Returns the acceptor for client connections, or `None` if clients do not use TLS.
     pub(crate) fn client_acceptor(&self) -> Option<TlsAcceptor> {
         self.current().clients
+    }
+
+    /// Returns the setting and the expiry time of a certificate that has expired or will soon.
+    pub(in crate::os) fn expiring_certificate(&self) -> Option<(&'static str, String)> {
+        lock(&self.loaded).validities.iter().find_map(|(setting, validity)| {
+            let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+            let warn_from = end - EXPIRY_WARNING_SECONDS.min((end - start) / 5);
+            (ASN1Time::now().timestamp() >= warn_from)
+                .then(|| (*setting, validity.not_after.to_string()))
+        })
     }
 
     /// Returns the active TLS contexts.
@@ -273,13 +291,31 @@ impl LoadedTls {
         // read the versions first, so that a change during loading triggers another load
         let files = file_versions(settings);
         settings.validate()?;
-        let tls = if settings.is_enabled() {
-            TlsContexts::read(settings)?
+        let (tls, validities) = if settings.is_enabled() {
+            (TlsContexts::read(settings)?, validities(settings))
         } else {
-            TlsContexts::default()
+            Default::default()
         };
-        Ok(Self { settings: settings.clone(), tls, files })
+        Ok(Self { settings: settings.clone(), tls, files, validities })
     }
+}
+
+/// Returns the validity of the node's own certificates, and that of the CA that expires last. The
+/// other CAs may be left over from a rotation.
+fn validities(settings: &TlsSettings) -> Vec<(&'static str, Validity)> {
+    let parse = |setting, all: Vec<CertificateDer<'static>>| {
+        all.into_iter().filter_map(move |der| {
+            Some((setting, parse_x509_certificate(&der).ok()?.1.validity().clone()))
+        })
+    };
+    let read = |setting, path| parse(setting, certificates(setting, path).unwrap_or_default());
+    let ca_setting =
+        if settings.ca_file.is_empty() { "tls-ca-cert-dir" } else { "tls-ca-cert-file" };
+    let cas = parse(ca_setting, authorities(settings).map(|(_, all)| all).unwrap_or_default());
+    read("tls-cert-file", &settings.certificate)
+        .chain(read("tls-client-cert-file", &settings.client_certificate))
+        .chain(cas.max_by_key(|(_, validity)| validity.not_after))
+        .collect()
 }
 
 impl TlsContexts {

@@ -363,7 +363,7 @@ impl RdbSaves {
         };
         if index.is_none() || index > replica.readable_index() {
             let has_leader = replica.status().leader_id() != 0;
-            if has_leader && replica.is_stalled(&front.env) {
+            if has_leader && (replica.has_timed_out(&front.env) || replica.is_unavailable()) {
                 return self.end(replica, front, Err(SaveError::Lagging));
             }
             if has_leader || front.env.now() < deadline {

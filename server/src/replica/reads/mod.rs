@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::reply::Reply;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::Role;
@@ -23,10 +23,10 @@ use steadfast_replication::types::Role;
 use rounds::ReadRounds;
 
 use super::Replica;
+use super::unavailable::fail;
 use crate::client::session::Consistency;
 use crate::client::{Client, ReplyTo};
 use crate::env::Env;
-use crate::errors;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
@@ -63,23 +63,23 @@ impl PendingReads {
         self.rounds.cap_deadlines(deadline);
     }
 
-    /// Replies with an error to all reads whose deadline is at or before `until`.
+    /// Ends the reads whose deadline is at or before `until`, with `error` or a closed connection.
     pub(super) fn reject_overdue(
         &mut self,
         front: &mut Frontend,
         until: Duration,
-        error: &Reply<'_>,
+        error: Option<&ReplyError>,
     ) {
         self.rounds.overdue(until, |to| reject(front, &to, error));
     }
 }
 
-/// Replies to a read with an error, unless the read has already run or was logged.
-fn reject(front: &mut Frontend, to: &ReplyTo, error: &Reply<'_>) {
+/// Fails a read, unless it has already run or was logged.
+fn reject(front: &mut Frontend, to: &ReplyTo, error: Option<&ReplyError>) {
     if to.client.replies.borrow_mut().is_waiting_read(to.ticket) {
         coverage::reached(Mark::ReadAbandoned);
         front.stats.counters.add(Counter::Refused, 1);
-        to.send(&front.clients, error);
+        fail(front, to, error);
     }
 }
 
@@ -154,7 +154,12 @@ impl Replica {
     /// Takes the next group of reads whose read index the state has reached.
     pub(crate) fn take_ready_reads(&mut self) -> Option<impl Iterator<Item = ReplyTo> + use<>> {
         let applied = self.readable_index()?;
-        self.reads.rounds.take_ready(applied)
+        let reads = self.reads.rounds.take_ready(applied)?;
+        if self.proposals.is_empty() {
+            // A cluster that only serves reads applies no entries.
+            self.progress.record_progress();
+        }
+        Some(reads)
     }
 
     /// Makes the read at the head of a client's reply queue wait until log time has reached
@@ -180,9 +185,8 @@ impl Replica {
     }
 
     /// Fails the reads that are still waiting for a tick at their deadline.
-    pub(crate) fn time_out_tick_waits(&mut self, front: &mut Frontend, now: Duration) {
-        let error = Reply::Error(errors::read_timed_out());
-        self.reads.rounds.overdue_ticks(now, |to| reject(front, &to, &error));
+    pub(super) fn time_out_tick_waits(&mut self, front: &mut Frontend, now: Duration) {
+        self.reads.rounds.overdue_ticks(now, |to| reject(front, &to, None));
     }
 
     /// On the leader, requests an entry that advances log time. Sends at most one request per

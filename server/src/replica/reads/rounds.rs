@@ -50,7 +50,8 @@ impl<R> ReadRounds<R> {
 
     /// Returns true if no read is waiting.
     pub(super) fn is_empty(&self) -> bool {
-        let needs_index = self.inflight.is_some() || !self.next_batch.is_empty();
+        let needs_index = self.inflight.as_ref().is_some_and(|reads| !reads.is_empty())
+            || !self.next_batch.is_empty();
         !needs_index && self.confirmed.is_empty() && self.ticks.is_empty()
     }
 

@@ -194,7 +194,7 @@ impl Replica {
         let index = self.machine.applied_index();
         self.proposals.mark_applied(self.applied_sequence(), |to| {
             to.client.record_write(index);
-            report_lost_reply(&self.machine, clients, &to);
+            report_lost_reply(clients, &to);
         });
     }
 }

@@ -7,7 +7,7 @@
 use std::io;
 use std::time::Duration;
 
-use steadfast_console::Info;
+use steadfast_console::{HealthProblem, Info};
 use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
 
@@ -63,16 +63,19 @@ pub(super) struct NodeReport {
     pub(super) rejected_changes: Vec<(i64, String)>,
     /// The members that the node is not connected to.
     pub(super) links_down: Vec<u64>,
-    /// The reason why the node rejects clients, if it does.
-    pub(super) not_serving: Option<String>,
+    /// The health problems that the node reports.
+    pub(super) problems: Vec<HealthProblem>,
     /// Whether the node is restoring its log from its peers. It does not vote until that is
     /// complete.
     pub(super) is_rejoining: bool,
-    /// Whether the node rejects writes because its disk is full.
-    pub(super) is_disk_full: bool,
 }
 
 impl NodeReport {
+    /// Returns the reason why the node is not ready, if there is one.
+    pub(super) fn not_serving(&self) -> Option<&str> {
+        self.problems.iter().find(|it| !it.is_warning).map(|it| it.message.as_str())
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         self.role == "leader"
     }
@@ -227,7 +230,8 @@ fn probe(args: &ClusterArgs, node: &ListedNode) -> io::Result<(Connection, NodeR
 }
 
 fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
-    let info = Info::parse(&query_text(connection, &["INFO", "server", "persistence", "raft"])?);
+    let text = query_text(connection, &["INFO", "server", "health", "raft"]);
+    let info = Info::parse(&text.map_err(|error| with_loading_reason(connection, error))?);
     let field = |name: &str| {
         let value = info.get(name).map(str::to_owned);
         value.ok_or_else(|| io::Error::other(format!("INFO has no field {name}")))
@@ -242,7 +246,6 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
     let members = info.numbered("raft_member_");
     let without_link = members.iter().filter(|(_, member)| member.contains(",link=down"));
     let rejected = info.numbered("raft_change_refused_").into_iter();
-    let not_serving = is("loading", "1").then(|| fetch_loading_reason(connection));
     Ok(NodeReport {
         id: number("raft_node_id")?,
         role: field("raft_role")?,
@@ -256,19 +259,19 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
             .map(|(ticket, reason)| (ticket as i64, reason.to_owned()))
             .collect(),
         links_down: without_link.map(|(id, _)| *id).collect(),
-        not_serving,
+        problems: info.health_problems(),
         is_rejoining: is("raft_rejoining", "1"),
-        is_disk_full: is("aof_last_write_status", "err"),
     })
 }
 
-/// Returns the reason why a node is not serving, taken from its error reply to `PING`.
-fn fetch_loading_reason(connection: &mut Connection) -> String {
-    let error = match connection.call(&["PING"]) {
-        Ok(Frame::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
-        _ => String::new(),
-    };
-    parse_loading_error(&error).unwrap_or("the node is loading its data").to_owned()
+/// If `error` is `LOADING`, replaces it with the node's reply to `RAFT NODES`, which has the reason.
+fn with_loading_reason(connection: &mut Connection, error: io::Error) -> io::Error {
+    if parse_loading_error(&error.to_string()).is_none() {
+        return error;
+    }
+    let detailed = query_text(connection, &["RAFT", "NODES"]).err();
+    let detailed = detailed.filter(|it| parse_loading_error(&it.to_string()).is_some());
+    io::Error::new(error.kind(), detailed.unwrap_or(error))
 }
 
 /// Extracts the reason from a `LOADING` error. Returns `None` for other errors.
@@ -317,7 +320,7 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> 
                 args.node.password.is_none() && is_no_password_error(&text)
             };
             if !can_continue {
-                return Err(io::Error::new(NO_REPORT, error));
+                return Err(with_loading_reason(&mut connection, io::Error::new(NO_REPORT, error)));
             }
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
+use steadfast_console::HealthProblem;
 use steadfast_replication::membership::bootstrap::LOST_DISK_MESSAGE;
 
 use super::args::ClusterArgs;
@@ -79,15 +80,15 @@ fn table(nodes: &[ProbedNode], states: &[NodeState]) -> String {
         return String::new();
     }
     let mut table = format!(
-        "{:<6}{:<28}{:<13}{:<11}{:<8}{:<12}{:<9}digest\n",
-        "node", "address", "state", "role", "term", "applied", "behind"
+        "{:<6}{:<28}{:<13}{:<11}{:<8}{:<12}{:<9}{:<10}version\n",
+        "node", "address", "state", "role", "term", "applied", "behind", "digest"
     );
     for ((node, result), state) in nodes.iter().zip(states) {
         let details = match result {
-            Ok(report @ NodeReport { term, applied, digest, .. }) => {
+            Ok(report @ NodeReport { term, applied, digest, release, .. }) => {
                 let (role, behind) = (role(report), max_applied_index(nodes) - applied);
                 let digest = digest.get(..8).unwrap_or(digest);
-                format!("{role:<11}{term:<8}{applied:<12}{behind:<9}{digest}")
+                format!("{role:<11}{term:<8}{applied:<12}{behind:<9}{digest:<10}{release}")
             }
             Err(error) if discovery::parse_loading_error(&error.to_string()).is_some() => {
                 "no details: the node does not accept logins until it is serving".to_owned()
@@ -112,6 +113,7 @@ fn to_json(nodes: &[ProbedNode], assessment: &Assessment) -> Value {
             "term": report.map(|report| report.term),
             "applied": report.map(|report| report.applied),
             "behind": report.map(|report| max_applied_index(nodes) - report.applied),
+            "version": report.map(|report| &report.release),
             "digest": report.map(|report| &report.digest),
         })
     };
@@ -155,21 +157,29 @@ fn assess(nodes: &[ProbedNode]) -> Assessment {
     problems.extend(find_multiple_leaders(&leaders));
     problems.extend(find_divergence(nodes));
     let may_serve = |(_, result): &ProbedNode| match result {
-        Ok(report) => report.not_serving.is_none(),
+        Ok(report) => report.not_serving().is_none(),
         Err(error) => discovery::parse_loading_error(&error.to_string()).is_none(),
     };
     if leader.is_none() {
         problems.push(
-            "there is no leader: reads and writes block or are rejected, but no acknowledged \
+            "there is no leader: reads and writes fail, but no acknowledged \
              write is lost. Start the nodes that are down, or repair the network between them."
                 .to_owned(),
         );
     } else if !nodes.iter().any(may_serve) {
-        problems.push("no node is serving clients yet.".to_owned());
+        problems.push("no node is serving clients.".to_owned());
     }
     let is_critical = !problems.is_empty();
     for ((node, _), state) in nodes.iter().zip(&states) {
         problems.extend(state.problem.iter().map(|problem| format!("node {}: {problem}", node.id)));
+    }
+    if problems.is_empty() {
+        // For example, a link between two followers is down, or an unchecked node has a problem.
+        for report in reports(nodes) {
+            problems.extend(
+                report.problems.iter().map(|it| format!("node {}: {}", report.id, it.message)),
+            );
+        }
     }
     let health = match (is_critical, problems.is_empty()) {
         _ if reports(nodes).all(|report| report.members.is_empty()) => Health::Unknown,
@@ -180,6 +190,10 @@ fn assess(nodes: &[ProbedNode]) -> Assessment {
     let note =
         remote.map(|(node, error)| discovery::leader_unreachable_error(node, error).to_string());
     Assessment { health, leader, states, problems, note }
+}
+
+fn is_about_peer(problem: &HealthProblem) -> bool {
+    problem.name.starts_with("peer-")
 }
 
 /// Returns whether any responding node is connected to this member.
@@ -209,7 +223,8 @@ fn state(
             };
         }
     };
-    let reason = report.not_serving.as_deref();
+    let reason = report.not_serving();
+    let warnings: Vec<_> = report.problems.iter().filter(|it| !is_about_peer(it)).collect();
     let has_no_link = leader_report.is_some_and(|it| it.links_down.contains(&node.id));
     if report.members.is_empty() {
         problem("not-joined", reason.unwrap_or("not a member of any cluster"))
@@ -226,8 +241,12 @@ fn state(
         )
     } else if let Some(reason) = reason {
         problem("not-serving", reason)
-    } else if report.is_disk_full {
-        problem("disk-full", "the disk is full. Free some disk space")
+    } else if let Some(first) = warnings.first() {
+        let messages: Vec<&str> = warnings.iter().map(|it| it.message.as_str()).collect();
+        problem(
+            if first.name == "disk-full" { "disk-full" } else { "warning" },
+            &messages.join("; "),
+        )
     } else {
         NodeState { name: "ok", problem: None }
     }
@@ -285,6 +304,13 @@ mod tests {
         (discovery::ListedNode::at(id, "redis"), Ok(report))
     }
 
+    fn has(name: &str, is_warning: bool) -> impl Fn(&mut NodeReport) + Copy {
+        move |report| {
+            let (name, message) = (name.to_owned(), String::new());
+            report.problems.push(HealthProblem { name, is_warning, message });
+        }
+    }
+
     fn unresponsive(id: u64, kind: io::ErrorKind) -> ProbedNode {
         (discovery::ListedNode::at(id, "redis"), Err(io::Error::new(kind, "no route")))
     }
@@ -304,12 +330,10 @@ mod tests {
             (responding(3, 4, 1, |it| it.is_rejoining = true), &[], "rejoining"),
             (responding(3, 4, 0, |_| {}), &[], "cut-off"),
             (responding(3, 4, 1, |_| {}), &[3], "cut-off"),
-            (
-                responding(3, 4, 1, |it| it.not_serving = Some("loading".to_owned())),
-                &[],
-                "not-serving",
-            ),
-            (responding(3, 4, 1, |it| it.is_disk_full = true), &[], "disk-full"),
+            (responding(3, 4, 1, has("loading", false)), &[], "not-serving"),
+            (responding(3, 4, 1, has("disk-full", true)), &[], "disk-full"),
+            (responding(3, 4, 1, has("memory-full", true)), &[], "warning"),
+            (responding(3, 4, 1, has("peer-unreachable", true)), &[], "ok"),
             (unresponsive(3, io::ErrorKind::Other), &[3], "down"),
             (unresponsive(3, NO_REPORT), &[], "down"),
         ] {
@@ -342,7 +366,7 @@ mod tests {
 
     #[test]
     fn no_leader_no_service_and_different_states_are_critical() {
-        let loading = |report: &mut NodeReport| report.not_serving = Some(String::new());
+        let loading = has("loading", false);
         for (nodes, problem) in [
             ([responding(1, 4, 2, |_| {}), responding(2, 4, 0, |_| {})], "no leader"),
             ([responding(1, 4, 1, loading), responding(2, 4, 1, loading)], "no node is serving"),

@@ -14,7 +14,7 @@ use crate::dev::probe::connect;
 /// The pause before a write is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The codes of the errors after which a write is repeated (docs/errors.md).
-const TEMPORARY_ERRORS: [&str; 5] = ["BUSY ", "CLUSTERDOWN ", "LOADING ", "TRYAGAIN ", "UNKNOWN "];
+const TEMPORARY_ERRORS: [&str; 4] = ["BUSY ", "LOADING ", "TRYAGAIN ", "UNKNOWN "];
 
 /// A `ONCE` session with a connection to one node at a time.
 #[derive(Debug)]

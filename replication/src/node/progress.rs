@@ -1,0 +1,403 @@
+//! Decides whether this node can serve clients, from reports that all members exchange.
+//!
+//! Raft's own messages are not enough. Followers do not talk to each other, so a follower cannot
+//! tell an election from a partition. A heartbeat proves only one direction of a link, and never
+//! carries a commit index beyond the entries that the follower has stored.
+//!
+//! A node is *stalled* while it lacks an entry that it knew to be committed a second ago. A
+//! majority has stored that entry, so only a minority can be stalled. No decision here affects
+//! Raft's safety.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use steadfast_base::canary::{Canary, is_injected};
+
+use super::Node;
+use super::io::Output;
+use crate::types::{Progress, UNAVAILABLE_AFTER, Unavailability};
+use crate::wire::{ProgressEcho, ProgressReport};
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// The echo of a report is up to two intervals old even on a healthy link.
+const CONTACT_TIMEOUT: Duration =
+    UNAVAILABLE_AFTER.saturating_add(REPORT_INTERVAL.saturating_mul(2));
+/// How long a peer's report that it serves clients is believed. The belief must end before the peer
+/// can have closed its connections for lack of contact.
+const SERVING_TIMEOUT: Duration = UNAVAILABLE_AFTER;
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// How long an election may take. On slow disks, it needs several syncs.
+const ELECTION_MAX: Duration = Duration::from_secs(30);
+/// A longer gap between ticks means that this process was paused, which says nothing about its
+/// peers or its disk.
+const TICK_GAP_MAX: Duration = Duration::from_millis(500);
+/// Raft rejects proposals during a transfer, so a failed one must not be repeated immediately.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
+const COMMIT_SAMPLES_MAX: usize = 1024;
+
+/// The node's own state at a tick.
+struct LocalState {
+    id: u64,
+    leader: u64,
+    commit_index: u64,
+    persisted_index: u64,
+    /// How long the oldest pending write has waited for the disk.
+    disk_wait: Duration,
+    /// Whether the node declines entries until it has applied earlier ones.
+    is_backlogged: bool,
+}
+
+/// The latest report of a peer.
+struct PeerProgress {
+    report: ProgressReport,
+    received_at: Duration,
+    /// When this node sent the latest report that the peer has echoed.
+    contact_at: Option<Duration>,
+    /// Since when the peer has reported the same leader.
+    leader_since: Duration,
+}
+
+/// Tracks contact with peers and the lag of the local log. Times are measured from the node's
+/// start, and exclude pauses of the process.
+#[derive(Default)]
+pub(super) struct ProgressTracker {
+    now: Duration,
+    /// The monotonic clock at the last tick.
+    last_tick: Option<Duration>,
+    next_report: Duration,
+    next_transfer: Duration,
+    peers: BTreeMap<u64, PeerProgress>,
+    /// Commit indexes that are not stored yet, each with the time at which it became known.
+    commits: VecDeque<(u64, Duration)>,
+    stalled_since: Option<Duration>,
+    /// The longest recent wait for the disk, and when it was observed.
+    slowest_write: (Duration, Duration),
+    /// When this node was last in contact with a leader, or last lacked a quorum to elect one.
+    leader_contact_at: Duration,
+    has_closed_clients: bool,
+    unavailability: Option<Unavailability>,
+}
+
+impl ProgressTracker {
+    pub(super) fn record_report(&mut self, own_id: u64, peer: u64, report: ProgressReport) {
+        let (now, before) = (self.now, self.peers.get(&peer));
+        if before.is_none() {
+            self.next_report = now;
+        }
+        let echo = report.echoes.iter().find(|echo| echo.node == own_id);
+        // An echo from the future belongs to an earlier run of this node.
+        let contact_at = echo.map(|it| Duration::from_millis(it.sent_ms)).filter(|at| *at <= now);
+        let contact_at = contact_at.or_else(|| before?.contact_at);
+        let same_leader = before.filter(|it| it.report.leader == report.leader);
+        let leader_since = same_leader.map_or(now, |it| it.leader_since);
+        self.peers
+            .insert(peer, PeerProgress { report, received_at: now, contact_at, leader_since });
+    }
+
+    /// Records whether the state may still have waiters of connections that this node has closed.
+    pub(super) const fn set_has_closed_clients(&mut self, has_closed_clients: bool) {
+        self.has_closed_clients = has_closed_clients;
+        self.next_report = self.now;
+    }
+
+    /// Returns whether this node's blocked clients would receive the values popped for them.
+    pub(super) const fn serves_clients(&self) -> bool {
+        self.stalled_since.is_none() && self.unavailability.is_none() && !self.has_closed_clients
+    }
+
+    /// Returns whether a peer has recently reported [`Self::serves_clients`].
+    pub(super) fn peer_serves_clients(&self, peer: u64) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| {
+            peer.report.serves_clients
+                && peer.contact_at.is_some_and(|at| self.now < at + SERVING_TIMEOUT)
+        })
+    }
+
+    pub(super) fn is_peer_unavailable(&self, peer: u64) -> bool {
+        self.contacts().any(|(id, it)| id == peer && it.report.is_unavailable)
+    }
+
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.unavailability == Some(Unavailability::DiskStalled)
+    }
+
+    /// Returns whether a leader should now try to transfer its leadership because of its disk.
+    pub(super) fn take_transfer_attempt(&mut self) -> bool {
+        let is_due = self.is_disk_stalled() && self.now >= self.next_transfer;
+        if is_due {
+            self.next_transfer = self.now + TRANSFER_INTERVAL;
+        }
+        is_due
+    }
+
+    /// Returns the peers with which reports pass in both directions.
+    fn contacts(&self) -> impl Iterator<Item = (u64, &PeerProgress)> {
+        let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
+        peers.filter(|(_, peer)| peer.contact_at.is_some_and(|at| self.now < at + CONTACT_TIMEOUT))
+    }
+
+    /// Updates the verdict. Returns whether a report is due.
+    fn tick(
+        &mut self,
+        now: Duration,
+        own: &LocalState,
+        is_quorum: &dyn Fn(&[u64]) -> bool,
+    ) -> bool {
+        let gap = now.saturating_sub(self.last_tick.replace(now).unwrap_or(now));
+        self.now += gap.min(TICK_GAP_MAX);
+        self.peers.retain(|_, peer| self.now < peer.received_at + CONTACT_TIMEOUT);
+        let (slowest, observed_at) = self.slowest_write;
+        if own.disk_wait >= slowest || self.now > observed_at + 2 * slowest {
+            self.slowest_write = (own.disk_wait, self.now);
+        }
+        let served = self.serves_clients();
+        let stall = self.check_stall(own, is_quorum);
+        self.unavailability = self.check_contact(own, is_quorum).or(stall);
+        // An unavailable node reports at every tick, so that it notices a repaired link quickly.
+        let is_due = self.now >= self.next_report
+            || self.unavailability.is_some()
+            || served != self.serves_clients();
+        if is_due {
+            self.next_report = self.now + REPORT_INTERVAL;
+        }
+        is_due
+    }
+
+    fn check_contact(
+        &mut self,
+        own: &LocalState,
+        is_quorum: &dyn Fn(&[u64]) -> bool,
+    ) -> Option<Unavailability> {
+        let leader = self.contacts().find(|(id, _)| *id == own.leader);
+        if let Some(at) = leader.and_then(|(_, leader)| leader.contact_at) {
+            self.leader_contact_at = at;
+            return None;
+        }
+        let reached: Vec<u64> = self.contacts().map(|(id, _)| id).chain([own.id]).collect();
+        let has_quorum = is_quorum(&reached);
+        if !has_quorum || own.leader == own.id {
+            self.leader_contact_at = self.now;
+            return (!has_quorum && self.now >= CONTACT_TIMEOUT)
+                .then_some(Unavailability::NoQuorum);
+        }
+        let follows_leader = |(_, peer): (u64, &PeerProgress)| {
+            ![0, own.id].contains(&peer.report.leader)
+                && self.now >= peer.leader_since + STALLED_AFTER
+        };
+        if self.now >= self.leader_contact_at + CONTACT_TIMEOUT
+            && self.contacts().any(follows_leader)
+        {
+            return Some(Unavailability::CutOff);
+        }
+        (self.now >= self.leader_contact_at + ELECTION_MAX).then_some(Unavailability::NoLeader)
+    }
+
+    fn check_stall(
+        &mut self,
+        own: &LocalState,
+        is_quorum: &dyn Fn(&[u64]) -> bool,
+    ) -> Option<Unavailability> {
+        let reported = self.peers.get(&own.leader).map_or(0, |it| it.report.commit_index);
+        let known = own.commit_index.max(reported);
+        let is_disk_slow = self.slowest_write.0 >= STALLED_AFTER;
+        // A backlog with a working disk comes from long commands, which delay all nodes alike.
+        if known <= own.persisted_index || own.is_backlogged && !is_disk_slow {
+            self.commits.clear();
+        } else {
+            self.commits.retain(|(index, _)| *index > own.persisted_index);
+            let is_new = self.commits.back().is_none_or(|(index, _)| *index < known);
+            if is_new && self.commits.len() < COMMIT_SAMPLES_MAX {
+                self.commits.push_back((known, self.now));
+            }
+        }
+        let is_stalled = if is_injected(Canary::StallIgnoresCommitIndex) {
+            own.disk_wait >= STALLED_AFTER
+        } else {
+            // If all disks are slow, the last node stores an entry up to two writes after the others.
+            let limit = || STALLED_AFTER + 2 * self.write_time_of_peers(is_quorum);
+            self.commits.front().is_some_and(|(_, at)| self.now >= *at + limit())
+        };
+        self.stalled_since = is_stalled.then_some(self.stalled_since.unwrap_or(self.now));
+        (self.now + STALLED_AFTER >= self.stalled_since? + UNAVAILABLE_AFTER).then_some(
+            if is_disk_slow { Unavailability::DiskStalled } else { Unavailability::Behind },
+        )
+    }
+
+    /// Returns the time that the fastest majority of other nodes needs for a write.
+    fn write_time_of_peers(&self, is_quorum: &dyn Fn(&[u64]) -> bool) -> Duration {
+        let mut peers: Vec<(u32, u64)> =
+            self.peers.iter().map(|(id, peer)| (peer.report.write_ms, *id)).collect();
+        peers.sort_unstable();
+        let (times, ids): (Vec<u32>, Vec<u64>) = peers.into_iter().unzip();
+        let count = (1..ids.len()).find(|count| is_quorum(&ids[..*count])).unwrap_or(ids.len());
+        Duration::from_millis(times[..count].last().copied().unwrap_or(0).into())
+    }
+}
+
+impl Node {
+    /// Returns the progress of this node and its peers.
+    pub fn progress(&self) -> Progress {
+        let (tracker, own) = (&self.progress, (self.config.node_id, self.config.incarnation));
+        let echoes = tracker.peers.values().flat_map(|peer| &peer.report.echoes);
+        let own_echoes = echoes.filter(|echo| (echo.node, echo.incarnation) == own);
+        let mut peers: Vec<u64> =
+            self.raw.raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != own.0).collect();
+        peers.sort_unstable(); // Raft's order is not deterministic.
+        let is_silent =
+            |id: &u64| tracker.now >= CONTACT_TIMEOUT && tracker.contacts().all(|it| it.0 != *id);
+        Progress {
+            unavailability: tracker.unavailability,
+            awaits_disk: !self.disk_wait().is_zero() && !self.no_space,
+            committed_sequence: own_echoes
+                .fold(self.committed_sequence(), |last, echo| last.max(echo.committed_sequence)),
+            silent_peers: peers.iter().copied().filter(is_silent).collect(),
+            unavailable_peers: peers
+                .into_iter()
+                .filter(|id| tracker.is_peer_unavailable(*id))
+                .collect(),
+        }
+    }
+
+    fn disk_wait(&self) -> Duration {
+        let ticks = self.unpersisted.front().map_or(0, |first| self.ticks - first.since);
+        self.config.tick * ticks.saturating_sub(1) as u32
+    }
+
+    pub(super) fn tick_progress(&mut self, now: Duration) {
+        let own = LocalState {
+            id: self.config.node_id,
+            leader: self.leader_id(),
+            commit_index: self.commit_index(),
+            persisted_index: self.raw.raft.raft_log.persisted,
+            disk_wait: self.disk_wait(),
+            is_backlogged: self.is_backlogged(),
+        };
+        let voters = self.raw.raft.prs();
+        let is_quorum = |ids: &[u64]| voters.has_quorum(&ids.iter().copied().collect());
+        if self.progress.tick(now, &own, &is_quorum) && !self.is_single_node() {
+            self.outputs.push_back(Output::SendProgressReport(self.progress_report()));
+        }
+    }
+
+    fn progress_report(&self) -> ProgressReport {
+        let tracker = &self.progress;
+        let echo = |(&node, peer): (&u64, &PeerProgress)| {
+            let incarnation = self.incarnations().find(|it| it.0 == node).map_or(0, |it| it.1);
+            let committed_sequence =
+                self.committed.as_ref().map_or(0, |it| it.last_sequence_of((node, incarnation)));
+            ProgressEcho { node, sent_ms: peer.report.sent_ms, incarnation, committed_sequence }
+        };
+        ProgressReport {
+            sent_ms: tracker.now.as_millis() as u64,
+            leader: self.leader_id(),
+            commit_index: self.commit_index(),
+            write_ms: u32::try_from(tracker.slowest_write.0.as_millis()).unwrap_or(u32::MAX),
+            serves_clients: tracker.serves_clients(),
+            is_unavailable: tracker.unavailability.is_some(),
+            echoes: tracker.peers.iter().map(echo).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Reports = BTreeMap<u64, ProgressReport>;
+
+    /// Runs node 1 of three as a follower of node 2. From the tenth second on, `fault` changes its
+    /// state and its peers' reports for `ms`. It gets the time since the fault began.
+    fn after(ms: u64, fault: impl Fn(Duration, &mut LocalState, &mut Reports)) -> ProgressTracker {
+        let mut tracker = ProgressTracker::default();
+        for at in (0..=10_000 + ms).step_by(50) {
+            let mut own = LocalState {
+                id: 1,
+                leader: 2,
+                commit_index: at,
+                persisted_index: at,
+                disk_wait: Duration::ZERO,
+                is_backlogged: false,
+            };
+            let echo =
+                ProgressEcho { node: 1, sent_ms: at.saturating_sub(250), ..Default::default() };
+            let report = ProgressReport {
+                leader: 2,
+                commit_index: at,
+                serves_clients: true,
+                echoes: vec![echo],
+                ..ProgressReport::default()
+            };
+            let mut reports = Reports::from([(2, report.clone()), (3, report)]);
+            if let Some(since) = at.checked_sub(10_000) {
+                fault(Duration::from_millis(since), &mut own, &mut reports);
+            }
+            reports.into_iter().for_each(|(id, report)| tracker.record_report(1, id, report));
+            tracker.tick(Duration::from_millis(at), &own, &|ids| ids.len() >= 2);
+        }
+        tracker
+    }
+
+    fn assert_unavailable(
+        reason: Unavailability,
+        fault: impl Fn(Duration, &mut LocalState, &mut Reports),
+    ) {
+        assert_eq!(after(2900, &fault).unavailability, None);
+        assert_eq!(after(3500, &fault).unavailability, Some(reason));
+    }
+
+    fn hang_disk(since: Duration, own: &mut LocalState, _: &mut Reports) {
+        (own.commit_index, own.persisted_index, own.disk_wait) = (10_000, 10_000, since);
+    }
+
+    #[test]
+    fn lost_contact_in_either_direction_makes_a_node_unavailable() {
+        assert_unavailable(Unavailability::NoQuorum, |_, _, reports| reports.clear());
+        assert_unavailable(Unavailability::NoQuorum, |_, _, reports| {
+            reports.values_mut().for_each(|report| report.echoes[0].sent_ms = 9750);
+        });
+        assert_unavailable(Unavailability::CutOff, |_, _, reports| drop(reports.remove(&2)));
+        assert!(after(9000, |_, _, reports| drop(reports.remove(&3))).serves_clients());
+    }
+
+    #[test]
+    fn election_among_reachable_nodes_is_a_pause() {
+        let election = |_, own: &mut LocalState, reports: &mut Reports| {
+            reports.remove(&2);
+            reports.values_mut().for_each(|report| report.leader = 0);
+            own.leader = 0;
+        };
+        assert_eq!(after(20_000, election).unavailability, None);
+        assert_eq!(after(31_000, election).unavailability, Some(Unavailability::NoLeader));
+    }
+
+    #[test]
+    fn node_that_lacks_committed_entries_is_stalled() {
+        assert!(after(900, hang_disk).serves_clients() && !after(1200, hang_disk).serves_clients());
+        assert_unavailable(Unavailability::DiskStalled, hang_disk);
+        assert_unavailable(Unavailability::DiskStalled, |since, own, reports| {
+            hang_disk(since, own, reports);
+            own.is_backlogged = since.as_secs() >= 2;
+        });
+        assert_unavailable(Unavailability::Behind, |_, own, _| own.persisted_index = 10_000);
+    }
+
+    #[test]
+    fn slow_disks_on_all_nodes_and_long_scripts_are_a_pause() {
+        let all_slow = after(20_000, |_, own, reports| {
+            own.persisted_index -= 4000;
+            own.disk_wait = Duration::from_secs(4);
+            reports.values_mut().for_each(|report| report.write_ms = 3000);
+        });
+        let busy = after(20_000, |_, own, _| (own.persisted_index, own.is_backlogged) = (0, true));
+        assert!(all_slow.serves_clients() && busy.serves_clients());
+    }
+
+    /// A repaired link first delivers the reports from before the peer closed its connections.
+    #[test]
+    fn delayed_report_does_not_show_that_a_peer_serves() {
+        let delayed = after(5000, |_, _, reports| {
+            reports.entry(3).and_modify(|report| report.echoes[0].sent_ms = 10_000);
+        });
+        assert!(delayed.peer_serves_clients(2) && !delayed.peer_serves_clients(3));
+    }
+}

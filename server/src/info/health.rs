@@ -1,0 +1,272 @@
+//! The health of a node, as a list of problems. `/readyz`, `INFO health`, the metrics and the log
+//! all use this list. `steadfast cluster status` and the console read it from INFO.
+//!
+//! The names of the problems are listed in docs/monitoring.md.
+
+use std::time::Duration;
+
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
+
+use super::{NodeView, SectionContext, SectionFields};
+
+/// How long a starting node may apply no entry, although it has a leader.
+const START_PAUSE_MAX: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_millis(500);
+/// The problems that are logged where they are detected, with more detail.
+const LOGGED_ELSEWHERE: [&str; 7] =
+    ["shutting-down", "diverged", "disputed", "waiting", "rejoining", "disk-full", "memory-full"];
+
+/// The effect of a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Severity {
+    /// The node is not ready because of a fault.
+    Error,
+    /// The node is not ready because of a routine step, such as loading its data.
+    Notice,
+    /// The problem needs attention, but does not affect readiness.
+    Warning,
+}
+
+impl Severity {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Notice => "notice",
+            Self::Warning => "warning",
+        }
+    }
+
+    fn problem(self, name: &'static str, message: impl Into<String>) -> Problem {
+        Problem { name, severity: self, message: message.into() }
+    }
+}
+
+/// One problem of a node. A node has at most one problem of each name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) name: &'static str,
+    pub(crate) severity: Severity,
+    /// The reason and the remedy. It has no changing numbers, because each change is logged.
+    pub(crate) message: String,
+}
+
+/// Returns the reason why the node is not ready, if there is one, followed by the warnings.
+pub(crate) fn problems(node: NodeView<'_>) -> Vec<Problem> {
+    readiness_problem(node).into_iter().chain(warnings(node)).collect()
+}
+
+/// Returns why a new client could not read and write, or why this node could not help to elect a
+/// leader. A rolling update stops the next node once there is no such problem.
+pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
+    let (lifecycle, waiting) = (&node.front.lifecycle, node.status().wait_reason());
+    Some(match node.replica.health() {
+        _ if lifecycle.is_closing() => {
+            Severity::Notice.problem("shutting-down", "this node is shutting down")
+        }
+        StateHealth::Diverged => Severity::Error.problem(
+            "diverged",
+            "the state of this node has diverged from the cluster's and is being replaced",
+        ),
+        StateHealth::Disputed => Severity::Error.problem(
+            "disputed",
+            "the state of this node differs from another voter's, and it is waiting for more \
+             voters to confirm which is correct",
+        ),
+        _ if !lifecycle.has_started() && !waiting.is_empty() => {
+            Severity::Error.problem("waiting", waiting)
+        }
+        StateHealth::Healthy => return progress_problem(node).or_else(|| routine_step(node)),
+    })
+}
+
+fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
+    if is_injected(Canary::ReadyWithoutProgress) {
+        return None;
+    }
+    let (status, waited) = (node.status(), node.replica.time_without_progress());
+    let (progress, has_started) = (status.progress(), node.front.lifecycle.has_started());
+    let (name, message) = match progress.unavailability {
+        Some(Unavailability::NoQuorum) => (
+            "no-quorum",
+            "this node has no contact with a leader or a majority of the voters. Start the nodes \
+             that are down, or repair the network",
+        ),
+        Some(Unavailability::NoLeader) => (
+            "no-leader",
+            "a majority of the voters is reachable, but has not elected a leader. Check their \
+             logs and disks",
+        ),
+        Some(Unavailability::CutOff) => (
+            "cut-off",
+            "the cluster has a leader, but this node has no contact with it. Check the network \
+             and the name lookups in both directions",
+        ),
+        Some(Unavailability::DiskStalled) => (
+            "disk-stalled",
+            "the disk of this node has not stored entries that the other nodes have. Check the disk",
+        ),
+        Some(Unavailability::Behind) => (
+            "behind",
+            "this node has not received entries that the other nodes have stored. If it does not \
+             catch up, check the network",
+        ),
+        None if status.leader_id() == 0 && !node.replica.is_unavailable() || status.disk_full() => {
+            return None;
+        }
+        None if waited >= UNAVAILABLE_AFTER && progress.awaits_disk => {
+            ("no-progress", "the log is waiting for the disk of this node. Check the disk")
+        }
+        None if waited >= UNAVAILABLE_AFTER && has_started => (
+            "no-progress",
+            "requests are waiting, but the cluster commits nothing. Check the disks of all nodes \
+             and the network",
+        ),
+        None if waited >= START_PAUSE_MAX => (
+            "no-progress",
+            "this node cannot finish starting, because it gets no committed entries from its \
+             leader. Check the other nodes. If the volumes were restored from snapshots, this one \
+             may be newer than the others: see docs/disaster-recovery.md",
+        ),
+        None => return None,
+    };
+    Some(Severity::Error.problem(name, message))
+}
+
+fn routine_step(node: NodeView<'_>) -> Option<Problem> {
+    let (lifecycle, status) = (&node.front.lifecycle, node.status());
+    let (name, message) = match status.awaited_voter() {
+        _ if lifecycle.is_importing() => {
+            ("loading", "this node is importing Redis data from its data directory")
+        }
+        _ if !lifecycle.is_serving() => {
+            ("loading", "this node is loading its data or joining its cluster")
+        }
+        _ if status.leader_id() == 0 => (
+            "electing",
+            "no leader: a majority of the nodes is unreachable, or an election is in progress",
+        ),
+        _ if node.replica.is_restoring() => {
+            ("loading", "this node is far behind and is installing a snapshot from another node")
+        }
+        _ if status.is_rejoining() => (
+            "rejoining",
+            "this node is recovering its log from the other nodes and cannot vote yet",
+        ),
+        0 => return None,
+        voter => (
+            "awaiting-voter",
+            &*format!(
+                "node {voter} is running but has not connected to this node yet: it may have an \
+                 outdated address for this node"
+            ),
+        ),
+    };
+    Some(Severity::Notice.problem(name, message))
+}
+
+fn warnings(node: NodeView<'_>) -> Vec<Problem> {
+    let (status, machine, progress) = (node.status(), node.machine(), node.status().progress());
+    let mut found = Vec::new();
+    let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
+    if status.disk_full() {
+        warn("disk-full", "the disk is full, so writes are refused. Free some disk space");
+    } else if status.is_disk_space_low() {
+        warn("disk-space-low", "the disk may be too full for the next snapshot. Free some space");
+    }
+    // While the log is replayed, the state describes the past.
+    if node.front.lifecycle.is_serving() {
+        if machine.is_full() {
+            warn(
+                "memory-full",
+                "memory is full, so writes are refused with OOM. Delete keys, allow eviction, or \
+                 raise `maxmemory` and the memory of the smallest node",
+            );
+        }
+        if machine.lacks_replicas() {
+            warn(
+                "too-few-replicas",
+                "writes are refused with NOREPLICAS. Start the missing nodes, or lower \
+                 `min-replicas-to-write`",
+            );
+        }
+    }
+    let list = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(" and node ");
+    if !progress.silent_peers.is_empty() {
+        let peers = list(&progress.silent_peers);
+        warn(
+            "peer-unreachable",
+            &format!(
+                "no contact with node {peers}. Start the nodes that are down, or repair the network"
+            ),
+        );
+    }
+    if !progress.unavailable_peers.is_empty() {
+        let peers = list(&progress.unavailable_peers);
+        warn(
+            "peer-unavailable",
+            &format!(
+                "node {peers} cannot serve clients. Run `steadfast cluster status` for the reason"
+            ),
+        );
+    }
+    if let Some((setting, time)) = node.front.env.process().expiring_certificate() {
+        warn(
+            "certificate-expiring",
+            &format!("a certificate in `{setting}` is valid only until {time}. Replace the file"),
+        );
+    }
+    found
+}
+
+/// The `health` section of INFO.
+pub(super) fn section(context: SectionContext<'_>, out: &mut SectionFields) {
+    let problems = problems(context.node);
+    out.put("health_ready", problems.iter().all(|it| it.severity == Severity::Warning));
+    out.put("health_problems", problems.len());
+    for (number, Problem { name, severity, message }) in problems.into_iter().enumerate() {
+        // Clients split a value at commas if it has an equals sign.
+        let message = message.replace('=', " ");
+        out.put(
+            format!("health_problem_{number}"),
+            format!("{} {name} {message}", severity.name()),
+        );
+    }
+}
+
+/// Logs each problem when it begins and when it ends.
+#[derive(Debug, Default)]
+pub(crate) struct HealthLog {
+    next_check: Option<Duration>,
+    logged: Vec<Problem>,
+}
+
+impl HealthLog {
+    /// Returns true once per interval, when the problems should be recorded.
+    pub(crate) fn is_due(&mut self, now: Duration) -> bool {
+        let is_due = self.next_check.take_if(|at| now >= *at).is_some();
+        self.next_check.get_or_insert(now + LOG_INTERVAL);
+        is_due
+    }
+
+    pub(crate) fn record(&mut self, mut problems: Vec<Problem>) {
+        let is_ready = problems.iter().all(|it| it.severity == Severity::Warning);
+        for ended in self.logged.iter().filter(|old| problems.iter().all(|it| it.name != old.name))
+        {
+            if is_ready || ended.severity == Severity::Warning {
+                tracing::info!("health: `{}` has ended", ended.name);
+            }
+        }
+        problems.retain(|problem| !LOGGED_ELSEWHERE.contains(&problem.name));
+        for Problem { name, severity, message } in
+            problems.iter().filter(|it| !self.logged.contains(it))
+        {
+            match severity {
+                Severity::Error => tracing::warn!("health: not ready, `{name}`: {message}"),
+                Severity::Notice => tracing::info!("health: not ready, `{name}`: {message}"),
+                Severity::Warning => tracing::warn!("health: `{name}`: {message}"),
+            }
+        }
+        self.logged = problems;
+    }
+}

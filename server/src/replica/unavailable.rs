@@ -1,0 +1,205 @@
+//! Ends the requests and the connections that this node cannot serve.
+//!
+//! Client libraries reconnect after a closed connection, possibly to another node, but treat an
+//! unfamiliar error as fatal. So the node sends no error, and closes the connection.
+//!
+//! A connection stays open while one of its writes can still be logged. Otherwise that write could
+//! take effect after the client's later writes on another node.
+//!
+//! Requests time out only while the cluster makes no progress, so overload causes back-pressure.
+
+use std::time::Duration;
+
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_replication::api::DriverRequest;
+use steadfast_replication::types::UNAVAILABLE_AFTER;
+
+use super::Replica;
+use super::blocked::is_cleanup;
+use crate::client::ReplyTo;
+use crate::env::Env;
+use crate::errors;
+use crate::frontend::Frontend;
+use crate::stats::Counter;
+
+/// The maximum time between two checks that counts as waiting. A longer gap means that the event
+/// loop was busy and could not observe progress.
+const CHECK_GAP_MAX: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Availability {
+    #[default]
+    Available,
+    Unavailable,
+    /// The node serves again, but the state may still have waiters of the closed connections.
+    /// `last_sequence` is the last proposal from the time when the node was unavailable.
+    Recovering {
+        last_sequence: u64,
+    },
+}
+
+/// Tracks how long requests have waited without any entry being applied, and whether the node is
+/// available.
+#[derive(Debug, Default)]
+pub(super) struct StallTracker {
+    checked_at: Duration,
+    applied_index: u64,
+    waited: Duration,
+    /// The part of `waited` that counts towards `request-timeout`. Waiting for the local disk does
+    /// not count: if other disks were faster, the Raft driver would report this node as stalled.
+    stalled_for: Duration,
+    availability: Availability,
+}
+
+impl StallTracker {
+    /// Resets the timers. Also used when the node makes progress without applying an entry.
+    pub(super) const fn record_progress(&mut self) {
+        (self.waited, self.stalled_for) = (Duration::ZERO, Duration::ZERO);
+    }
+}
+
+impl Replica {
+    /// Returns true if a command that needs the cluster closes its connection.
+    #[inline]
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.progress.availability == Availability::Unavailable
+    }
+
+    /// Returns true if requests have waited for `request-timeout` without any entry being applied.
+    pub(crate) fn has_timed_out(&self, env: &Env) -> bool {
+        self.progress.stalled_for >= env.config().request_timeout()
+    }
+
+    /// Returns how long requests, or a node that is starting, have waited for an entry to be applied.
+    pub(crate) const fn time_without_progress(&self) -> Duration {
+        self.progress.waited
+    }
+
+    /// Checks whether an entry was applied since the last call, and ends the requests that cannot be
+    /// answered. Returns how much of the time since that call counts as waiting.
+    pub(crate) fn check_progress(&mut self, front: &mut Frontend, now: Duration) -> Duration {
+        let is_idle =
+            self.proposals.is_empty() && self.reads.is_empty() && front.lifecycle.has_started();
+        let (progress, applied) = (self.status().progress(), self.machine.applied_index());
+        let state = &mut self.progress;
+        let waited =
+            now.saturating_sub(std::mem::replace(&mut state.checked_at, now)).min(CHECK_GAP_MAX);
+        if std::mem::replace(&mut state.applied_index, applied) != applied || is_idle {
+            state.record_progress();
+        } else {
+            state.waited += waited;
+            state.stalled_for += if progress.awaits_disk { Duration::ZERO } else { waited };
+        }
+        if is_injected(Canary::ConnectionsStayOpen) {
+            return waited;
+        }
+        self.update_availability(front);
+        if self.is_unavailable() || self.has_timed_out(&front.env) {
+            let until = if self.is_unavailable() { Duration::MAX } else { now };
+            self.expire_sent_writes(front, now, progress.committed_sequence);
+            self.expire_unsent_writes(front, until, None);
+            let error = self.is_restoring().then_some(errors::LOADING);
+            self.reads.reject_overdue(front, until, error.as_ref());
+        } else if applied >= self.status().commit_index() && !self.is_sole_voter() {
+            // Applying more entries does not help a read whose stamp is far ahead of the leader's
+            // clock.
+            self.time_out_tick_waits(front, now);
+        }
+        waited
+    }
+
+    /// Closes all connections when the node becomes unavailable.
+    pub(crate) fn update_availability(&mut self, front: &Frontend) {
+        let has_timed_out =
+            self.has_timed_out(&front.env) && self.progress.stalled_for >= UNAVAILABLE_AFTER;
+        // A single node with a full disk still serves reads, and its clients have no other node.
+        let is_unavailable = front.lifecycle.is_serving()
+            && !self.is_sole_voter()
+            && !is_injected(Canary::ConnectionsStayOpen)
+            && (self.status().progress().unavailability.is_some()
+                || has_timed_out && !self.status().disk_full());
+        self.progress.availability = match self.progress.availability {
+            Availability::Available | Availability::Recovering { .. } if is_unavailable => {
+                self.raft.send(DriverRequest::SetHasClosedClients(true));
+                self.close_all_clients(front);
+                self.blocked.close_all();
+                Availability::Unavailable
+            }
+            Availability::Unavailable if !is_unavailable => {
+                Availability::Recovering { last_sequence: self.proposals.last_sequence() }
+            }
+            Availability::Recovering { last_sequence }
+                if self.proposals.is_applied(last_sequence)
+                    && !self.proposals.owners().any(|to| is_cleanup(to.ticket)) =>
+            {
+                self.raft.send(DriverRequest::SetHasClosedClients(false));
+                Availability::Available
+            }
+            unchanged => unchanged,
+        };
+    }
+
+    /// Runs no further command on any open connection, and closes each one when its requests in
+    /// flight have ended. Blocked commands are cancelled through the log.
+    pub(crate) fn close_all_clients(&mut self, front: &Frontend) {
+        // A shutdown does not wait for an election just to cancel blocked commands.
+        let cleans_up = !front.lifecycle.is_closing() || self.status().leader_id() != 0;
+        for client in front.clients.iter() {
+            client.replies.borrow_mut().mute_and_close();
+            if cleans_up {
+                self.clean_up_client(&front.env, client);
+            }
+        }
+    }
+
+    /// Gives up on the writes that have left this node, as far as that is safe.
+    fn expire_sent_writes(&mut self, front: &mut Frontend, now: Duration, committed: u64) {
+        self.proposals.expire_numbered(now, committed, |to| {
+            if is_cleanup(to.ticket) {
+                return;
+            }
+            coverage::reached(Mark::OutcomeUnknown);
+            front.stats.counters.add(Counter::UnknownOutcomes, 1);
+            let error = is_injected(Canary::SubmittedWriteRejected).then_some(errors::LOADING);
+            fail(front, &to, error.as_ref());
+        });
+    }
+
+    /// Drops the writes that have not left this node and whose deadline is at or before `until`.
+    pub(super) fn expire_unsent_writes(
+        &mut self,
+        front: &mut Frontend,
+        until: Duration,
+        error: Option<&ReplyError>,
+    ) {
+        let no_leader = self.status().leader_id() == 0;
+        let mut cleanups = Vec::new();
+        self.proposals.expire_waiting(until, |to| {
+            if is_cleanup(to.ticket) {
+                return cleanups.push(to);
+            }
+            if to.client.block_state.blocking_ticket() == Some(to.ticket) {
+                to.client.block_state.unblock_from_keys(); // it will never be applied
+            }
+            coverage::reached(if no_leader { Mark::RejectedNoQuorum } else { Mark::RejectedBusy });
+            front.stats.counters.add(Counter::Refused, 1);
+            fail(front, &to, error);
+        });
+        if !front.lifecycle.is_closing() {
+            // Disconnected clients must not stay in the state, so cleanup requests are never
+            // dropped.
+            cleanups.into_iter().for_each(|to| self.propose_cleanup(&front.env, to));
+        }
+    }
+}
+
+/// Replies with `error`. If there is none, closes the connection instead.
+pub(super) fn fail(front: &Frontend, to: &ReplyTo, error: Option<&ReplyError>) {
+    match error {
+        Some(error) => to.send(&front.clients, &Reply::Error(error.clone())),
+        None => to.close_without_reply(),
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks the connections that a running node has closed.
+//!
+//! * `late-write`: a write without a reply does not take effect after the client's next write.
+//! * `rejections`: a stale read does not close its connection, because it needs no quorum.
+
+use std::collections::BTreeMap;
+
+use super::observer::LogRecord;
+use crate::base::Violation;
+use crate::history::{CLOSED, CLOSED_AT_STALE_READ, Operation, Outcome};
+use crate::model::Model;
+use crate::plan::{Fault, Plan};
+use crate::ports::net::StreamScope;
+
+/// The key that the applications write. Each value occurs once on a connection.
+pub const APPLICATION_KEY: &[u8] = b"session";
+
+/// Checks a run, unless its faults can close the connections of clients.
+pub fn check(
+    plan: &Plan,
+    operations: &[Operation],
+    log: &BTreeMap<u64, LogRecord>,
+) -> Vec<Violation> {
+    let closes_streams = |fault: &Fault| matches!(fault, Fault::Streams { scope, .. } if *scope != StreamScope::Peers);
+    if plan.faults.iter().any(|planned| closes_streams(&planned.fault)) {
+        return Vec::new();
+    }
+    let stale = closed_by_node(operations, CLOSED_AT_STALE_READ).next().map(|read| {
+        Violation::new(
+            "rejections",
+            format!("{}: a stale read waited for a quorum", read.readable()),
+        )
+    });
+    let has_deadlines = plan.header.class.has_bounded_clocks() && plan.header.mix.is_modeled();
+    let late = has_deadlines.then(|| find_late_write(operations, log)).flatten();
+    stale.into_iter().chain(late).collect()
+}
+
+/// Returns the operations that ended for `reason`, and whose node answered a later request without
+/// a restart.
+fn closed_by_node<'a>(
+    all: &'a [Operation],
+    reason: &'a str,
+) -> impl Iterator<Item = &'a Operation> {
+    let process = |it: &Operation| (it.connection.node, it.connection.incarnation);
+    all.iter().filter(move |closed| {
+        matches!(&closed.outcome, Outcome::Unknown(text) if text == reason)
+            && all.iter().rev().any(|later| {
+                Some(later.invoked) > closed.returned
+                    && process(later) == process(closed)
+                    && later.outcome.reply().is_some()
+            })
+    })
+}
+
+fn find_late_write(operations: &[Operation], log: &BTreeMap<u64, LogRecord>) -> Option<Violation> {
+    let is_of_application = |it: &&Operation| matches!(it.request.calls(), [call] if call.get(1).is_some_and(|key| key == APPLICATION_KEY));
+    let closed: Vec<_> = closed_by_node(operations, CLOSED).filter(is_of_application).collect();
+    closed.first()?;
+    let mut model = Model::default();
+    // The log checker reports an entry that cannot be applied.
+    let applied =
+        log.iter().map_while(|(index, it)| model.apply(*index, &it.payload, it.revision).ok());
+    applied.flatten().filter(|request| request.reply.is_some()).find_map(|request| {
+        let write = closed.iter().find(|it| {
+            it.connection == request.connection() && it.request.calls() == request.calls
+        })?;
+        let next = operations.iter().find(|it| {
+            it.client == write.client && it.invoked > write.invoked && it.outcome.reply().is_some()
+        })?;
+        let text = format!("{}: took effect after {}", write.readable(), next.readable());
+        (request.at.0 > next.applied_at_return).then(|| Violation::new("late-write", text))
+    })
+}
