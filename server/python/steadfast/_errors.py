@@ -8,8 +8,8 @@ from redis import exceptions
 FAILURES = (exceptions.ResponseError, exceptions.ConnectionError, exceptions.TimeoutError)
 
 # redis-py removes the code from the message of an error for which it has a class.
-_TEMPORARY_CLASSES = (exceptions.TryAgainError, exceptions.ClusterDownError, exceptions.BusyLoadingError)
-_TEMPORARY_CODES = re.compile(r"(Transaction discarded because of: )?(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY) ")
+_TEMPORARY_CLASSES = (exceptions.TryAgainError, exceptions.BusyLoadingError)
+_TEMPORARY_CODES = re.compile(r"(Transaction discarded because of: )?(TRYAGAIN|LOADING|BUSY) ")
 
 
 class OutcomeUnknownError(exceptions.ConnectionError):
@@ -47,11 +47,6 @@ def is_node_full(error: Exception) -> bool:
 def lacks_once(error: Exception) -> bool:
     """Returns whether the server does not know the command ONCE."""
     return bool(re.match("unknown command .ONCE", str(error)))
-
-
-def leaves_outcome_unknown(error: Exception) -> bool:
-    """Returns whether an attempt that was sent and ended with `error` may be applied."""
-    return is_unreachable(error) or str(error).startswith("UNKNOWN ")
 
 
 # A script can return an error with any code, so the next two functions compare more than the code.

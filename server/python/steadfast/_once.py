@@ -183,8 +183,8 @@ class Channel(ABC):
             if is_sent and not prefix and not request.is_idempotent:
                 if _errors.is_unreachable(failure):
                     await self._leave_node()
-                if request.is_repeatable and _errors.leaves_outcome_unknown(failure):
-                    break
+                    if request.is_repeatable:
+                        break
                 # A script can write and then return an error that looks temporary.
                 if not request.is_repeatable or isinstance(failure, ResponseError):
                     raise failure
@@ -196,7 +196,7 @@ class Channel(ABC):
             if settles and _errors.is_cancelled(failure):
                 prefix, is_unknown, must_settle = session.next_prefix(), False, False
                 continue
-            if is_sent and prefix and _errors.leaves_outcome_unknown(failure):
+            if is_sent and prefix and _errors.is_unreachable(failure):
                 is_unknown = self.has_retried = True
             elif _errors.is_temporary(failure) or _errors.is_unreachable(failure):
                 # A caller repeats after WatchError, and would do so for ever while a disk is full.

@@ -4,7 +4,8 @@ The faults are kills, pauses, full and partial partitions, leadership transfers 
 
 * every register is linearizable;
 * no acknowledged increment is lost or applied twice;
-* a client sees an error only if its node was killed, or had no contact with the leader and a quorum for most of the request timeout;
+* a client sees an error only if its node was killed, or had no contact with the leader and a quorum for more than a second;
+* no client gets an error reply other than LOADING;
 * all nodes have the same state at the end.
 
 The options --chaos-minutes and --chaos-seed change the run. With -s, pytest shows the faults and the final statistics."""
@@ -29,7 +30,10 @@ from harness.namespaces import HOSTS, Client, NamespaceCluster, inbound, info, o
 
 CLIENTS_PER_HOST, KEYS_PER_EPOCH, EPOCH_SECONDS = 2, 4, 20
 REQUEST_TIMEOUT_SECONDS = 10
-RECOVERY_SECONDS = 3  # the part of the request timeout that nodes may need to reconnect and elect a leader after a fault
+# A node closes its connections after three seconds, which include the time to reconnect and to elect a leader after the fault.
+HARMLESS_FAULT_SECONDS = 1
+RECOVERY_SECONDS = 3  # how long a node may stay unavailable after a longer fault
+SECONDS_AFTER_ERROR = 0.1  # an unavailable node fails each write at once, and each adds an unknown outcome to the history
 SECONDS_BETWEEN_FAULTS = 5
 LEADER_POLL_SECONDS = 0.2
 FAULTS = (
@@ -37,7 +41,7 @@ FAULTS = (
     "step down", "replace",
 )
 # redis-py reports a refused connection as "Error 111". In that case it has not sent the command.
-NOT_APPLIED = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "Error 111 ")
+REFUSED = "Error 111 "
 
 
 def pytest_generate_tests(metafunc):
@@ -71,8 +75,8 @@ class Availability:
         for host in HOSTS:
             if self.is_available(host):
                 start = self.unavailable_since.pop(host, now)
-                if now - start > REQUEST_TIMEOUT_SECONDS - RECOVERY_SECONDS:
-                    self.outages.append((host, start, now))
+                if now - start > HARMLESS_FAULT_SECONDS:
+                    self.outages.append((host, start, now + RECOVERY_SECONDS))
             else:
                 self.unavailable_since.setdefault(host, now)
 
@@ -105,8 +109,9 @@ class Worker:
         start = time.monotonic()
         try:
             reply = client.execute_command(*command)
-        except redis.RedisError as error:
+        except (redis.ConnectionError, redis.TimeoutError) as error:
             self.record_error(kind, register, value, start, error)
+            time.sleep(SECONDS_AFTER_ERROR)
             return
         end = time.monotonic()
         self.operations, self.longest_wait = self.operations + 1, max(self.longest_wait, end - start)
@@ -119,8 +124,7 @@ class Worker:
 
     def record_error(self, kind, register, value, start, error):
         end, message = time.monotonic(), str(error)
-        # redis-py removes the prefix LOADING from the message and raises BusyLoadingError.
-        if not message.startswith(NOT_APPLIED) and not isinstance(error, redis.BusyLoadingError):
+        if not message.startswith(REFUSED) and not isinstance(error, redis.BusyLoadingError):
             if kind == "incr":
                 self.unknown_increments += 1
             elif kind == "set":

@@ -285,7 +285,7 @@ class Incrementer:
                     try:
                         client.incr("counter")
                         self.acknowledged += 1
-                    except redis.RedisError:
+                    except (redis.ConnectionError, redis.TimeoutError):
                         self.unknown += 1
 
 

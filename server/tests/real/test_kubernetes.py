@@ -116,13 +116,11 @@ class Writer:
                 self.unknown.add(number)
             except redis.ResponseError as error:
                 self.errors.append(str(error))
-                if str(error).startswith("UNKNOWN"):
-                    self.unknown.add(number)
             self._client = None
 
 
 @contextlib.contextmanager
-def load(deployment, keeps_quorum=True):
+def load(deployment):
     """Runs writers. Afterwards, every pod must have each acknowledged write once and in order, and no rejected write."""
     writers = [Writer(deployment, f"list:{random.getrandbits(64)}") for _ in range(4)]
     with Workers(writer.write for writer in writers) as workers:
@@ -134,8 +132,7 @@ def load(deployment, keeps_quorum=True):
         assert stored == sorted(set(stored)) and set(stored) - writer.unknown == writer.acknowledged
     errors = [error for writer in writers for error in writer.errors]
     print(f"{sum(workers.counts)} acknowledged, {sum(len(writer.unknown) for writer in writers)} unknown, errors: {errors}")
-    if keeps_quorum:
-        assert [error for error in errors if "shutting down" not in error] == []
+    assert errors == []
 
 
 def test_api_server_accepts_the_chart(api):
@@ -233,7 +230,7 @@ def test_evictions_and_changed_addresses(installed):
         kubelet.dns_delay = DNS_DELAY_SECONDS
         installed.wait_until("the second eviction is allowed", lambda: installed.evict(PODS[1]))
 
-    with load(installed, keeps_quorum=False):
+    with load(installed):
         with installed.replacing(PODS):
             api.kubectl("delete", "pod", "--wait=false", *PODS)
         with installed.replacing(PODS):

@@ -1,4 +1,4 @@
-"""A node that loses packets in one or both directions never gives a wrong reply, and catches up after the partition heals."""
+"""A node that loses packets in one or both directions closes its connections, never gives a wrong reply, and catches up afterwards."""
 
 import contextlib
 
@@ -8,6 +8,8 @@ from harness.namespaces import HOSTS, Client, NamespaceCluster, inbound, info, o
 from harness.processes import wait_until
 
 BLOCKED_LINKS = {"both_directions": lambda host: outbound(host) + inbound(host), "outbound": outbound, "inbound": inbound}
+CLOSED = ""
+LOADING = "-LOADING Redis is loading the dataset in memory"
 
 
 @pytest.fixture(scope="module")
@@ -22,49 +24,43 @@ def connect():
         yield lambda host: clients.enter_context(contextlib.closing(Client(host)))
 
 
-def is_rejected(reply):
-    """Returns whether the reply guarantees that the command was not applied."""
-    return reply.startswith(("-CLUSTERDOWN ", "-TRYAGAIN "))
+def call(host, *command):
+    """Returns the reply to a command on a new connection, or CLOSED."""
+    with contextlib.closing(Client(host)) as client, contextlib.suppress(ConnectionResetError):
+        return client.call(*command)
+    return CLOSED
 
 
-def write(client, *command):
-    """Repeats an idempotent write until it succeeds. The request timeout is short, so a slow machine can cause a rejection."""
-
-    def attempt():
-        reply = client.call(*command)
-        return None if is_rejected(reply) or reply.startswith("-UNKNOWN ") else reply
-
-    return wait_until(f"{command} succeeds", attempt)
+def repeat(host, *command):
+    """Repeats an idempotent command until it gets a reply. The request timeout is short, so a slow machine can exceed it."""
+    return wait_until(f"{command} gets a reply", lambda: call(host, *command))
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("blocked", BLOCKED_LINKS)
-def test_partitioned_node_rejects_commands_and_catches_up(network, namespace_cluster, connect, blocked, role):
+def test_partitioned_node_closes_connections_and_catches_up(network, namespace_cluster, connect, blocked, role):
     host = wait_until(f"a node is a {role}", lambda: next((host for host in HOSTS if info(host, "raft_role") == (role,)), None))
-    minority, majority = connect(host), connect(next(other for other in HOSTS if other != host))
-    assert write(minority, "SET", "k", "before") == "+OK"
+    majority = next(other for other in HOSTS if other != host)
+    assert repeat(host, "SET", "k", "before") == "+OK"
+    writer, waiter = connect(host), connect(host)
+    waiter.send("BRPOP", "jobs", "0")
+    wait_until("the client is blocked", lambda: info(host, "blocked_clients") == ("1",))
 
     with network.blocking(BLOCKED_LINKS[blocked](host)):
-        minority.send("SET", "minority", "0")
-        assert write(majority, "SET", "k", "during") == "+OK"
-        replies = [minority.receive()]  # replies[i] is the reply to the write of the value i
-        assert is_rejected(minority.call("GET", "k")), "the node served a read without a quorum"
+        writer.send("SET", "ordered", "earlier")
+        assert repeat(majority, "SET", "k", "during") == "+OK"
+        assert call(host, "GET", "k") == CLOSED, "the node answered a read without a quorum"
+        assert writer.receive() == CLOSED
+        assert repeat(majority, "SET", "ordered", "later") == "+OK"
+        assert waiter.receive() == CLOSED
 
-        def write_is_rejected():
-            replies.append(minority.call("SET", "minority", str(len(replies))))
-            return is_rejected(replies[-1])
+        wait_until("the node reports that it is not serving", lambda: call(host, "PING") == LOADING)
+        assert call(host, "SET", "refused", "1") == CLOSED
+        stale = connect(host)
+        assert stale.call("CLIENT", "CONSISTENCY", "stale") == "+OK" and stale.call("GET", "k") in ("before", "during")
+        assert repeat(majority, "SET", "k", "after") == "+OK"
 
-        wait_until("the partitioned node rejects writes", write_is_rejected)
-        assert all(is_rejected(reply) or reply.startswith("-UNKNOWN ") for reply in replies), replies
-        assert write(majority, "SET", "k", "after") == "+OK"
-
-    def has_caught_up():
-        reply = minority.call("GET", "k")
-        assert reply == "after" or is_rejected(reply), "the node served a stale read after the partition healed"
-        return reply == "after"
-
-    wait_until("the node has caught up", has_caught_up)
-    possibly_applied = [str(value) for value, reply in enumerate(replies) if not is_rejected(reply)]
-    assert minority.call("GET", "minority") in ["$-1", *possibly_applied], f"a rejected write was applied: {replies}"
-    assert write(majority, "DEL", "minority") in (":0", ":1")
+    assert repeat(host, "GET", "k") == "after", "the node served a stale read after the partition healed"
+    assert repeat(host, "SET", "k", "healed") == "+OK"  # follows any write that the node still had
+    assert repeat(host, "MGET", "ordered", "refused") == ["later", "$-1"], "a write was applied after its connection had closed"
     namespace_cluster.wait_until_converged()

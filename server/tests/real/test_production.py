@@ -38,6 +38,7 @@ def redis_image(engine, require, tools):
 def execute(image, redis_image, require, tools, tmp_path):
     """A function that runs a procedure on a new deployment, and returns the result of `Run.execute`."""
     require(str(tools / "node/bin/node"), group="node")
+    require("iptables", "strace", group="containers")
 
     def execute_once(procedure):
         directory = tempfile.mkdtemp(dir=tmp_path)

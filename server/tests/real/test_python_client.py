@@ -19,7 +19,6 @@ from harness.clients import background, wait_for_blocked
 from harness.nodes import Node
 from harness.processes import free_port, wait_until
 
-SHUTTING_DOWN = b"CLUSTERDOWN this node is shutting down"
 INCREMENT = "return redis.call('INCR', KEYS[1])"
 
 
@@ -171,7 +170,7 @@ def test_a_delayed_attempt_is_not_applied(client, proxy):
     assert client.get("counter") == b"1"
 
 
-@pytest.mark.parametrize("error", [SHUTTING_DOWN, b"TRYAGAIN later", b"LOADING data", b"BUSY script", b"UNKNOWN outcome", b"OOM no memory"])
+@pytest.mark.parametrize("error", [b"TRYAGAIN later", b"LOADING data", b"BUSY script", b"OOM no memory"])
 def test_an_error_after_a_lost_reply_is_not_taken_for_the_result(client, proxy, error):
     proxy.lose_reply(b"INCRBY")
     proxy.reject(b"INCRBY", error)

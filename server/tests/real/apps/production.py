@@ -50,8 +50,14 @@ def web():
     repeat(request, 0.05)
 
 
+def reader():
+    """Never has a write in flight, so a node that fails has no reason to keep its connection open."""
+    client = redis.Redis(host="redis")
+    repeat(client.get, 0.2)
+
+
 def celery_app():
-    from celery import Celery  # the environment of redis-py 5 has neither Celery nor RQ
+    from celery import Celery  # not every environment has Celery and RQ
 
     app = Celery("production", broker=URL, backend=URL)
     app.task(job, name="job")

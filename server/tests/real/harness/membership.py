@@ -19,7 +19,6 @@ CLIENTS_PER_NODE, COUNTERS, REGISTERS = 2, 3, 4
 STATIC_DATA = {f"data:{number}": f"{number}" * 20 for number in range(5_000)}
 # Clients of a leaving node increment this counter, because their writes may have an unknown outcome. The other counters are exact.
 INEXACT_COUNTER = "count:leaving"
-NOT_APPLIED = ("CLUSTERDOWN", "TRYAGAIN")
 
 
 class Member(Node):
@@ -214,11 +213,10 @@ class _Client(threading.Thread):
                 assert self._client.set(key, value)
             else:
                 value = self._client.get(key)
-        except redis.RedisError as error:
+        except (redis.ConnectionError, redis.TimeoutError) as error:
             if not leaving:
                 raise
-            not_applied = isinstance(error, redis.BusyLoadingError) or str(error).startswith(NOT_APPLIED)
-            if kind != "get" and not not_applied:
+            if kind != "get" and not isinstance(error, redis.BusyLoadingError):
                 self.load.record(kind, key, value, start, NEVER)
             self._connect(self._rng.choice(self.load.cluster.staying()))
         else:

@@ -34,4 +34,6 @@ class Client:
     def info(self, field):
         """Returns the value of one INFO field as a string."""
         lines = self.call("INFO", "everything").splitlines()
+        if not lines:
+            raise ConnectionError("the node has closed the connection")
         return next(line.split(":", 1)[1] for line in lines if line.startswith(f"{field}:"))

@@ -14,6 +14,7 @@ from .deployment import NETWORK, inspect
 
 WEB_CLIENTS = ("redis-py-5", "redis-py-8", "ioredis")
 LOGGED_ERROR_REPLY = re.compile(r"^redis\.exceptions\.(?!Connection|BusyLoading|Timeout).*", re.MULTILINE)
+LOGGED_CAUSE_OF_EXIT = re.compile(r"Unrecoverable error.*|redis\.exceptions\..*$")
 
 
 def _command_lines(tools):
@@ -24,8 +25,10 @@ def _command_lines(tools):
         "redis-py-5": python("base", "web"),
         "redis-py-8": python("latest", "web"),
         "ioredis": [tools / "node/bin/node", SUITE / "apps/production.js"],
-        "celery-producer": python("latest", "celery_producer"),
-        "celery": python("latest", "celery_worker"),
+        "reader": python("base", "reader"),
+        # Celery 5.7 needs kombu 5.7, which can crash after it loses a connection ("'NoneType' object has no attribute 'hostname'").
+        "celery-producer": python("frameworks", "celery_producer"),
+        "celery": python("frameworks", "celery_worker"),
         "rq-producer": python("latest", "rq_producer"),
         "rq": python("latest", "rq_worker"),
     }
@@ -48,6 +51,7 @@ class Application:
         self._processes, self._command_lines, self._prefix = processes, _command_lines(tools), _join_network(self._hosts)
         self._variables = os.environ | {"PYTHONPATH": str(SUITE), "NODE_PATH": str(tools / "node-packages/node_modules")}
         self._running, self._exits, self._ids = {}, [], itertools.count()
+        self._moves = []
 
     def _journal(self, name):
         return self._processes.directory / f"{name}.journal"
@@ -64,7 +68,8 @@ class Application:
             if has_exited or "Unrecoverable error" in log:  # Celery logs this when it begins to exit, and sometimes hangs afterwards
                 process.kill()
                 replies = LOGGED_ERROR_REPLY.findall(log)
-                self._exits.append({"name": name, "error": replies[-1] if replies else log[-1000:], "is_reply": bool(replies)})
+                causes = replies or LOGGED_CAUSE_OF_EXIT.findall(log)[:1] or [log[-1000:]]
+                self._exits.append({"name": name, "error": causes[-1], "is_reply": bool(replies)})
                 del self._running[name]
 
     def _start_missing(self):
@@ -79,6 +84,12 @@ class Application:
         self._hosts.write_text(f"{address} redis\n")
         self.work()
         self._hosts.write_text("")
+
+    def move(self, address):
+        """Restarts the processes on the node at `address`. This does not count as a pause."""
+        self.stop()
+        self._moves.append(time.time())
+        self.start(address)
 
     def work(self):
         """Waits until every process has completed new requests or jobs. Like a supervisor, starts the processes that are not running."""
@@ -115,7 +126,8 @@ class Application:
         """Returns the `id`, `start` and `end` of each successful request of the web clients."""
         return self._successes(*WEB_CLIENTS)
 
-    def longest_pause(self, until):
-        """Returns the most seconds for which a web client had no successful request."""
-        times = ([*(event["end"] for event in self._successes(name)), until] for name in WEB_CLIENTS)
-        return max(later - earlier for ends in times for earlier, later in itertools.pairwise(ends))
+    def longest_pause(self, until, since=0, names=WEB_CLIENTS):
+        """Returns the most seconds of a period for which one of these processes had no successful request."""
+        times = ([*(max(event["end"], since) for event in self._successes(name)), until] for name in names)
+        pauses = (pause for ends in times for pause in itertools.pairwise(ends))
+        return max(end - start for start, end in pauses if not any(start < move < end for move in self._moves))

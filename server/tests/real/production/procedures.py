@@ -1,16 +1,25 @@
-"""The documented procedures. Their commands come from the pages; only the names of files, containers and images are replaced.
+"""The documented procedures, and failures of nodes. Commands come from the pages; only the names of files, containers and images change.
 
 To add a procedure, write a function that takes a `Run`, and add it to PROCEDURES. Every procedure gets the checks of run.py."""
 
+import itertools
 import re
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.docker import shell
 from harness.pages import commands
+from harness.processes import wait_until
 
+from .application import WEB_CLIENTS
 from .data import check_entries, check_orders, write_batch
-from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, connect, on_host, wait_until_serving
+from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, address, connect, on_host, wait_until_serving
+from .faults import cut_off, hung_disk
+
+# A node closes a connection after 3 s, or after `request-timeout` if its write may still be logged. The client gets 2 s to reconnect.
+PAUSE_SECONDS_MAX, PAUSE_WITH_WRITE_SECONDS_MAX = 5, 12
+NO_QUORUM_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -136,8 +145,6 @@ def grow(run):
 
 
 def replace_node(run):
-    # The page says that the clients of a removed node see errors.
-    run.accept_errors(lambda event: re.search("UNKNOWN|this node had to stop", event["error"]))
     _change_membership(run, "Replace a node", voters=(1, 2, 4))
     run.deployment.remove("redis-3")
     run.deployment.wait()
@@ -178,9 +185,39 @@ def from_redis_and_back(run):
     back_to_redis(run)
 
 
+def _find_node(deployment, role):
+    def find():
+        return next((container for container in deployment.containers() if connect(container).info("raft")["raft_role"] == role), None)
+
+    return wait_until(f"a node is a {role}", find)
+
+
+def node_faults(run):
+    for fault, role in itertools.product((cut_off, hung_disk), ("follower", "leader")):
+        container = _find_node(run.deployment, role)
+        run.application.move(address(container))
+        # With a hung disk, the other nodes commit the writes in flight at once.
+        limits = dict.fromkeys(WEB_CLIENTS, PAUSE_WITH_WRITE_SECONDS_MAX if fault is cut_off else PAUSE_SECONDS_MAX)
+        with fault(container):
+            start = time.time()
+            run.application.work()
+            for name, seconds_max in (limits | {"reader": PAUSE_SECONDS_MAX}).items():
+                run.check_pause(name, f"{fault.__name__} {role}", start, seconds_max)
+        run.deployment.wait()
+
+
+def no_quorum(run):
+    """Kills the two nodes to which the application is not connected."""
+    run.deployment.compose("kill redis-2 redis-3")
+    time.sleep(NO_QUORUM_SECONDS)
+    run.deployment.up()
+
+
 PROCEDURES = [
     Procedure("restart", restart),
     Procedure("rolling-restart", rolling_restart, THREE_NODES),
+    Procedure("node-faults", node_faults, THREE_NODES),
+    Procedure("no-quorum", no_quorum, THREE_NODES),
     Procedure("backup", backup),
     Procedure("cluster-backup", backup, THREE_NODES),
     Procedure("restore", restore),

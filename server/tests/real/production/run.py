@@ -49,6 +49,12 @@ class Run:
         """Adds a check, which runs after the measurements, even if a later step fails."""
         self._final_checks[aspect] = check
 
+    def check_pause(self, name, fault, since, seconds_max):
+        """Checks the longest pause that a process has had since the start of a fault."""
+        seconds = self.application.longest_pause(time.time(), since, [name])
+        print(message := f"{fault}: {name} paused for {seconds:.1f} s, and the limit is {seconds_max} s")
+        self._record("pauses", [message] if seconds > seconds_max else [])
+
     def _record(self, aspect, failures):
         self._results.setdefault(f"{self._procedure.name}/{aspect}".rstrip("/"), set()).update(failures)
 
