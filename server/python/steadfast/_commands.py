@@ -18,7 +18,7 @@ from ._errors import OutcomeUnknownError, ReplyLostError, is_temporary
 from ._nodes import now
 from ._once import Channel, QueueError, Request, Session, borrow_session
 from ._redis_py import Arguments, resolve, split_name, upper
-from ._settings import setting_name
+from ._settings import set_by
 
 # The arguments and the parsing options of a command, as in `Pipeline.command_stack`.
 Command = tuple[Arguments, dict[str, Any]]
@@ -28,7 +28,9 @@ _BLOCKING = frozenset("BLMOVE BLMOVEM BLMPOP BLPOP BRPOP BRPOPLPUSH BSETNX BZMPO
 _NOT_REPEATABLE = frozenset("ACL BGREWRITEAOF BGSAVE CLIENT CONFIG DEBUG FAILOVER ONCE QUIT RAFT RESET SAVE SHUTDOWN".split())
 # These would start or end a transaction, or drop the watches, without the channel knowing.
 _TRANSACTION_CONTROL = frozenset("DISCARD EXEC MULTI QUIT RESET WATCH".split())
-_IDEMPOTENT = frozenset("ECHO HSCAN INFO PING SCAN SSCAN TIME TYPE UNWATCH WATCH XREAD ZSCAN".split()).union(READ_COMMANDS)
+# redis-py lists these two as reads, but they write with STORE or STOREDIST.
+_READS = READ_COMMANDS - {"GEORADIUS", "GEORADIUSBYMEMBER"}
+_IDEMPOTENT = frozenset("ECHO HSCAN INFO PING SCAN SSCAN TIME TYPE UNWATCH WATCH XREAD ZSCAN".split()).union(_READS)
 _BATCH_COMMANDS_MAX = 100
 # BSETNX requires a TTL, so a lock without a timeout gets one of 100 years.
 _NO_TIMEOUT_SECONDS = 100 * 365 * 86400
@@ -60,12 +62,12 @@ def _command_request(client: Any, arguments: Arguments, options: dict[str, Any])
         may_block=_may_block(command),
         is_repeatable=_name(command) not in _NOT_REPEATABLE,
         is_recorded=_name(command) not in ("WAIT", "WAITAOF", "XREAD"),
-        is_idempotent=_name(command) in _IDEMPOTENT or setting_name(command) is not None,
+        is_idempotent=_name(command) in _IDEMPOTENT or bool(set_by(command)),
     )
 
 
 def _transaction_request(queued: Sequence[Arguments]) -> Request:
-    only_reads = all(_name(arguments) in READ_COMMANDS for arguments in queued)
+    only_reads = all(_name(arguments) in _READS for arguments in queued)
     return Request(("EXEC",), read=lambda connection: connection.read_response(), queued=queued, is_idempotent=only_reads)
 
 
@@ -211,7 +213,7 @@ class Job:
 
     key: Any
     value: Any
-    # Set when the block ends. False means that the job had already returned, or that `key` has no rule.
+    # Set when the block ends. False means that the job will be delivered again, or that `key` has no rule.
     acknowledged: bool = False
 
 
@@ -221,10 +223,12 @@ async def take_job(channel: Channel, client: Any, keys: Any, timeout: float, lef
     return Job(*popped) if popped else None
 
 
-async def finish_job(channel: Channel, client: Any, job: Job | None) -> None:
+async def finish_job(channel: Channel, job: Job | None) -> None:
     """Acknowledges the result of `take_job`, and releases the channel."""
     if job and not channel.plain_redis:
-        job.acknowledged = bool(await run_command(channel, client, ("QUEUE ACK",), {}))
+        request = Request(("QUEUE", "ACK"), read=lambda connection: connection.read_response(), is_pinned=True)
+        with borrow_session() as session:
+            job.acknowledged = bool(await channel.run(request, session))
     await channel.release()
 
 

@@ -9,7 +9,7 @@ import contextlib
 import os
 import uuid
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -71,6 +71,9 @@ class Request:
     is_recorded: bool = True
     # True for a request that can be repeated without ONCE.
     is_idempotent: bool = False
+    # True for a command that must run on the channel's present connection. If that connection is
+    # lost and the command was not applied, the reply is None.
+    is_pinned: bool = False
 
 
 class QueueError(ResponseError):
@@ -91,7 +94,7 @@ class Channel(ABC):
         self._client_settings = settings
         # A copy, so that another thread's SELECT cannot move a retry or the rest of a pipeline.
         self._copied_settings: _settings.Settings | None = None
-        self._has_changed_settings = False
+        self._unshared_commands: list[Arguments] = []
         self._pool = nodes.current
         self._connection: Any = None
         self._has_watches = False
@@ -118,21 +121,19 @@ class Channel(ABC):
 
     def keep_setting(self, command: Arguments) -> None:
         """If a command that has run changes the state of a connection, repeats it on later ones."""
-        if name := _settings.setting_name(command):
-            self._copied_settings = {**_settings.without(self._own_settings(), name), name: command}
-        elif upper(command[0]) == "RESET":
-            self._copied_settings = {}
-        else:
-            return
-        self._has_changed_settings = True
         # No client wants the setting RESET, so the next request reconnects with the pool's arguments.
-        _settings.mark_changed(self._connection, name or "RESET")
+        names = ["RESET"] if upper(command[0]) == "RESET" else list(_settings.set_by(command))
+        if names:
+            self._copied_settings = _settings.after(self._own_settings(), command)
+            self._unshared_commands.append(command)
+        for name in names:
+            _settings.mark_changed(self._connection, name)
 
     def share_settings(self) -> None:
         """Passes changed settings on to the client. The next request starts with the client's."""
-        if self._has_changed_settings:
-            self._client_settings.current = self._own_settings()
-        self._copied_settings, self._has_changed_settings = None, False
+        for command in self._unshared_commands:
+            self._client_settings.record(command)
+        self._copied_settings, self._unshared_commands = None, []
 
     def _own_settings(self) -> _settings.Settings:
         if self._copied_settings is None:
@@ -159,22 +160,25 @@ class Channel(ABC):
         request's own reply, or means that the request was not applied."""
         if socket_of(self._connection) is None:
             await self._release_connection(disconnect=False)  # redis-py would reconnect without the state
-        setting = _settings.setting_name(request.command)
-        prefix = session.next_prefix() if request.is_repeatable and not setting and not self.plain_redis else ()
+        replaced_settings = _settings.set_by(request.command)
+        prefix = session.next_prefix() if request.is_repeatable and not replaced_settings and not self.plain_redis else ()
         self._recorded_since, self.has_retried = now(), False
-        is_unknown = must_settle = False
+        is_unknown = must_settle = has_lost_pinned = False
         failure: Exception | None = None
         pauses = backoffs()
         while True:
+            has_lost_pinned |= request.is_pinned and self._connection is None
+            if has_lost_pinned and not is_unknown:
+                return None
             is_conflict = request.queued is not None and self._has_lost_watches
             if is_conflict and not is_unknown:
                 raise WatchError("the connection broke after WATCH; the transaction was not applied. Start again") from failure
             is_sent = settles = False
             try:
-                await self._connect(setting)
+                await self._connect(replaced_settings)
                 if is_unknown and self._share_used() > 1:
                     break
-                settles = is_unknown and (must_settle or is_conflict or self._share_used() > _REPEAT_SHARE)
+                settles = is_unknown and (must_settle or is_conflict or has_lost_pinned or self._share_used() > _REPEAT_SHARE)
                 is_sent = True
                 return await self._attempt(request, prefix, settles)
             except _errors.FAILURES as error:
@@ -210,7 +214,8 @@ class Channel(ABC):
                 must_settle = True  # the error may concern only this attempt
                 continue
 
-            await self._leave_node()
+            if not request.is_pinned or has_lost_pinned or self._connection is None:
+                await self._leave_node()
             if self._share_used() > 1:
                 if is_unknown:
                     break
@@ -296,14 +301,14 @@ class Channel(ABC):
                         break
                 await self._sleep(min(remaining, BACKOFF_SECONDS_MAX) / 4)
 
-    async def _connect(self, replaced_setting: str | None) -> None:
+    async def _connect(self, replaced_settings: Collection[str]) -> None:
         settings = self._own_settings()
         if self._connection is None:
             self._pool = self._nodes.current
             self._connection = await get_connection(self._pool)
         try:
             # A password that is no longer valid must not prevent the AUTH that replaces it.
-            await _settings.apply(self._connection, settings, ignored=replaced_setting)
+            await _settings.apply(self._connection, settings, ignored=replaced_settings)
         except BaseException:
             await self._release_connection(disconnect=True)
             raise

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+import threading
 import weakref
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from ._redis_py import Arguments, disconnect, resolve, socket_of, upper
 
-# The last command for each setting, by the name that `setting_name` returns.
+# The last command for each setting, by the name of the setting, oldest first.
 Settings = Mapping[str, Arguments]
 
 _CLIENT_SUBCOMMANDS = frozenset("CONSISTENCY NO-EVICT NO-TOUCH SETINFO SETNAME".split())
@@ -18,26 +18,47 @@ _CLIENT_SUBCOMMANDS = frozenset("CONSISTENCY NO-EVICT NO-TOUCH SETINFO SETNAME".
 _applied: weakref.WeakKeyDictionary[Any, Settings] = weakref.WeakKeyDictionary()
 
 
-@dataclass
 class ClientSettings:
-    """The settings with which each new request of a client starts. Replace `current` to change them."""
+    """Holds in `current` the settings with which each new request of a client starts."""
 
-    current: Settings = field(default_factory=dict)
+    def __init__(self, initial: Settings | None = None) -> None:
+        self.current = initial or {}
+        self._lock = threading.RLock()  # the garbage collector can reset a pipeline during `record`
+
+    def record(self, command: Arguments) -> None:
+        """Changes the settings that a command has changed, and keeps the others."""
+        with self._lock:
+            self.current = after(self.current, command)
 
 
-def setting_name(command: Arguments) -> str | None:
-    """Returns the name of the setting that a command changes, if it changes one."""
+def set_by(command: Arguments) -> Settings:
+    """Returns the settings that a command sets. Most commands set none."""
     name = upper(command[0])
     if name in ("AUTH", "HELLO", "SELECT") and len(command) > 1:
-        return name
+        return _set_by_hello(command[1], command[2:]) if name == "HELLO" else {name: command}
     if name == "CLIENT" and len(command) > 2 and (subcommand := upper(command[1])) in _CLIENT_SUBCOMMANDS:
-        return upper(command[2]) if subcommand == "SETINFO" else subcommand
-    return None
+        return {upper(command[2]) if subcommand == "SETINFO" else subcommand: command}
+    return {}
 
 
-def without(settings: Settings, name: str | None) -> Settings:
-    """Returns all settings except the named one."""
-    return {other: command for other, command in settings.items() if other != name}
+def _set_by_hello(protocol: Any, options: Arguments) -> Settings:
+    settings = {}
+    while options:
+        if upper(options[0]) == "AUTH":
+            settings["AUTH"], options = options[:3], options[3:]
+        else:  # the user may lack the permission for CLIENT SETNAME
+            settings["SETNAME"], options = ("HELLO", protocol, *options[:2]), options[2:]
+    return {**settings, "HELLO": ("HELLO", protocol)}
+
+
+def after(settings: Settings, command: Arguments) -> Settings:
+    """Returns what `settings` become when a command has run."""
+    changed = set_by(command)
+    return {} if upper(command[0]) == "RESET" else {**_without(settings, changed), **changed}
+
+
+def _without(settings: Settings, names: Collection[str]) -> Settings:
+    return {name: command for name, command in settings.items() if name not in names}
 
 
 def mark_changed(connection: Any, name: str) -> None:
@@ -46,20 +67,21 @@ def mark_changed(connection: Any, name: str) -> None:
         _applied[socket] = {**_applied.get(socket, {}), name: ()}
 
 
-async def apply(connection: Any, settings: Settings, ignored: str | None = None) -> None:
-    """Gives an open connection exactly these settings, apart from the one named `ignored`.
+async def apply(connection: Any, settings: Settings, ignored: Collection[str] = ()) -> None:
+    """Gives an open connection exactly these settings, apart from those named in `ignored`.
 
     After an error, the caller must close the connection."""
     applied = _applied.get(socket_of(connection), {})
     if applied == settings:
         return
-    if applied.keys() - settings.keys() - {ignored}:  # another client of the pool has left these
+    if applied.keys() - settings.keys() - set(ignored):  # another client of the pool has left these
         await disconnect(connection)
         await resolve(connection.connect())
         applied = {}
-    wanted = without(settings, ignored)
-    for name in sorted(wanted, key=lambda name: name not in ("AUTH", "HELLO")):
+    wanted = _without(settings, ignored)
+    for name in sorted(wanted, key=lambda name: name != "AUTH"):
         if applied.get(name) != wanted[name]:
             await resolve(connection.send_command(*wanted[name], check_health=False))
             await resolve(connection.read_response())
+            applied = _without(applied, set_by(wanted[name]))  # HELLO with SETNAME also sets the protocol
     _applied[socket_of(connection)] = {**applied, **wanted}

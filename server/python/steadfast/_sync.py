@@ -125,7 +125,7 @@ class Redis(Methods, redis.Redis):
         try:
             job = _run(_commands.take_job(channel, self, keys, timeout, left))
             yield job
-            _run(_commands.finish_job(channel, self, job))
+            _run(_commands.finish_job(channel, job))
         except BaseException:
             _run(channel.release(disconnect=True))
             raise
@@ -139,7 +139,7 @@ class Redis(Methods, redis.Redis):
     def client(self) -> Redis:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
-        client._nodes, client._settings.current = self._nodes, self._settings.current
+        client._nodes, client._settings = self._nodes, ClientSettings(self._settings.current)
         client._single_channel = _Channel(client._nodes, client._settings)
         return client
 
@@ -148,7 +148,7 @@ class Redis(Methods, redis.Redis):
         if not hasattr(self, "_nodes"):
             return  # the constructor has failed
         if self._single_channel:
-            _run(self._single_channel.release())
+            _run(self._single_channel.release(disconnect=True))  # the next user would acknowledge a pending job
         if self.auto_close_connection_pool:
             for pool in self._nodes.pools:
                 pool.close()

@@ -115,7 +115,7 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
         try:
             job = await _commands.take_job(channel, self, keys, timeout, left)
             yield job
-            await _commands.finish_job(channel, self, job)
+            await _commands.finish_job(channel, job)
         except BaseException:
             await channel.release(disconnect=True)
             raise
@@ -128,14 +128,14 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
     def client(self) -> Redis:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
-        client._nodes, client._settings.current = self._nodes, self._settings.current
+        client._nodes, client._settings = self._nodes, ClientSettings(self._settings.current)
         client._single_channel = _Channel(client._nodes, client._settings)
         return client
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
         """Closes the connections to all nodes, unless the caller provided the pool."""
         if self._single_channel:
-            await self._single_channel.release()
+            await self._single_channel.release(disconnect=True)  # the next user would acknowledge a pending job
         if self.auto_close_connection_pool if close_connection_pool is None else close_connection_pool:
             for pool in self._nodes.pools:
                 await pool.aclose()

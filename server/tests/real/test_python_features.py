@@ -9,6 +9,7 @@ import pytest
 import redis
 import steadfast
 from redis.exceptions import DataError, ResponseError
+from steadfast._commands import _IDEMPOTENT
 
 from harness.clients import background, wait_for_blocked
 from harness.processes import free_port, wait_until
@@ -80,6 +81,22 @@ def test_the_state_of_a_client_does_not_reach_the_other_clients_of_its_pool(clie
         own.select(3)
         own.set("key", "value")
     assert client.get("key") is None
+
+
+def test_hello_keeps_the_login_and_name_of_an_earlier_hello(clients, proxy):
+    client = clients.connect(proxy, protocol=2)
+    client.execute_command("ACL SETUSER", "ada", "on", ">secret", "+@all", "-client|setname")
+    client.execute_command("HELLO", 2, "SETNAME", "auth", "AUTH", "ada", "secret")
+    client.execute_command("HELLO", 2)
+    proxy.lose_reply(b"PING")
+    assert client.ping()
+    assert [client.client_info()[field] for field in ("user", "name")] == ["ada", "auth"]
+
+
+def test_concurrent_changes_of_different_settings_are_both_kept(client, proxy):
+    proxy.delay_reply(b"SETNAME", then=lambda: client.select(3))
+    client.client_setname("billing")
+    assert [client.client_info()[field] for field in ("db", "name")] == [3, "billing"]
 
 
 def receive(subscriber, count):
@@ -209,6 +226,47 @@ def test_a_job_reports_whether_it_was_acknowledged(client, proxy):
     with client.queue_job("jobs") as job:
         assert job.value == "a"
     assert (returned.acknowledged, job.acknowledged, client.llen("jobs"), client.queue_pending("jobs")) == (False, True, 0, [])
+
+
+def test_closing_a_single_connection_client_returns_its_job(client):
+    client.queue_set("jobs")
+    client.lpush("jobs", "a")
+    with client.client() as worker:
+        worker.brpop("jobs")
+    wait_until("the job has returned", lambda: client.llen("jobs"))
+
+
+@pytest.mark.parametrize("error", [b"BUSY a script is running", b"TRYAGAIN the disk is full"])
+def test_a_rejected_acknowledgement_is_repeated_on_the_connection_of_the_job(client, proxy, error):
+    client.queue_set("jobs")
+    client.lpush("jobs", "a")
+    with client.queue_job("jobs") as job:
+        proxy.reject(b"ACK", error)
+    assert (job.acknowledged, client.llen("jobs"), client.queue_pending("jobs")) == (True, 0, [])
+
+
+def test_a_lost_acknowledgement_is_settled_and_not_repeated_on_another_connection(client, proxy):
+    client.queue_set("jobs")
+    client.lpush("jobs", "a")
+    with client.queue_job("jobs") as job:
+        proxy.delay_request(b"ACK")
+    assert not job.acknowledged and proxy.deliver_delayed().startswith(b"-CANCELLED")
+    assert client.brpop("jobs")[1] == "a"
+
+
+def test_no_command_that_is_repeated_without_once_can_write(node):
+    with redis.Redis(port=node.port, protocol=2, decode_responses=True) as client:
+        writes = {name.upper() for name, command in client.command().items() if {"write", "may_replicate"} & set(command["flags"])}
+    assert "SET" in writes and not writes & _IDEMPOTENT
+
+
+def test_georadius_with_store_is_not_repeated_as_a_read(clients, proxy):
+    client = clients.connect(proxy, plain_redis=True)
+    arguments = ("GEORADIUS", "places", 0, 0, 1, "km", "STORE", "near")
+    for write in (lambda: client.execute_command(*arguments), client.pipeline().execute_command(*arguments).execute):
+        proxy.lose_reply(b"GEORADIUS")
+        with pytest.raises(steadfast.OutcomeUnknownError):
+            write()
 
 
 @pytest.mark.parametrize("start", ["start_redis", "start_node"])
