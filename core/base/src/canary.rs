@@ -365,6 +365,10 @@ pub enum Canary {
     JobKeptAfterDisconnect,
     /// The jobs of a node's clients stay pending when the node restarts.
     JobsKeptAfterRestart,
+    /// A waiter is served although the same entry records that its client is gone.
+    DeparturesAppliedLate,
+    /// A new leader advances log time before it logs which gateways are gone.
+    TickBeforeDepartures,
 
     // ---- FEED ----
     /// The feed entries of a request survive its rollback.

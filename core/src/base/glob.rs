@@ -49,7 +49,7 @@ pub fn check(pattern: &[u8]) -> Result<()> {
 
 /// Estimates the work of matching a checked pattern against a subject of `subject_bytes`, in the
 /// unit of `crate::base::cost`.
-pub(crate) fn work(pattern: &[u8], subject_bytes: usize) -> usize {
+pub fn work(pattern: &[u8], subject_bytes: usize) -> usize {
     // Each subject byte consumes at most three pattern bytes: a star, a backslash and a literal.
     let read = pattern.get(..3 * subject_bytes + CLASS_AND_STAR_BYTES_MAX).unwrap_or(pattern);
     if read.iter().filter(|byte| **byte == b'*').nth(1).is_none() {

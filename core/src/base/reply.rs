@@ -94,7 +94,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Returns a lower bound on the bytes that a script needs to hold the reply.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         const VALUE_BYTES: usize = 16;
         VALUE_BYTES + self.sum(VALUE_BYTES, |length, _| length)
     }

@@ -246,9 +246,7 @@ fn help<'a>(_view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn numpat<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(
-        view.subscribed(SubscriptionKind::Pattern).inspect(|_| view.work().visit(1)).count() as i64,
-    ))
+    Ok(Reply::Int(view.subscribed(SubscriptionKind::Pattern).count() as i64))
 }
 
 fn numsub<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
@@ -374,8 +372,7 @@ fn active_channels<'a>(
     };
     pattern.map_or(Ok(()), glob::check)?;
     let is_match = |name: &[u8]| pattern.is_none_or(|pattern| view.work().matches(pattern, name));
-    let names = view.subscribed(kind).map(|(name, _)| name).inspect(|_| view.work().visit(1));
-    let names = names.filter(|name| is_match(name));
+    let names = view.subscribed(kind).filter(|name| is_match(name));
     Ok(Reply::Array(view.budget().collect(names.map(Reply::bulk))))
 }
 

@@ -213,7 +213,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "SREM",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | SET),
             handler: Handler::Write(srem),
             summary: "Removes the given members. A set that becomes empty is deleted.",

@@ -16,7 +16,7 @@ use crate::types::value::{ItemRef, TtlClass, log_class};
 /// Each group of protected lock-like keys may use up to `1 / SHARE_DIVISOR` of the memory limit.
 const SHARE_DIVISOR: u64 = 20;
 /// The maximum expected size of a lock's key and value together.
-const TOKEN_BYTES_MAX: usize = 512;
+pub(crate) const TOKEN_BYTES_MAX: usize = 512;
 /// The number of classes per power of two.
 const CLASSES_PER_DOUBLING: usize = 4;
 

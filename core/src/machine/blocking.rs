@@ -15,7 +15,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Invocation, Outcome, Sink, StateMachine};
-use crate::acl::{AclCaller, AclContext};
+use crate::acl::{AclCaller, AclContext, DEFAULT};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::{DUE_WORK_MAX, EXCESS_INSTRUCTIONS_MAX};
 use crate::base::coverage::{self, Mark};
@@ -316,9 +316,21 @@ impl StateMachine {
         }
     }
 
+    /// Removes the waiters of `user` on all nodes except `node`. Those nodes close the user's
+    /// connections when they apply the entry, and later entries would overtake their reports.
+    pub(super) fn end_remote_waiters(&mut self, user: &[u8], node: u64, sink: &mut dyn Sink) {
+        self.state.work().visit(self.state.waiters.len());
+        let waiters = self.state.waiters.iter().filter(|(_, waiter)| {
+            waiter.source.node != node && waiter.user.as_deref().unwrap_or(DEFAULT) == user
+        });
+        for waiter_id in waiters.map(|(waiter_id, _)| waiter_id).collect::<Vec<_>>() {
+            self.end_waiter(waiter_id, UnblockMode::Disconnected, sink);
+        }
+    }
+
     pub(super) fn end_waiter(&mut self, waiter_id: u64, mode: UnblockMode, sink: &mut dyn Sink) {
         let reply = match mode {
-            UnblockMode::Disconnected => None,
+            UnblockMode::Disconnected | UnblockMode::Unanswered => None,
             UnblockMode::Error => Some(Reply::Error(UNBLOCKED)),
             // even for commands that reply nil when they cannot block
             UnblockMode::Timeout => Some(Reply::NilArray),

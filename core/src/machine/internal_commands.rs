@@ -163,7 +163,7 @@ impl StateMachine {
         client: u64,
         mode: UnblockMode,
     ) -> Reply<'static> {
-        if mode != UnblockMode::Disconnected
+        if !mode.is_disconnect()
             && self.state.needs_acl_check(caller.principal)
             && let Err(error) =
                 self.state.authorize(caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
@@ -203,6 +203,7 @@ impl StateMachine {
         if let Some(config) = start_config {
             self.apply_start_config(source.node, *config, sink);
         }
+        disconnected.iter().for_each(|user| self.end_remote_waiters(user, source.node, sink));
         if !sink.is_local_gateway(source.node, source.incarnation) {
             disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
         }

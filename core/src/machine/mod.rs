@@ -6,7 +6,8 @@
 //! entry's stamp. Then each proposal is checked against its gateway's sequence number (`apply.rs`).
 //! Each request in the proposal runs (`request.rs`) and is committed or rolled back atomically
 //! (`admission.rs`). If a request makes a key ready, the requests blocked on that key are served
-//! next (`blocking.rs`). All results go to a [`Sink`].
+//! next (`blocking.rs`), unless any part of the entry records that their clients are gone
+//! (`state/departures.rs`). All results go to a [`Sink`].
 
 mod admission;
 mod apply;
@@ -23,6 +24,7 @@ mod no_op;
 mod once;
 mod publish;
 mod recovery;
+mod releases;
 mod reports;
 mod request;
 pub mod script_reads;
@@ -53,12 +55,13 @@ use crate::keyspace::prefetch::PrefetchIntent;
 use crate::snapshot::SnapshotEncoder;
 use crate::spec::CommandSpec;
 use crate::spec::args::Args;
-use crate::state::State;
+use crate::state::departures::Departures;
 use crate::state::local::tracking::TrackedKeys;
-use crate::state::pubsub::{Delivery, Subscriber};
+use crate::state::pubsub::{Delivery, PublishedMessage, Subscriber};
 use crate::state::scrub::Scrub;
 use crate::state::settings::Settings;
 use crate::state::waiters::RequestSource;
+use crate::state::{Replicated, State};
 use crate::txn::{Handler, ReadHandler, Sandbox, View, temporary_bytes};
 
 /// A read that consists of only a command name and a key, such as GET, does not copy its arguments
@@ -118,6 +121,10 @@ pub trait Sink {
     /// is delivered after the reply to the request that published it. A client that subscribes to
     /// its own messages therefore sees the reply first.
     fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {}
+    /// Reports each published message before it is delivered, even if it has no subscribers (see
+    /// [`StateMachine::set_message_observation`]). `None` stands for messages that exceed the memory
+    /// limit of this report.
+    fn message_published(&mut self, _message: Option<&PublishedMessage>, _state: &Replicated) {}
     /// Reports the keys that a request read and changed. Called before the request's reply and
     /// messages. The client id is `None` unless the client is local.
     fn keys_touched(
@@ -367,7 +374,8 @@ impl StateMachine {
             return Err(error);
         }
         let (stamp, ops) = entry::decode_entry(payload)?;
-        self.check_ops(ops.clone())?;
+        let departures = self.check_ops(ops.clone())?;
+        self.state.set_departures(departures);
         self.state.begin_entry(stamp);
         self.skip_after = None;
         self.expire_keys(stamp, sink);
@@ -448,19 +456,23 @@ impl StateMachine {
         Ok(self)
     }
 
-    /// Checks that this release can apply the operations of an entry.
-    fn check_ops(&self, ops: entry::OpIter<'_>) -> Result<(), EntryError> {
+    /// Checks that this release can apply the operations of an entry, and returns the departures
+    /// that they record.
+    fn check_ops(&self, ops: entry::OpIter<'_>) -> Result<Departures, EntryError> {
+        let mut departures = Departures::default();
         for op in ops {
             match op? {
-                Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. }) => {
-                    entry::check_batch(bytes)?;
+                Op::Proposal(proposal @ Proposal { part: BatchPart::Whole, bytes, .. }) => {
+                    if entry::check_batch(bytes)? {
+                        departures.add_connections(&proposal);
+                    }
                 }
                 Op::Level(level) => self.check_level(level)?,
                 Op::Bootstrap { settings, users, .. } => check_bootstrap_state(settings, users)?,
-                _ => {}
+                op => departures.add_gateway(&op, &self.state.gateways),
             }
         }
-        Ok(())
+        Ok(departures)
     }
 
     /// Checks that this release supports `level`.
@@ -511,7 +523,7 @@ impl StateMachine {
     /// waiters and subscriptions, and returning its clients' jobs. If the gateway is still running,
     /// its sequence numbers stay valid and its pending proposals still apply.
     fn retire(&mut self, node: u64, incarnation: u64, sink: &mut dyn Sink) {
-        if !self.state.gateways_mut().expire_session(node, incarnation) {
+        if !self.state.expire_session(node, incarnation) {
             return;
         }
         self.cancel_waiters(node, sink);

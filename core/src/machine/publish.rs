@@ -35,7 +35,9 @@ impl StateMachine {
         }
         let routes = self.state.subscriptions.routes(is_shard, channel);
         Ok(routes
-            .map(|(pattern, all)| (push_message(is_shard, pattern, channel, payload), all))
+            .map(|(pattern, all)| {
+                (push_message(is_shard, pattern.map(|it| &**it), channel, payload), all)
+            })
             .collect())
     }
 }

@@ -46,6 +46,11 @@ impl StateMachine {
         self.state.local.tracking.set_enabled(enabled);
     }
 
+    /// Sets whether [`Sink::message_published`] is called. Restoring a snapshot resets this flag.
+    pub const fn set_message_observation(&mut self, enabled: bool) {
+        self.state.local.messages.set_enabled(enabled);
+    }
+
     /// Reports the keys that were read and changed since the last call. `client` is set only for a
     /// local client.
     pub(super) fn report_touched(&mut self, client: Option<u64>, sink: &mut dyn Sink) {
@@ -132,11 +137,20 @@ impl StateMachine {
         self.report_users(sink);
         let copies = inject_delivery_bugs(&mut self.deliveries, self.state.applied);
         for delivery in self.deliveries.drain(..) {
-            let (node, message) = (delivery.node, delivery.message());
-            for client in delivery.clients.iter().copied() {
-                (0..copies).for_each(|_| sink.message(Subscriber { node, client }, &message));
+            match delivery {
+                Delivery::Subscribed { node, clients, published, pattern } => {
+                    let message = published.to_reply(pattern.as_deref());
+                    for client in clients {
+                        (0..copies)
+                            .for_each(|_| sink.message(Subscriber { node, client }, &message));
+                    }
+                }
+                Delivery::Observed(message) => {
+                    sink.message_published(message.as_deref(), &self.state);
+                }
             }
         }
+        self.state.local.messages.record_delivery();
         self.deliveries.shrink_to(RETAINED_DELIVERY_CAPACITY);
         for subscriber in self.state.take_missed() {
             if self.is_local_node(subscriber.node, sink) {

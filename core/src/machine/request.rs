@@ -99,7 +99,10 @@ impl StateMachine {
                 outcome.map(Some)
             }
             RequestBody::Unblock { client, mode } => {
-                if mode == UnblockMode::Disconnected {
+                if mode == UnblockMode::Unanswered {
+                    self.state.cancel_delivery(Subscriber { node: context.source.node, client });
+                }
+                if mode.is_disconnect() {
                     self.return_jobs_of(context.source.node, Some(client), sink);
                 }
                 Ok(Some(self.unblock_client(context.acl_caller(), context.source, client, mode)))

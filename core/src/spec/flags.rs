@@ -36,6 +36,11 @@ bitflags::bitflags! {
         /// Only deletes keys. It is accepted when the disk is full, and needs no memory per
         /// argument.
         const ONLY_DELETES = 1 << 13;
+        /// Can acknowledge a job or release a lock, and adds no data. It is accepted when the disk is
+        /// full.
+        const RELEASES = 1 << 40;
+        /// Acknowledges the client's pending job and takes the next one, if a queue rule applies.
+        const POPS_JOB = 1 << 41;
         /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
         /// read.
         const NOTIFIES_MISSES = 1 << 14;

@@ -168,6 +168,11 @@ impl Gateways {
         self.all.iter().map(|(node, gateway)| (*node, gateway))
     }
 
+    /// Returns the ids of the nodes that the leader cannot reach.
+    pub(crate) fn unreachable(&self) -> impl Iterator<Item = u64> {
+        self.iter().filter(|(_, it)| it.unreachable_since.is_some()).map(|(node, _)| node)
+    }
+
     /// Returns the smallest data capacity in bytes that any node has announced.
     pub(crate) const fn min_capacity(&self) -> Option<u64> {
         self.min_capacity

@@ -11,6 +11,7 @@ use super::undo::{OldValueKind, Undo};
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
+use crate::keyspace::locks::TOKEN_BYTES_MAX;
 use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::DATABASE_FREE_COST;
 use crate::types::value::{
@@ -48,13 +49,14 @@ impl State {
         self.work().insert(1);
         self.mutate(|state| {
             let found = state.prepare_put(db, key);
-            let (modified_revision, fencing_token) = (state.revision, state.revision);
-            let lock_ttl = match found {
+            let modified_revision = state.revision;
+            let extended = match found {
                 Ok(location) if expires_at != NEVER && lock_ttl.is_none() => {
-                    state.renewed_lock(location, bytes)
+                    state.extended_lock(location, bytes)
                 }
-                _ => lock_ttl,
+                _ => None,
             };
+            let (fencing_token, lock_ttl) = extended.unwrap_or((modified_revision, lock_ttl));
             match found {
                 Ok(location) if bytes.len() <= INLINE_STRING_MAX => {
                     let value = ValueRef::Inline(InlineValue::String(bytes));
@@ -78,12 +80,15 @@ impl State {
         });
     }
 
-    /// Returns the TTL class of the key at `location`, if the key is lock-like and its value is
-    /// `token`. Clients extend a lock by setting the same token again.
+    /// Returns the fencing token and the TTL class of the key at `location`, if setting `value` with
+    /// a TTL extends a lock. A lock from SETNX is not lock-like, so any short string counts too.
     #[inline]
-    fn renewed_lock(&self, location: Location, token: &[u8]) -> Option<TtlClass> {
+    fn extended_lock(&self, location: Location, value: &[u8]) -> Option<(u64, Option<TtlClass>)> {
         let record = self.keyspace.item(location).record;
-        record.lock_ttl.filter(|_| record.value.flat_bytes() == token)
+        let is_extended = (record.lock_ttl.is_some() || value.len() <= TOKEN_BYTES_MAX)
+            && record.value.as_string() == Some(value)
+            && record.is_live(self.stamp.time.0);
+        is_extended.then_some((record.fencing_token, record.lock_ttl))
     }
 
     /// Increments the revision and wakes the key's blocked requests. Returns the key's location, or

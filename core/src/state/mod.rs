@@ -18,6 +18,7 @@
 //! Each command that changes a key gets the next *revision*. Revisions are used by WATCH and also
 //! serve as fencing tokens.
 
+pub(crate) mod departures;
 mod edit;
 pub mod eviction;
 mod expire;
@@ -51,6 +52,7 @@ pub(crate) use memory::MemoryLimits;
 pub use replicated::Replicated;
 pub(crate) use rollback::Savepoint;
 
+use departures::Departures;
 use local::LocalState;
 use pubsub::PendingMessages;
 use ready::ReadyKeys;
@@ -108,6 +110,8 @@ struct RequestState {
     /// Set if a script of the request has exhausted its work budget.
     is_script_exhausted: bool,
 
+    /// The departures of the whole entry.
+    departures: Departures,
     ready: ReadyKeys,
     messages: PendingMessages,
     feeds: FeedBuffer,

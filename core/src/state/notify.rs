@@ -170,10 +170,10 @@ impl State {
     /// Returns the work of matching a channel name of length `channel_bytes` against all pattern
     /// subscriptions except the first `skipped`.
     fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
-        let patterns = self.subscriptions.subscribed(SubscriptionKind::Pattern).skip(skipped);
+        let patterns = self.subscriptions.patterns().skip(skipped);
         // The estimate itself visits every pattern, even if nothing is published.
-        let patterns = patterns.inspect(|(pattern, _)| self.work().read(pattern));
-        patterns.map(|(pattern, _)| VISIT + glob::work(pattern, channel_bytes)).sum()
+        let patterns = patterns.inspect(|pattern| self.work().read(pattern));
+        patterns.map(|pattern| VISIT + glob::work(pattern, channel_bytes)).sum()
     }
 
     /// Checks that matching `messages` channel names of length `channel_bytes` against all pattern

@@ -11,8 +11,9 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::State;
+use super::local::observed_messages::ObservedMessage;
 use super::undo::Undo;
+use super::{Replicated, State};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::glob;
@@ -71,29 +72,26 @@ impl Subscriber {
     }
 }
 
-/// A message for the clients of one node. There may be many deliveries of one message, so they
-/// share its channel and payload.
+/// A message that this node passes on once its request has committed.
 #[derive(Debug)]
-pub(crate) struct Delivery {
-    pub(crate) node: u64,
-    pub(crate) clients: Vec<u64>,
-    published: Arc<PublishedMessage>,
-    /// The matching pattern, for a pattern subscription.
-    pattern: Option<Arc<[u8]>>,
-}
-
-impl Delivery {
-    /// Returns the push message to send to the clients.
-    pub(crate) fn message(&self) -> Reply<'_> {
-        let PublishedMessage { is_shard, channel, payload } = &*self.published;
-        push_message(*is_shard, self.pattern.as_ref(), channel, payload)
-    }
+pub(crate) enum Delivery {
+    /// A message for the clients of one node. There may be many deliveries of one message, so they
+    /// share its channel and payload.
+    Subscribed {
+        node: u64,
+        clients: Vec<u64>,
+        published: Arc<PublishedMessage>,
+        /// The matching pattern, for a pattern subscription.
+        pattern: Option<Arc<[u8]>>,
+    },
+    /// A message for the subscriptions that are not in the log yet.
+    Observed(ObservedMessage),
 }
 
 /// Builds the push message for the subscribers of a channel, or of a `pattern` that matches it.
 pub(crate) fn push_message<'a>(
     is_shard: bool,
-    pattern: Option<&'a Arc<[u8]>>,
+    pattern: Option<&'a [u8]>,
     channel: &'a [u8],
     payload: &'a [u8],
 ) -> Reply<'a> {
@@ -153,10 +151,32 @@ pub(super) enum MessageUndo {
 
 /// A message that has been published but not delivered yet.
 #[derive(Debug)]
-struct PublishedMessage {
+pub struct PublishedMessage {
     is_shard: bool,
     channel: Box<[u8]>,
     payload: Box<[u8]>,
+}
+
+impl PublishedMessage {
+    /// Copies a message. `is_shard` is set for SPUBLISH.
+    pub fn new(is_shard: bool, channel: &[u8], payload: &[u8]) -> Self {
+        Self { is_shard, channel: channel.into(), payload: payload.into() }
+    }
+
+    /// Returns the kind of subscription that names the message's channel.
+    pub const fn kind(&self) -> SubscriptionKind {
+        if self.is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel }
+    }
+
+    /// Returns the channel that the message was published to.
+    pub fn channel(&self) -> &[u8] {
+        &self.channel
+    }
+
+    /// Returns the push message for a subscriber of the channel, or of a matching `pattern`.
+    pub fn to_reply<'a>(&'a self, pattern: Option<&'a [u8]>) -> Reply<'a> {
+        push_message(self.is_shard, pattern, &self.channel, &self.payload)
+    }
 }
 
 type SubscribersByName = BTreeMap<Arc<[u8]>, BTreeSet<Subscriber>>;
@@ -188,11 +208,7 @@ pub(super) struct PendingMessages {
 impl PendingMessages {
     fn push(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) {
         self.published_bytes += channel.len() + payload.len();
-        self.published.push(PublishedMessage {
-            is_shard,
-            channel: channel.into(),
-            payload: payload.into(),
-        });
+        self.published.push(PublishedMessage::new(is_shard, channel, payload));
     }
 
     pub(super) fn undo(&mut self, queued: MessageUndo) {
@@ -221,7 +237,58 @@ impl PendingMessages {
     }
 }
 
+impl Replicated {
+    /// Returns whether a client is subscribed to a channel or pattern.
+    pub fn is_subscribed(
+        &self,
+        subscriber: Subscriber,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) -> bool {
+        self.subscriptions.names[kind as usize]
+            .get(name)
+            .is_some_and(|all| all.contains(&subscriber))
+    }
+}
+
 impl State {
+    /// Returns the number of subscribers to a name, without those on unreachable nodes.
+    pub(crate) fn reachable_subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
+        self.subscriptions.names[kind as usize].get(name).map_or(0, |all| self.count_reachable(all))
+    }
+
+    /// Iterates over the subscribed names of a kind in sorted order, each with the number of its
+    /// subscribers on reachable nodes.
+    pub(crate) fn subscribed(
+        &self,
+        kind: SubscriptionKind,
+    ) -> impl Iterator<Item = (&[u8], usize)> {
+        let names = self.subscriptions.names[kind as usize].iter();
+        names.map(|(name, all)| (&**name, self.count_reachable(all)))
+    }
+
+    /// The subscribers of an unreachable node get their messages if the node returns. They are not
+    /// counted, because a publisher may wait for an answer from each subscriber.
+    fn count_reachable(&self, all: &BTreeSet<Subscriber>) -> usize {
+        let on_node = |node| all.range(Subscriber::first_of(node)..=Subscriber::last_of(node));
+        let unreachable = self.gateways.unreachable().flat_map(on_node).count();
+        self.work().visit(unreachable);
+        all.len() - unreachable
+    }
+
+    /// Returns the number of subscriptions that match a channel, and how many of them are on
+    /// reachable nodes.
+    fn receivers(&self, is_shard: bool, channel: &[u8]) -> (usize, usize) {
+        let (mut total, mut reachable) = (0, 0);
+        for (pattern, all) in self.subscriptions.routes(is_shard, channel) {
+            total += all.len();
+            if pattern.is_none() || !is_injected(Canary::PatternsUncounted) {
+                reachable += self.count_reachable(all);
+            }
+        }
+        (total, reachable)
+    }
+
     /// Adds a subscription. Returns false if it already exists.
     pub(crate) fn subscribe(
         &mut self,
@@ -258,18 +325,19 @@ impl State {
         self.replicated.subscriptions.remove_node(node)
     }
 
-    /// Queues a message, and returns the number of its receivers. A client counts once for the
-    /// channel, and once for each matching pattern. Returns `None` if the command has exceeded its
-    /// limit on published bytes.
+    /// Queues a message, and returns the number of its reachable receivers. A client counts once
+    /// for the channel, and once for each matching pattern. Returns `None` if the command has
+    /// exceeded its limit on published bytes.
     pub(crate) fn publish(
         &mut self,
         is_shard: bool,
         channel: &[u8],
         payload: &[u8],
     ) -> Option<usize> {
-        let (named, matched) = self.subscriptions.receivers(is_shard, channel);
+        let (receivers, reachable) = self.receivers(is_shard, channel);
+        let position = self.pending.messages.published.len();
         self.charge_matching(channel);
-        if named + matched > 0 {
+        if receivers > 0 {
             let (messages, bytes) = (&mut self.pending.messages, channel.len() + payload.len());
             if !messages.published.is_empty()
                 && messages.published_bytes + bytes > PUBLISHED_BYTES_MAX
@@ -279,14 +347,14 @@ impl State {
             messages.push(is_shard, channel, payload);
             self.pending
                 .undo
-                .push(Undo::Message(MessageUndo::Published(message_bytes(bytes, named + matched))));
+                .push(Undo::Message(MessageUndo::Published(message_bytes(bytes, receivers))));
         }
         if self.has_feeds() {
             self.feed_message(channel, payload);
         }
-        let receivers = named + if is_injected(Canary::PatternsUncounted) { 0 } else { matched };
-        self.work().visit(receivers);
-        Some(receivers)
+        self.local.messages.record(position, is_shard, channel, payload);
+        self.work().visit(reachable);
+        Some(reachable)
     }
 
     /// Queues a keyspace notification. If it would push the request's notifications over their
@@ -294,6 +362,7 @@ impl State {
     /// having missed a message. If matching the channel would take too long, it is dropped too, and
     /// the expensive patterns count as matches.
     pub(super) fn publish_notification(&mut self, channel: &[u8], payload: &[u8]) {
+        self.local.messages.record(self.pending.messages.published.len(), false, channel, payload);
         if !self.can_match_notification(channel) {
             let share = DUE_WORK_MAX as usize / self.subscriptions.count(SubscriptionKind::Pattern);
             self.work().add_bytes(DUE_WORK_MAX as usize);
@@ -301,13 +370,13 @@ impl State {
                 glob::work(pattern, channel.len()) > share || glob::matches(pattern, channel)
             });
         }
-        let (named, matched) = self.subscriptions.receivers(false, channel);
+        let (receivers, _) = self.receivers(false, channel);
         self.charge_matching(channel);
-        self.work().visit(named + matched);
-        if named + matched == 0 {
+        self.work().visit(receivers);
+        if receivers == 0 {
             return;
         }
-        let bytes = message_bytes(channel.len() + payload.len(), named + matched);
+        let bytes = message_bytes(channel.len() + payload.len(), receivers);
         let bytes_max = self.notification_bytes_max();
         let (messages, undo) = (&mut self.pending.messages, &mut self.pending.undo);
         if messages.missed.is_empty() && messages.notification_bytes + bytes <= bytes_max {
@@ -334,13 +403,18 @@ impl State {
 
     /// Returns whether there are messages for [`Self::take_messages`].
     pub(crate) const fn has_published(&self) -> bool {
-        !self.pending.messages.published.is_empty()
+        !self.pending.messages.published.is_empty() || self.local.messages.len() > 0
     }
 
     /// Takes the queued messages, and routes them to the currently subscribed clients on `nodes`.
     pub(crate) fn take_messages(&mut self, nodes: &[u64], into: &mut Vec<Delivery>) {
         self.pending.messages.published_bytes = 0;
-        for message in core::mem::take(&mut self.pending.messages.published) {
+        let mut observed = self.local.messages.take().into_iter().peekable();
+        for (position, message) in (0..).zip(core::mem::take(&mut self.pending.messages.published))
+        {
+            while let Some((_, earlier)) = observed.next_if(|(at, _)| *at <= position) {
+                into.push(Delivery::Observed(earlier));
+            }
             let message = Arc::new(message);
             for node in nodes {
                 for (pattern, all) in self.subscriptions.routes(message.is_shard, &message.channel)
@@ -349,6 +423,7 @@ impl State {
                 }
             }
         }
+        into.extend(observed.map(|(_, message)| Delivery::Observed(message)));
     }
 
     /// Returns whether there are subscribers for [`Self::take_missed`].
@@ -433,15 +508,6 @@ impl Subscriptions {
         2 * self.bytes + self.count * (SUBSCRIPTION_MEMORY_BYTES - 2 * SUBSCRIPTION_BYTES)
     }
 
-    /// Returns `(subscriptions to the channel itself, subscriptions to matching patterns)`.
-    fn receivers(&self, is_shard: bool, channel: &[u8]) -> (usize, usize) {
-        if is_shard {
-            return (self.subscribers(SubscriptionKind::Shard, channel), 0);
-        }
-        let matched = self.matching(channel).map(|(_, all)| all.len()).sum();
-        (self.subscribers(SubscriptionKind::Channel, channel), matched)
-    }
-
     pub(super) fn undo(&mut self, change: SubscriptionChange) {
         let inverse = match change {
             SubscriptionChange::Added(kind, name, subscriber) => {
@@ -472,22 +538,14 @@ impl Subscriptions {
         patterns.filter(move |(pattern, _)| glob::matches(pattern, channel))
     }
 
-    /// Iterates over the subscribed names of a kind in sorted order, with their subscriber counts.
-    pub(crate) fn subscribed(
-        &self,
-        kind: SubscriptionKind,
-    ) -> impl Iterator<Item = (&Arc<[u8]>, usize)> {
-        self.names[kind as usize].iter().map(|(name, all)| (name, all.len()))
+    /// Iterates over the subscribed patterns in sorted order.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Arc<[u8]>> {
+        self.names[SubscriptionKind::Pattern as usize].keys()
     }
 
     /// Returns the number of distinct subscribed names of a kind.
     pub(crate) fn count(&self, kind: SubscriptionKind) -> usize {
         self.names[kind as usize].len()
-    }
-
-    /// Returns the number of subscribers to a name.
-    pub(crate) fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.names[kind as usize].get(name).map_or(0, BTreeSet::len)
     }
 
     /// Returns the names that a client subscribes to, in sorted order.
@@ -561,10 +619,10 @@ fn delivery(
     let range = Subscriber::first_of(node)..=Subscriber::last_of(node);
     let clients: Vec<u64> = all.range(range).map(|subscriber| subscriber.client).collect();
     let (published, pattern) = (Arc::clone(published), pattern.cloned());
-    (!clients.is_empty()).then_some(Delivery { node, clients, published, pattern })
+    (!clients.is_empty()).then_some(Delivery::Subscribed { node, clients, published, pattern })
 }
 
-const fn message_bytes(length: usize, receivers: usize) -> usize {
+pub(super) const fn message_bytes(length: usize, receivers: usize) -> usize {
     MESSAGE_BYTES + length + receivers * RECEIVER_BYTES
 }
 

@@ -9,7 +9,6 @@ use super::settings::Settings;
 use super::tables::SystemTables;
 use super::waiters::Waiters;
 use crate::acl::Users;
-use crate::base::canary::{Canary, is_injected};
 use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
@@ -115,29 +114,6 @@ impl Replicated {
         rules
             .chain(self.feeds().map(|feed| (feed.db, feed.command())))
             .chain(self.index_definitions().map(|command| (INDEXED_DB, command)))
-    }
-
-    /// Returns whether the gateway of a waiter is reachable, so that its client would get a reply.
-    pub(crate) fn is_waiter_reachable(&self, waiter: u64) -> bool {
-        let gateway = self.waiters.get(waiter).and_then(|it| self.gateways.get(it.source.node));
-        gateway.is_none_or(|gateway| gateway.unreachable_since.is_none())
-    }
-
-    /// Returns the waiter that gets the lock at `key` next, among those numbered `from` or higher.
-    /// While the lock is held, only a waiter with the holder's value can get it: that waiter is
-    /// another attempt of the same client.
-    pub(crate) fn next_lock_waiter(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
-        let mut waiters = self.waiters.awaiting_absence(db, key, from).peekable();
-        waiters.peek()?;
-        let held = self.keyspace.live(db, key, self.stamp.time.0);
-        let has_value = |waiter: u64, holder: Option<&[u8]>| {
-            self.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
-        };
-        let mut eligible = waiters.filter(|waiter| {
-            held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
-                && self.is_waiter_reachable(*waiter)
-        });
-        if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }
     }
 
     /// The LRU clock of a replica that starts from this state.

@@ -21,6 +21,7 @@ pub(crate) struct Savepoint {
     denials: usize,
     lookups: LookupCounts,
     ready: usize,
+    observed_messages: usize,
     committed_revision: u64,
     /// `(revision, total bytes of all keys and indexes)`. The rollback must restore both values.
     expected: (u64, u64),
@@ -186,6 +187,7 @@ impl State {
             denials: self.pending.denials.len(),
             lookups: self.local.stats.lookups(),
             ready: self.pending.ready.len(),
+            observed_messages: self.local.messages.len(),
             committed_revision: self.pending.committed_revision,
             expected: (self.revision, self.charged_bytes()),
         }
@@ -200,6 +202,7 @@ impl State {
     pub(crate) fn roll_back_to(&mut self, savepoint: Savepoint) {
         self.mutate(|state| {
             state.roll_back(savepoint.mark);
+            state.local.messages.truncate(savepoint.observed_messages);
             state.pending.undo.reset_copied_bytes(savepoint.copied);
             // Eviction commits in the middle of its request.
             if state.pending.committed_revision == savepoint.committed_revision

@@ -389,18 +389,17 @@ impl<'a> View<'a> {
         self.seed
     }
 
-    /// Returns the channels or patterns of one kind that have subscribers anywhere in the cluster.
-    /// They are sorted by name and paired with their subscriber counts.
-    pub fn subscribed(
-        &self,
-        kind: SubscriptionKind,
-    ) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
-        self.state.subscriptions.subscribed(kind).map(|(name, count)| (&**name, count))
+    /// Returns the channels or patterns of one kind that have subscribers on any reachable node,
+    /// sorted by name.
+    pub fn subscribed(&self, kind: SubscriptionKind) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let state = self.state;
+        let names = state.subscribed(kind).inspect(move |_| state.work().visit(1));
+        names.filter(|(_, count)| *count > 0).map(|(name, _)| name)
     }
 
-    /// Returns the number of subscribers to a channel or pattern across the cluster.
+    /// Returns the number of subscribers to a channel or pattern on all reachable nodes.
     pub fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.state.subscriptions.subscribers(kind, name)
+        self.state.reachable_subscribers(kind, name)
     }
 }
 
@@ -426,7 +425,7 @@ pub struct Txn<'a> {
     /// The node's estimate of log time. Set only for a read-only script that runs on this node
     /// alone.
     local_clock: Option<UnixMillis>,
-    /// Set while a blocking command runs outside a transaction or a script.
+    /// Set while a command runs outside a transaction or a script.
     is_top_level: bool,
 }
 

@@ -27,10 +27,10 @@ impl Txn<'_> {
         argv: &[&[u8]],
         is_top_level: bool,
     ) -> Result<Blocking> {
+        self.is_top_level = is_top_level;
         self.track_reads(spec, argv);
         match spec.handler {
             Handler::Block { run, .. } => {
-                self.is_top_level = is_top_level;
                 if self.settings().events().is_on() {
                     self.check_notification_work(spec, argv)?;
                 }

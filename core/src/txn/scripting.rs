@@ -127,6 +127,7 @@ impl Txn<'_> {
         }
         // The script cache may have grown.
         self.state.budget().leave(self.state.budget().enter(), self.state.held_bytes())?;
+        self.is_top_level = false;
         let request = self.state.begin_script();
         self.script = ScriptContext {
             start: self.state.savepoint(),

@@ -70,3 +70,37 @@ fn a_lock_is_never_evicted() {
         assert!((0..20).all(|lock| world.read(&format!("EXISTS lock{lock}")) == ":1"));
     }
 }
+
+#[test]
+fn extending_a_lock_keeps_its_token() {
+    for acquire in ["BSETNX lock me 1000 0", "SET lock me NX PX 1000", "SETNX lock me"] {
+        let mut cluster = TwoGateways::new();
+        cluster.query(acquire);
+        let token = cluster.query("FENCE lock me");
+        for extend in [
+            "SET lock me XX PX 2000",
+            "SET lock me IFEQ me EX 3",
+            "SETEX lock 4 me",
+            "GETEX lock EX 5",
+            "SET lock me KEEPTTL",
+            "EVAL SETEX\tlock\t9\tme;SET\tlock\tother;!budget 0",
+        ] {
+            cluster.query(extend);
+            assert_eq!(cluster.query("FENCE lock me"), token, "{acquire}, {extend}");
+        }
+        assert_eq!(cluster.query("TTL lock"), ":5");
+        cluster.query("SET lock other PX 2000");
+        assert_ne!(cluster.query("FENCE lock other"), token);
+    }
+}
+
+/// One entry deletes only 1000 expired keys, so the lock is still stored.
+#[test]
+fn setting_an_expired_lock_again_changes_its_token() {
+    let mut world = World::new();
+    (0..1500).for_each(|key| drop(world.query(&format!("SET key{key} value PX 1"))));
+    let token = world.query("BSETNX lock me 2 0");
+    world.now += 2;
+    world.query("SET lock me PX 1000");
+    assert_ne!(world.query("FENCE lock me"), token);
+}

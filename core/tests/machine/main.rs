@@ -11,6 +11,7 @@ mod checker;
 mod command_stream;
 mod coverage;
 mod databases;
+mod departures;
 mod differential;
 mod due_work;
 mod engine;

@@ -2,10 +2,13 @@
 //! replies of the commands are tested in `scripts/pubsub`.
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{BatchPart, encode_proposal, encode_register, encode_retire};
+use steadfast_core::entry::{
+    BatchPart, encode_proposal, encode_register, encode_retire, encode_unreachable,
+};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 
+use crate::two_gateways::{TwoGateways, local};
 use crate::world::{NODE, Recorded, World, batch_of, snapshot_of, split_args};
 
 /// A second gateway, whose output the tests do not record.
@@ -228,4 +231,35 @@ fn replica_without_local_gateway_delivers_no_messages() {
     let index = world.machine.applied_index() + 1;
     let applied = world.machine.apply(index, &payload, &mut world.sandbox, &mut MutedSink);
     assert!(applied.is_ok());
+}
+
+#[test]
+fn subscribers_of_an_unreachable_node_get_messages_but_are_not_counted() {
+    let mut world = World::new();
+    for line in ["SUBSCRIBE a", "PSUBSCRIBE *", "SSUBSCRIBE a"] {
+        world.run_as(3, line);
+    }
+    let lines =
+        ["PUBLISH a x", "SPUBLISH a x", "PUBSUB NUMSUB a", "PUBSUB NUMPAT", "PUBSUB CHANNELS"];
+    for (is_unreachable, replies) in [(true, ":0 :0 [a :0] :0 []"), (false, ":2 :1 [a :1] :1 [a]")]
+    {
+        world.entry(&[encode_unreachable(NODE, 1, is_unreachable)]);
+        let recorded = world.run(0, &lines.map(split_args));
+        assert_eq!((&*recorded.replies().join(" "), recorded.messages.len()), (replies, 3));
+    }
+}
+
+/// The harness compares the state with that of a replica which observes nothing.
+#[test]
+fn committed_messages_are_observed_in_order_with_the_deliveries() {
+    let mut cluster = TwoGateways::new();
+    cluster.world.machine.set_message_observation(true);
+    cluster.send(local(3), "SUBSCRIBE a");
+    let script = "PUBLISH\tb\t1;PUBLISH\ta\t2;PUBLISH\tb\t3";
+    assert_eq!(messages(&cluster.send(local(4), &format!("EVAL {script};!budget 0"))), []);
+    let large = format!("PUBLISH b {}", "x".repeat(1 << 20));
+    assert_eq!(messages(&cluster.send(local(4), &large)), [(0, "omitted")]);
+    let [b1, a2, b3] = [">[message b 1]", ">[message a 2]", ">[message b 3]"];
+    let recorded = cluster.send(local(4), &format!("EVAL {script} 0"));
+    assert_eq!(messages(&recorded), [(0, b1), (0, a2), (3, a2), (0, b3)]);
 }

@@ -2,9 +2,11 @@
 //! The commands themselves are tested in `scripts/list/queue.golden`.
 
 use steadfast_core::base::stamp::Stamp;
+use steadfast_core::commands::TABLE;
 use steadfast_core::entry::{encode_register, encode_retire};
 use steadfast_core::rdb::{FOOTER_BYTES, crc64};
 use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
+use steadfast_core::state::pubsub::Subscriber;
 
 use crate::two_gateways::{OTHER_NODE, TwoGateways, local, remote, served};
 use crate::world::{Recorded, World, split_args};
@@ -150,4 +152,36 @@ fn the_number_of_rules_is_limited() {
     (0..64).for_each(|number| assert_eq!(world.query(&format!("QUEUE SET q{number}")), "Ok"));
     assert!(world.query("QUEUE SET another").starts_with("-ERR there are already 64"));
     assert_eq!(world.query("QUEUE SET q0 RETRIES 1"), "Ok");
+}
+
+#[test]
+fn a_fenced_pop_holds_its_job_unless_it_is_in_a_script_or_transaction() {
+    let mut cluster = TwoGateways::new();
+    cluster.query("QUEUE SET q");
+    cluster.query("LPUSH q a b c d");
+    let fenced = format!("FENCED lock {}", &cluster.query("BSETNX lock me 1000 0")[1..]);
+    let pop = format!("{fenced} BRPOP q 0");
+    assert_eq!([(); 2].map(|()| cluster.ask(local(1), &pop)), ["[q a]", "[q b]"]);
+    assert_eq!(cluster.exec(local(1), &[], &[&pop]), "[[q c]]");
+    assert_eq!(cluster.ask(local(1), &format!("{fenced} EVAL BRPOP\tq\t0 0")), "[q d]");
+    cluster.disconnect(local(1));
+    assert_eq!(cluster.query("LRANGE q 0 -1"), "[b]");
+}
+
+#[test]
+fn acknowledgments_and_releases_are_recognized() {
+    let mut cluster = with_pending_jobs();
+    cluster.query("SET lock me NX");
+    let is_release = |client, line: &str| {
+        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let spec = TABLE.resolve(&argv).expect("the command exists");
+        cluster.world.machine.is_release((Subscriber { node: OTHER_NODE, client }, 0), spec, &argv)
+    };
+    for line in ["QUEUE ACK", "BRPOP q 0", "XACK s g 1", "DELIFEQ k v", "EVALSHA x 1 lock me"] {
+        assert!(is_release(1, line), "{line}");
+    }
+    for line in ["BRPOP q 0", "SET lock me", "EVAL x 1 lock other", "EVAL x 0", "EVAL x 9 lock me"]
+    {
+        assert!(!is_release(3, line), "{line}");
+    }
 }

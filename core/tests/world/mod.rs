@@ -15,8 +15,9 @@ use steadfast_core::entry::{
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
 use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
+use steadfast_core::state::Replicated;
 use steadfast_core::state::local::tracking::TrackedKeys;
-use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
 use steadfast_core::txn::{Sandbox, ScriptMonitor};
 
 /// The id of the gateway node in the tests.
@@ -184,6 +185,12 @@ impl Sink for Recorded {
             "a message was sent to a subscriber that is not local"
         );
         self.messages.push((to.client, show(message), self.outcomes.len()));
+    }
+
+    /// Records an observed message as a message for client 0.
+    fn message_published(&mut self, message: Option<&PublishedMessage>, _: &Replicated) {
+        let text = message.map_or_else(|| "omitted".into(), |it| show(&it.to_reply(None)));
+        self.messages.push((0, text, self.outcomes.len()));
     }
 
     fn keys_touched(&mut self, client: Option<u64>, touched: &TrackedKeys, _state: &StateMachine) {

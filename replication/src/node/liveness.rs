@@ -55,8 +55,8 @@ impl Node {
         last.is_some_and(|at| at + timeout >= self.ticks) && peer_incarnation == Some(incarnation)
     }
 
-    /// Expires the sessions of silent gateways. Runs on the leader at each tick. Silence before
-    /// this node became leader does not count.
+    /// Expires the sessions of silent or removed gateways. Runs on the leader at each tick. Silence
+    /// before this node became leader does not count.
     pub(super) fn expire_sessions(&mut self) {
         self.log_reachability();
         let (Some(admitted), Some(since)) = (&self.admitted, self.leader_since) else { return };
@@ -66,7 +66,8 @@ impl Node {
         let own_id = self.config.node_id;
         let is_silent = |(node, _): &(u64, u64)| {
             let last_active = self.last_active.get(node).copied().unwrap_or(0).max(since);
-            *node != own_id && self.ticks - last_active > timeout
+            let is_removed = self.membership().member_list.is_removed(*node);
+            *node != own_id && (is_removed || self.ticks - last_active > timeout)
         };
         let silent: Vec<(u64, u64)> = admitted.unexpired().filter(is_silent).collect();
         for (node, incarnation) in silent {

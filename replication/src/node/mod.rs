@@ -702,6 +702,10 @@ impl Node {
             let op = entry::encode_bootstrap(cluster_id, hash_key, &config.settings, &config.users);
             self.admit_op(self.config.node_id, Bytes::from(op));
         }
+        if is_injected(Canary::TickBeforeDepartures) {
+            self.tick_requested = true;
+            self.propose(now);
+        }
         self.log_reachability();
     }
 

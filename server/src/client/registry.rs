@@ -43,7 +43,7 @@ pub(crate) struct Clients {
     /// Clients whose reply queue starts with a read that the event loop has not run yet.
     ready: RefCell<Vec<Rc<Client>>>,
     /// Disconnected clients that may still be subscribed or blocked in the replicated state.
-    disconnected: Vec<Rc<Client>>,
+    disconnected: RefCell<Vec<Rc<Client>>>,
     /// The mode of CLIENT PAUSE, and when it ends.
     pause: Option<(PauseMode, Duration)>,
 }
@@ -56,7 +56,7 @@ impl Clients {
             next_id: Cell::new(first_id(node)),
             budget,
             ready: RefCell::default(),
-            disconnected: Vec::new(),
+            disconnected: RefCell::default(),
             pause: None,
         }
     }
@@ -110,11 +110,21 @@ impl Clients {
     /// Records a disconnected client. The next flush removes its subscriptions and cancels its
     /// blocked command.
     pub(crate) fn mark_disconnected(&mut self, client: Rc<Client>) {
-        self.disconnected.push(client);
+        self.disconnected.get_mut().push(client);
+    }
+
+    /// Closes a connection for CLIENT KILL. Its blocked command is cancelled without waiting for its
+    /// task, because the caller's next command must not serve it.
+    pub(crate) fn kill(&self, client: &Rc<Client>) {
+        client.disconnect();
+        if client.block_state.blocking_ticket().is_some() && !client.is_closed() {
+            client.mark_closed();
+            self.disconnected.borrow_mut().push(Rc::clone(client));
+        }
     }
 
     pub(crate) fn take_disconnected(&mut self) -> Vec<Rc<Client>> {
-        std::mem::take(&mut self.disconnected)
+        self.disconnected.take()
     }
 
     /// Makes the event loop run the reads at the head of the client's reply queue.

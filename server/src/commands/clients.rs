@@ -109,7 +109,8 @@ fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
         .clients
         .iter()
         .filter(|client| client.session.try_borrow().is_ok_and(|other| is_selected(&other)));
-    let killed = others.inspect(|client| client.disconnect()).count() + usize::from(kills_self);
+    let killed =
+        others.inspect(|client| node.front.clients.kill(client)).count() + usize::from(kills_self);
     let reply = match (argv.len(), killed) {
         (3, 0) => Reply::Error(ReplyError::from_static("ERR No such client")),
         (3, _) => Reply::Ok,

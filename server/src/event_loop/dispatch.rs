@@ -42,6 +42,7 @@ const DISCOVERY_COMMANDS: [&str; 6] = [
 /// A copy of the session's state, taken when a command arrives.
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct CallState<'a> {
+    client_id: u64,
     pub(super) protocol: Protocol,
     pub(super) db: usize,
     pub(super) consistency: Consistency,
@@ -110,6 +111,7 @@ impl EventLoop {
             let mut session = client.session.borrow_mut();
             session.begin_command();
             CallState {
+                client_id: client.id,
                 protocol: session.reply_protocol(),
                 db: session.db,
                 consistency: session.consistency,
@@ -326,7 +328,7 @@ impl EventLoop {
         match found {
             ResolvedCommand::Core(spec) if spec.handler.is_write() => {
                 if matches!(spec.keys, Keys::Fenced { .. }) {
-                    self.check_fenced(argv)?;
+                    self.resolve_fenced(argv)?;
                 }
                 // The state machine repeats these two checks. It exempts imports, and a retry must
                 // get its recorded reply.
@@ -340,6 +342,7 @@ impl EventLoop {
                 self.replica.admit_write(spec.flags).or_else(|error| {
                     if !call.in_multi && self.is_script_read(call, spec, argv)
                         || self.is_local_publish(call, flags, argv)
+                        || self.is_release(call, spec, argv)
                     {
                         Ok(())
                     } else {
@@ -351,14 +354,38 @@ impl EventLoop {
         }
     }
 
-    /// Rejects a call of FENCED that can never run. Its inner command could be one like AUTH, whose
-    /// arguments must not reach the log.
+    /// Returns whether a command, with or without FENCED, acknowledges a job or releases a lock.
     #[cold]
-    fn check_fenced(&self, argv: &[&[u8]]) -> Result<(), ReplyError> {
+    fn is_release(
+        &self,
+        call: &CallState<'_>,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) -> bool {
+        let (spec, argv) =
+            self.fenced_command(spec, argv).map_or((spec, argv), |inner| (inner, &argv[3..]));
+        let client = self.front.clients.subscriber(call.client_id);
+        self.machine().is_release((client, call.db), spec, argv)
+    }
+
+    /// Returns the inner command if this is a valid call of FENCED.
+    #[inline]
+    fn fenced_command(
+        &self,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) -> Option<&'static CommandSpec<Handler>> {
+        matches!(spec.keys, Keys::Fenced { .. }).then(|| self.resolve_fenced(argv).ok())?
+    }
+
+    /// Returns the inner command of FENCED, or rejects a call that can never run. Its inner command
+    /// could be one like AUTH, whose arguments must not reach the log.
+    #[cold]
+    fn resolve_fenced(&self, argv: &[&[u8]]) -> Result<&'static CommandSpec<Handler>, ReplyError> {
         let [_, _, token, name, rest @ ..] = argv else { return Err(ReplyError::SYNTAX) };
         parse_int(token).ok_or(ReplyError::NOT_AN_INTEGER)?;
         let real = self.config().real_name(name);
-        TABLE.resolve_fenced(&[&[real.as_deref().unwrap_or(name)], rest].concat()).map(drop)
+        TABLE.resolve_fenced(&[&[real.as_deref().unwrap_or(name)], rest].concat())
     }
 
     /// Rejects any command that needs the data set. `RAFT` commands still run, because an operator
@@ -427,7 +454,11 @@ impl EventLoop {
                 {
                     return;
                 }
-                let may_wait = spec.handler.may_block(argv);
+                // A fenced pop never blocks, but its job needs the same cleanup.
+                let may_wait = spec.handler.may_block(argv)
+                    || self
+                        .fenced_command(spec, argv)
+                        .is_some_and(|inner| inner.flags.contains(Flags::POPS_JOB));
                 if may_wait
                     && !spec.handler.is_write()
                     && let Err(error) = self.replica.admit_write(spec.flags)
@@ -449,6 +480,7 @@ impl EventLoop {
                     });
                 if spec.flags.is_subscription() {
                     client.begin_subscribing();
+                    self.replica.await_confirmation((id, ticket), spec, argv);
                 }
                 self.replica.order_publishes_after(client, ticket, spec.flags, argv);
                 if may_wait {

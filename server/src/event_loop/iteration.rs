@@ -1,6 +1,8 @@
 //! The steps of an event loop iteration, in order: handle the Raft driver's events, run the work
 //! that waited for them, and flush new requests to the driver. Also contains the shutdown steps.
 
+use std::time::Duration;
+
 use steadfast_replication::api::DriverEvent;
 use steadfast_replication::types::CommittedEntry;
 
@@ -89,6 +91,7 @@ impl EventLoop {
     /// Replaces the state with the snapshot that was read.
     pub(super) fn end_restore(&mut self) {
         let Some(before) = self.replica.end_restore(self.front.env.config()) else { return };
+        self.replica.drop_early_messages(&self.front.env, &self.front.clients);
         self.rdb_saves.record_new_state(self.replica.machine());
         self.apply_user_events(&UserEvents::between(&before, self.machine()));
         self.replica.resume_after_restore(&mut self.front, before);
@@ -139,6 +142,7 @@ impl EventLoop {
         }
         for client in self.front.clients.take_disconnected() {
             self.replica.clean_up_client(&self.front.env, &client);
+            self.timers.wake();
         }
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.trim(&cx);
@@ -210,6 +214,9 @@ impl EventLoop {
     /// Closes the log once no request is waiting for its reply. Without a quorum, this happens when
     /// all of them have timed out.
     pub(super) fn close_log_if_drained(&mut self) {
+        if self.front.lifecycle.is_draining() && self.replica.status().leader_id() != 0 {
+            self.replica.return_jobs(&self.front.env, Duration::MAX);
+        }
         if self.front.lifecycle.is_draining()
             && !self.replica.has_pending_requests()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)

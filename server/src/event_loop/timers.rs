@@ -73,6 +73,8 @@ impl EventLoop {
         self.update_budget();
         self.expire_memory_waits(waited);
         self.poll_deferred_commands(true);
+        self.replica.return_jobs(&self.front.env, now);
+        self.replica.forget_failed_subscriptions(&self.front.env, &self.front.clients);
         self.front.clients.expire_pause(self.front.env.now());
         self.run_ready_reads();
         self.replica.request_tick_if_due(&self.front.env);
@@ -141,6 +143,7 @@ impl EventLoop {
             && !replica.is_unavailable()
             && replica.status().leader_id() != 0;
         let is_busy = replica.has_pending_requests()
+            || replica.has_jobs_to_return()
             || self.budget().has_waiters()
             || !self.deferred_commands.is_empty()
             || front.clients.pause_mode().is_some()

@@ -13,13 +13,16 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
 use steadfast_core::spec::CommandSpec;
+use steadfast_core::state::Replicated;
 use steadfast_core::state::local::tracking::TrackedKeys;
-use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
 use steadfast_core::txn::{Handler, Sandbox};
 use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
+use super::early_messages::EarlyMessages;
 use super::publish::{Publisher, WaitingPublishes};
+use super::subscribing::message_sender;
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -103,6 +106,8 @@ impl Replica {
         let mut sink = ClientSink {
             proposals: &mut self.proposals,
             blocked: &mut self.blocked,
+            early_messages: &mut self.early_messages,
+            running_client: None,
             transactions: &mut self.transactions,
             publishes: &mut self.publishes,
             origin: self.raft.origin(),
@@ -170,6 +175,7 @@ impl Replica {
     fn prepare_machine(&mut self, cx: &ApplyContext<'_>) {
         self.machine.set_script_monitoring(cx.activity.has_monitors());
         self.machine.set_key_tracking(cx.tracking.is_on());
+        self.machine.set_message_observation(!self.early_messages.is_empty());
         self.machine.limit_memory(cx.env.config().apply_bytes_max());
         self.machine.limit_reads(cx.clients.budget().logged_read_bytes());
         self.machine.set_client_memory(cx.clients.budget().borrowed());
@@ -194,6 +200,9 @@ fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
 struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
     blocked: &'a mut BlockedRequests,
+    early_messages: &'a mut EarlyMessages,
+    /// The client of the running request. Client ids are unique in the cluster.
+    running_client: Option<u64>,
     transactions: &'a mut Vec<AppliedTransaction>,
     publishes: &'a mut WaitingPublishes,
     origin: Origin,
@@ -269,6 +278,10 @@ impl ClientSink<'_, '_> {
             to.close_without_reply();
             return None;
         };
+        if !self.early_messages.is_empty() {
+            let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
+            self.early_messages.before_reply((client.id, ticket), send);
+        }
         if let Reply::Array(applied) = &mut reply {
             let plan = client.replies.borrow_mut().take_plan(ticket);
             if let Some(plan) = plan {
@@ -292,6 +305,11 @@ impl ClientSink<'_, '_> {
         client.record_write(self.index);
         to.send(self.cx.clients, &reply);
         self.publishes.record_reply(client);
+        if !self.early_messages.is_empty() {
+            let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
+            let is_confirmed = !matches!(reply, Reply::Error(_));
+            self.early_messages.after_reply((client.id, ticket), is_confirmed, send);
+        }
         reader
     }
 }
@@ -308,6 +326,7 @@ impl Sink for ClientSink<'_, '_> {
     }
 
     fn set_current_request(&mut self, request: Option<&Request<'_>>) {
+        self.running_client = request.map(|request| request.client);
         self.observer.running(request);
     }
 
@@ -396,10 +415,19 @@ impl Sink for ClientSink<'_, '_> {
     }
 
     fn message(&mut self, to: Subscriber, message: &Reply<'_>) {
-        if let Some(client) = self.cx.clients.get(to.client) {
-            let protocol = client.session.borrow().protocol;
-            client.replies.borrow_mut().push(protocol, message, self.limits.pubsub, self.now);
-        }
+        let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
+        self.early_messages.deliver(to.client, message, send);
+    }
+
+    fn message_published(&mut self, message: Option<&PublishedMessage>, state: &Replicated) {
+        let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
+        let Some(message) = message else { return self.early_messages.drop_early(send) };
+        // A client's own commands keep their order: it does not get what it published earlier.
+        let is_wanted = |client, kind, name: &[u8]| {
+            self.running_client != Some(client)
+                && !state.is_subscribed(self.cx.clients.subscriber(client), kind, name)
+        };
+        self.early_messages.observe(message, is_wanted, send);
     }
 
     fn keys_touched(&mut self, by: Option<u64>, touched: &TrackedKeys, state: &StateMachine) {

@@ -5,8 +5,9 @@
 //! reply. When a connection closes, the module proposes requests that cancel its blocked command
 //! and subscriptions and return its pending job, and retries them until they are applied.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
@@ -34,6 +35,11 @@ pub(super) const RESUME_TICKET: u64 = u64::MAX - 2;
 /// The commands that end all subscriptions of a client.
 const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
+/// How long the job of a closed connection stays pending. The connections of a dying process close
+/// one by one, possibly on several nodes, and the job must not go to one of the others.
+/// The delay covers one period of a CPU quota, for which that process may be suspended.
+const JOB_RETURN_DELAY: Duration = Duration::from_millis(100);
+
 /// Returns true if the ticket belongs to a cleanup request.
 pub(super) const fn is_cleanup(ticket: u64) -> bool {
     ticket >= RESUME_TICKET
@@ -43,6 +49,8 @@ pub(super) const fn is_cleanup(ticket: u64) -> bool {
 #[derive(Default)]
 pub(super) struct BlockedRequests {
     requests: BTreeMap<RequestId, ReplyTo>,
+    /// The closed connections that hold a job, each with the time at which to return it.
+    job_holders: VecDeque<(Duration, Rc<Client>)>,
 }
 
 impl BlockedRequests {
@@ -105,11 +113,27 @@ impl Replica {
     /// Cancels a client's blocked command and subscriptions and returns its pending job, because its
     /// connection has closed or the node is shutting down.
     pub(crate) fn clean_up_client(&mut self, env: &Env, client: &Rc<Client>) {
-        if client.block_state.blocking_ticket().is_some() || self.may_hold_job(client) {
+        if client.block_state.blocking_ticket().is_some() {
             self.propose_cleanup(env, ReplyTo::new(client, UNBLOCK_TICKET));
+        } else if self.may_hold_job(client) {
+            self.blocked.job_holders.push_back((env.now() + JOB_RETURN_DELAY, Rc::clone(client)));
         }
         if client.is_replicated_subscriber() {
             self.propose_cleanup(env, ReplyTo::new(client, UNSUBSCRIBE_TICKET));
+        }
+    }
+
+    /// Returns true if the job of a closed connection waits for [`Self::return_jobs`].
+    pub(crate) fn has_jobs_to_return(&self) -> bool {
+        !self.blocked.job_holders.is_empty()
+    }
+
+    /// Proposes the return of the closed connections' jobs that are due at or before `until`.
+    pub(crate) fn return_jobs(&mut self, env: &Env, until: Duration) {
+        while self.blocked.job_holders.front().is_some_and(|(due, _)| *due <= until)
+            && let Some((_, client)) = self.blocked.job_holders.pop_front()
+        {
+            self.propose_cleanup(env, ReplyTo { client, ticket: UNBLOCK_TICKET });
         }
     }
 
@@ -134,9 +158,12 @@ impl Replica {
         {
             self.blocked.requests.remove(&request);
         }
+        // Entries that are already on their way can still give the client a job.
+        let is_unanswered = to.client.is_closed() && !self.may_hold_job(&to.client);
+        let mode = if is_unanswered { UnblockMode::Unanswered } else { UnblockMode::Disconnected };
         let latest = UnixMillis(u64::MAX);
         self.proposals.push(env.deadline(), to, |open| match ticket {
-            UNBLOCK_TICKET => entry::push_unblock(open, id, latest, id, UnblockMode::Disconnected),
+            UNBLOCK_TICKET => entry::push_unblock(open, id, latest, id, mode),
             RESUME_TICKET => {
                 let id = id.to_string();
                 let argv = [RESUME_SCRIPTS, id.as_bytes()];

@@ -17,6 +17,7 @@ mod apply;
 mod blocked;
 mod cancellations;
 mod divergence;
+mod early_messages;
 mod eviction;
 pub mod lazy_free;
 mod proposals;
@@ -29,6 +30,7 @@ mod script_suspension;
 mod scrub;
 pub(crate) mod snapshot;
 mod startup;
+mod subscribing;
 mod unavailable;
 pub(crate) mod wait;
 mod writes;
@@ -58,6 +60,7 @@ pub(crate) use startup::Startup;
 pub(crate) use wait::DeferredCommands;
 
 use blocked::BlockedRequests;
+use early_messages::EarlyMessages;
 use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
@@ -83,6 +86,7 @@ pub(crate) struct Replica {
     reads: PendingReads,
     blocked: BlockedRequests,
     publishes: WaitingPublishes,
+    early_messages: EarlyMessages,
     /// The last proposal that ends the script suspensions of closed connections.
     resume_sequence: u64,
     snapshots: Snapshots,
@@ -111,6 +115,7 @@ impl Replica {
             reads: PendingReads::new(),
             blocked: BlockedRequests::default(),
             publishes: WaitingPublishes::default(),
+            early_messages: EarlyMessages::default(),
             resume_sequence: 0,
             snapshots: Snapshots::default(),
             transactions: Vec::new(),

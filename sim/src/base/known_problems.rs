@@ -15,10 +15,6 @@ pub enum Situation {
     SlowSyncs,
     /// The links between the node and its peers are cut or impaired.
     CutOffNode,
-    /// A connection was closed while its command was blocked.
-    ClosedConnections,
-    /// A node stopped while the command of one of its clients was blocked.
-    StoppedNodes,
     /// A node evicted keys during a restore.
     FullRestore,
 }
@@ -30,8 +26,6 @@ impl Situation {
             Self::HungDisk => "hung-disk",
             Self::CutOffNode => "cut-off-node",
             Self::SlowSyncs => "slow-syncs",
-            Self::ClosedConnections => "closed-connections",
-            Self::StoppedNodes => "stopped-nodes",
             Self::FullRestore => "full-restore",
         }
     }

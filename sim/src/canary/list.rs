@@ -6,8 +6,8 @@
 use steadfast_core::base::canary::Canary;
 
 use super::{
-    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, disk,
-    fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison, queues,
+    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, departures,
+    disk, fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison, queues,
     reliable_queues, search, settings, snapshots, streams, unavailable,
 };
 
@@ -781,6 +781,8 @@ pub const ALL: &[CanarySpec] = &[
     fair_locks::EVICTED,
     reliable_queues::KEPT_AFTER_DISCONNECT,
     reliable_queues::KEPT_AFTER_RESTART,
+    departures::APPLIED_LATE,
+    departures::TICK_FIRST,
     feeds::KEEPS_ROLLED_BACK,
     feeds::LACKS_EXPIRY,
     feeds::RESUMED_AT_END,

@@ -12,6 +12,7 @@ mod checkers;
 mod client_cache;
 mod clients;
 mod clocks;
+mod departures;
 mod disk;
 mod fair_locks;
 mod feeds;

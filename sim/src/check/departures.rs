@@ -1,19 +1,15 @@
 //! Checks that no job or lock goes to a waiter whose end the cluster could already know.
 //!
-//! The cluster could know in two cases: the entry that serves the waiter also records the end of
-//! its connection or its node, or the waiter's node has restarted and created that entry itself.
-//! Only a served waiter uses up a delivery of a job, which the log checker verifies.
+//! A node that has restarted knows that its earlier clients are gone, so no entry that it creates
+//! may serve them. The log checker verifies the other case: the model serves no waiter in the entry
+//! that records the end of its connection or its node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use steadfast_core::entry::{self, Op};
-
 use super::observer::LogRecord;
 use super::stability::Leadership;
 use crate::base::Violation;
-use crate::base::known_problems::Situation;
-use crate::history::ConnectionId;
 use crate::history::value::Value;
 use crate::model::{ExecutedRequest, Model};
 
@@ -40,15 +36,13 @@ pub fn check(
             }
         };
         for waiter in executed.iter().filter(|it| it.at.0 < *index && has_taken_data(it)) {
-            let (situation, reason) = if model.has_just_closed(waiter.connection()) {
-                (Situation::ClosedConnections, "its connection had closed")
-            } else if ends_node_of(waiter.connection(), record) || is_from_successor(waiter) {
-                (Situation::StoppedNodes, "its node was gone")
-            } else {
-                continue;
-            };
-            let text = format!("{} was served at entry {index}, but {reason}", waiter.readable());
-            violations.push(Violation::new("departures", text).during([situation]));
+            if is_from_successor(waiter) {
+                let text = format!(
+                    "{} was served at entry {index}, but its node was gone",
+                    waiter.readable()
+                );
+                violations.push(Violation::new("departures", text));
+            }
         }
     }
     violations
@@ -58,19 +52,4 @@ pub fn check(
 fn has_taken_data(waiter: &ExecutedRequest) -> bool {
     let only_reads = waiter.calls.iter().flatten().next().is_some_and(|name| name == b"XREAD");
     !only_reads && !matches!(waiter.reply, None | Some(Value::Nil | Value::Error(_)))
-}
-
-/// Returns whether an entry records that the process which had this connection is gone.
-fn ends_node_of(connection: ConnectionId, record: &LogRecord) -> bool {
-    let ops = entry::decode_entry(&record.payload).into_iter().flat_map(|(_, ops)| ops);
-    ops.flatten().any(|op| match op {
-        Op::Register { node, incarnation, .. } => {
-            node == connection.node && incarnation > connection.incarnation
-        }
-        Op::Retire { node, incarnation }
-        | Op::Unreachable { node, incarnation, is_unreachable: true } => {
-            (node, incarnation) == (connection.node, connection.incarnation)
-        }
-        _ => false,
-    })
 }

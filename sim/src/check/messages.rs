@@ -2,7 +2,8 @@
 //!
 //! After a subscription is confirmed, the connection must receive exactly the messages that the log
 //! holds for it, once each and in log order. A client that unsubscribed must have received all of
-//! them. If the connection broke, the last messages may be missing.
+//! them. If the connection broke, the last messages may be missing. The messages that directly
+//! precede the subscription in the log may come first.
 //!
 //! Only a node without peers may leave a message out of the log (`unlogged_messages.rs`).
 
@@ -41,9 +42,19 @@ pub fn check(
         return vec![Violation::new("durability", text)];
     }
     let mut connections: BTreeMap<ConnectionId, SubscriptionRecord> = BTreeMap::new();
-    for record in subscriptions {
+    let mut counts: BTreeMap<ConnectionId, usize> = BTreeMap::new();
+    for mut record in subscriptions.iter().cloned() {
+        let count = counts.entry(record.connection).or_default();
+        let from_log = record.messages.iter().filter(|message| !publishes.is_unlogged(message));
+        let from_log: Vec<Value> = from_log.cloned().collect();
+        let early = model.count_early(record.connection, *count, &from_log);
+        *count += 1;
+        // Only a broken connection can end before it has received all early messages.
+        if early <= record.messages.len() || !record.is_complete {
+            record.messages.drain(..early.min(record.messages.len()));
+        }
         let Some(all) = connections.get_mut(&record.connection) else {
-            connections.insert(record.connection, record.clone());
+            connections.insert(record.connection, record);
             continue;
         };
         all.messages.extend_from_slice(&record.messages);

@@ -4,6 +4,7 @@
 //! themselves.
 
 use crate::base::Violation;
+use crate::history::value::slices;
 use crate::history::{Operation, Outcome, Request};
 
 /// A fragment of the error for a write to a node with a full disk.
@@ -13,7 +14,7 @@ const DISK_FULL: &str = "the disk is full";
 pub fn check(operations: &[Operation]) -> Vec<Violation> {
     let found = operations.iter().find_map(|operation| {
         let Outcome::NotApplied(error) = &operation.outcome else { return None };
-        let reason = "a delete was rejected because the disk is full";
+        let reason = "a delete or an acknowledgment was rejected because the disk is full";
         (frees_space(&operation.request) && error.contains(DISK_FULL))
             .then(|| Violation::new("rejections", format!("{}: {reason}", operation.readable())))
     });
@@ -21,7 +22,8 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
 }
 
 fn frees_space(request: &Request) -> bool {
-    matches!(request, Request::Command(_)) && [&b"DEL"[..], b"UNLINK"].contains(&request.name())
+    let Request::Command(argv) = request else { return false };
+    matches!(slices(argv)[..], [b"DEL" | b"UNLINK" | b"XACK" | b"LREM", ..] | [b"QUEUE", b"ACK"])
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ impl Model {
                 // Earlier waiters may have emptied the list or taken the lock.
                 let is_ready = self.items.contains_key(&key) != awaits_lock(call, &key);
                 let matches = is_ready
-                    && self.is_reachable(request.node)
+                    && self.is_reachable(request.connection())
                     && awaited_keys(call).contains(&&key[..]);
                 self.caller = Some(request.connection());
                 let call = call.clone();
@@ -117,11 +117,6 @@ impl Model {
                 executed.push(self.finish_waiter(at, reply));
             }
         }
-    }
-
-    /// Returns whether the waiters of this node may be served.
-    pub(super) fn is_reachable(&self, node: u64) -> bool {
-        self.gateways.get(&node).is_none_or(|gateway| !gateway.is_unreachable)
     }
 
     /// Completes the waiters whose timeout has passed.

@@ -1,6 +1,6 @@
 //! The model of Pub/Sub.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::command::error;
 use crate::history::ConnectionId;
@@ -13,8 +13,32 @@ pub(super) struct Channels {
     /// use has a single `*`, at the end.
     subscriptions: BTreeMap<ConnectionId, BTreeSet<(bool, Vec<u8>)>>,
     expected_messages: BTreeMap<ConnectionId, Vec<Value>>,
+    /// The channel and the payload of every message.
+    published: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The subscriptions that each connection has had. The workloads use one at a time.
+    periods: BTreeMap<ConnectionId, Vec<Period>>,
     /// Whether keyspace notifications for expired keys are enabled.
     pub(super) notify_expired: bool,
+}
+
+/// A subscription, and the positions in `Channels::published` at which it began and ended.
+#[derive(Debug, Clone)]
+struct Period {
+    name: (bool, Vec<u8>),
+    start: usize,
+    end: Option<usize>,
+}
+
+/// Returns the message for a subscription, if the subscription matches the channel.
+fn message((is_pattern, text): &(bool, Vec<u8>), channel: &[u8], payload: &[u8]) -> Option<Value> {
+    let start = text.strip_suffix(b"*").unwrap_or(text);
+    Some(Value::Array(match is_pattern {
+        false if text == channel => vec![bulk(b"message"), bulk(channel), bulk(payload)],
+        true if channel.starts_with(start) => {
+            vec![bulk(b"pmessage"), bulk(text), bulk(channel), bulk(payload)]
+        }
+        _ => return None,
+    }))
 }
 
 /// Returns whether these are the calls that a node logs when a connection closes.
@@ -46,23 +70,54 @@ impl Channels {
         self.expected_messages.get(&connection).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the number of messages from before a subscription with which `received` is a run of
+    /// the log without gaps, or 0 if there is no such number. Notifications can repeat, so the lowest
+    /// number counts. No message may be older than the end of the previous subscription.
+    pub(super) fn count_early(
+        &self,
+        connection: ConnectionId,
+        nth: usize,
+        received: &[Value],
+    ) -> usize {
+        let periods = self.periods.get(&connection).map_or(&[][..], Vec::as_slice);
+        let Some(Period { name, start, end }) = periods.get(nth) else { return 0 };
+        let messages = |from: usize, to: usize| {
+            self.published[from..to].iter().filter_map(|(channel, it)| message(name, channel, it))
+        };
+        let previous_end = periods[..nth].last().and_then(|period| period.end).unwrap_or(0);
+        let mut run: VecDeque<_> = messages(*start, end.unwrap_or(self.published.len())).collect();
+        let (mut earlier, mut count) = (messages(previous_end, *start), 0);
+        while !run.iter().take(received.len()).eq(received) {
+            let Some(message) = earlier.next_back() else { return 0 };
+            run.push_front(message);
+            count += 1;
+        }
+        count
+    }
+
     /// Executes PUBLISH, or a command that subscribes or unsubscribes.
     pub(super) fn command(
         &mut self,
         connection_id: Option<ConnectionId>,
         name: &[u8],
         args: &[&[u8]],
+        unreachable: &[u64],
     ) -> Value {
         let Some(caller) = connection_id else { return error("ERR the command has no caller") };
         let subscribed = self.subscriptions.entry(caller).or_default();
         let is_pattern = name.starts_with(b"P");
         match (name, args) {
-            (b"PUBLISH", [channel, payload]) => return self.publish(channel, payload),
+            (b"PUBLISH", [channel, payload]) => return self.publish(channel, payload, unreachable),
             (b"SUBSCRIBE" | b"PSUBSCRIBE", [text]) => {
-                subscribed.insert((is_pattern, text.to_vec()));
+                let (name, start) = ((is_pattern, text.to_vec()), self.published.len());
+                subscribed.insert(name.clone());
+                self.periods.entry(caller).or_default().push(Period { name, start, end: None });
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE", [text]) => {
                 subscribed.remove(&(is_pattern, text.to_vec()));
+                if let Some(period) = self.periods.get_mut(&caller).and_then(|all| all.last_mut()) {
+                    period.end = Some(self.published.len());
+                }
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" | b"SUNSUBSCRIBE", []) => {
                 // these three are always logged together, and no client receives the reply
@@ -79,27 +134,18 @@ impl Channels {
     /// Publishes an `expired` notification for each key in order, if enabled.
     pub(super) fn publish_expired(&mut self, keys: &[Vec<u8>]) {
         if self.notify_expired {
-            keys.iter().for_each(|key| drop(self.publish(b"__keyevent@0__:expired", key)));
+            keys.iter().for_each(|key| drop(self.publish(b"__keyevent@0__:expired", key, &[])));
         }
     }
 
-    fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Value {
+    fn publish(&mut self, channel: &[u8], payload: &[u8], unreachable: &[u64]) -> Value {
+        self.published.push((channel.to_vec(), payload.to_vec()));
         let mut receivers = 0;
         for (connection, subscribed) in &self.subscriptions {
             // A connection receives the channel message first, then those for its patterns.
-            for (is_pattern, text) in subscribed {
-                let start = text.strip_suffix(b"*").unwrap_or(text);
-                let message = match is_pattern {
-                    false if text == channel => {
-                        vec![bulk(b"message"), bulk(channel), bulk(payload)]
-                    }
-                    true if channel.starts_with(start) => {
-                        vec![bulk(b"pmessage"), bulk(text), bulk(channel), bulk(payload)]
-                    }
-                    _ => continue,
-                };
-                receivers += 1;
-                self.expected_messages.entry(*connection).or_default().push(Value::Array(message));
+            for message in subscribed.iter().filter_map(|name| message(name, channel, payload)) {
+                receivers += i64::from(!unreachable.contains(&connection.node));
+                self.expected_messages.entry(*connection).or_default().push(message);
             }
         }
         Value::Int(receivers)

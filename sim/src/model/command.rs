@@ -113,17 +113,22 @@ impl Model {
             (b"SETRANGE", [key, offset, new]) => self.set_range(key, offset, new),
             (b"PUBLISH", [channel, message]) => {
                 self.feed_message(channel, message);
-                self.channels.command(self.caller, name, args)
+                self.channel_command(name, args)
             }
             (b"FEED", args) => self.feed_command(args),
             (b"FLUSHALL", []) => self.flush_all(),
-            _ if name.ends_with(b"SUBSCRIBE") => self.channels.command(self.caller, name, args),
+            _ if name.ends_with(b"SUBSCRIBE") => self.channel_command(name, args),
             (b"QUEUE", args) => self.queue_command(args),
             _ if name.contains(&b'.') => self.search_command(name, args),
             _ if name.starts_with(b"H") => self.field_command(name, args),
             _ if name.starts_with(b"X") => self.stream_command(name, args),
             _ => self.key_command(name, args),
         }
+    }
+
+    fn channel_command(&mut self, name: &[u8], args: &[&[u8]]) -> Value {
+        let unreachable: Vec<u64> = self.unreachable_nodes().collect();
+        self.channels.command(self.caller, name, args, &unreachable)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Value {

@@ -46,7 +46,7 @@ impl Model {
     fn first_lock_waiter(&self, key: &[u8]) -> Option<&ExecutedRequest> {
         self.blocked_requests().find(|request| {
             request.calls.iter().any(|call| awaits_lock(call, key))
-                && self.is_reachable(request.node)
+                && self.is_reachable(request.connection())
         })
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use steadfast_core::base::key_hash::slot_of;
-use steadfast_core::entry::{self, BatchPart, Op, RequestBody};
+use steadfast_core::entry::{self, BatchPart, Op, RequestBody, UnblockMode};
 
 use reference::Reference;
 
@@ -19,6 +19,7 @@ use crate::history::value::{Argv, Value, range, readable_argv, slices};
 mod blocking;
 mod channels;
 mod command;
+mod departures;
 mod fair_locks;
 mod feeds;
 pub mod fields;
@@ -139,8 +140,7 @@ pub struct Model {
     history: BTreeMap<Vec<u8>, BTreeMap<u64, Option<Item>>>,
     /// Blocked requests, in arrival order.
     waiters: Vec<blocking::Waiter>,
-    /// The connections whose end the last entry recorded.
-    closed: Vec<ConnectionId>,
+    departures: departures::Departures,
     /// The last request of each `ONCE` session.
     sessions: BTreeMap<Vec<u8>, once::LastRequest>,
     queues: reliable_queues::ReliableQueues,
@@ -182,7 +182,6 @@ impl Model {
     ) -> Result<Vec<ExecutedRequest>, entry::EntryError> {
         let mut executed = Vec::new();
         self.position.0 = index;
-        self.closed.clear();
         self.skip_after = None;
         if let Some(reference) = &self.reference {
             self.digest = Some(reference.borrow_mut().apply(index, payload)?);
@@ -193,6 +192,7 @@ impl Model {
             if std::mem::replace(&mut self.wall_offset, stamp.wall_offset.0) != self.wall_offset {
                 self.wall_offsets.insert(index, self.wall_offset);
             }
+            self.departures = departures::Departures::of(ops.clone());
             self.expire_keys();
             self.time_out(&mut executed);
             self.return_overdue_jobs();
@@ -230,6 +230,7 @@ impl Model {
     fn expire_session(&mut self, node: u64, incarnation: u64, executed: &mut Vec<ExecutedRequest>) {
         let gateway = self.gateways.get_mut(&node);
         if let Some(gateway) = gateway.filter(|gateway| gateway.incarnation == incarnation) {
+            self.departures.finish_expiry((node, incarnation));
             gateway.dropped |= !gateway.partial_batch.is_empty();
             self.remove_clients(node, executed);
         }
@@ -267,11 +268,6 @@ impl Model {
             || self.queues.has_node(node)
     }
 
-    /// Returns whether the last entry recorded the end of this connection.
-    pub fn has_just_closed(&self, connection: ConnectionId) -> bool {
-        self.closed.contains(&connection)
-    }
-
     /// Returns the nodes that are marked as unreachable.
     pub fn unreachable_nodes(&self) -> impl Iterator<Item = u64> {
         self.gateways.iter().filter(|(_, gateway)| gateway.is_unreachable).map(|(node, _)| *node)
@@ -284,8 +280,15 @@ impl Model {
         is_cancelled
     }
 
-    fn close(&mut self, target: ConnectionId, executed: &mut Vec<ExecutedRequest>) {
-        self.closed.push(target);
+    fn close(
+        &mut self,
+        target: ConnectionId,
+        mode: UnblockMode,
+        executed: &mut Vec<ExecutedRequest>,
+    ) {
+        if mode == UnblockMode::Unanswered {
+            self.queues.cancel_delivery(target);
+        }
         self.remove_waiters(executed, |blocked| blocked.connection() == target);
         self.return_jobs_of(|owner| owner == target);
         self.serve(executed);
@@ -317,8 +320,9 @@ impl Model {
             if self.take_cancelled() {
                 continue;
             }
-            if let RequestBody::Unblock { client, .. } = request.body {
-                self.close(ConnectionId { client, ..connection_of(proposal, &request) }, executed);
+            if let RequestBody::Unblock { client, mode } = request.body {
+                let target = ConnectionId { client, ..connection_of(proposal, &request) };
+                self.close(target, mode, executed);
                 continue;
             }
             let calls = calls(&request.body);
@@ -444,6 +448,12 @@ impl Model {
     /// Returns the Pub/Sub messages that a connection must have received.
     pub fn expected_messages(&self, connection: ConnectionId) -> &[Value] {
         self.channels.expected_messages(connection)
+    }
+
+    /// Returns how many of the `received` messages of a connection's subscription number `nth` were
+    /// logged before that subscription.
+    pub fn count_early(&self, connection: ConnectionId, nth: usize, received: &[Value]) -> usize {
+        self.channels.count_early(connection, nth, received)
     }
 
     /// Returns the indexes in `from + 1..=to` at which any of these keys changed.

@@ -45,6 +45,14 @@ impl ReliableQueues {
         self.pending.iter().any(|job| job.owner.node == node)
     }
 
+    /// Takes back the delivery of a job that `owner` has never received.
+    pub(super) fn cancel_delivery(&mut self, owner: ConnectionId) {
+        self.pending
+            .iter_mut()
+            .filter(|job| job.owner == owner)
+            .for_each(|job| job.deliveries -= 1);
+    }
+
     /// Returns the matching rule with the longest pattern.
     fn rule(&self, key: &[u8]) -> Option<&Rule> {
         self.rules.iter().rfind(|(prefix, _)| key.starts_with(prefix)).map(|(_, rule)| rule)

@@ -123,12 +123,12 @@ pub const ALL: &[Scenario] = &[
         plan: |seed| Degradation::SlowSyncs.plan(seed),
     },
     Scenario {
-        name: Situation::ClosedConnections.scenario(),
+        name: "closed-connections",
         description: "nodes shut down while clients wait for jobs and locks",
         plan: |seed| production::departures(seed, &Fault::Shutdown { node: Target::Leader }),
     },
     Scenario {
-        name: Situation::StoppedNodes.scenario(),
+        name: "stopped-nodes",
         description: "nodes lose power while clients wait for jobs and locks",
         plan: |seed| production::departures(seed, &Fault::PowerCutAll),
     },

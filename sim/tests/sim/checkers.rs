@@ -9,7 +9,6 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{self, BatchPart, UnblockMode};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
-use steadfast_sim::base::known_problems::Situation;
 use steadfast_sim::base::rng::SimRng;
 use steadfast_sim::check::log_time::ClockModel;
 use steadfast_sim::check::observer::LogRecord;
@@ -73,6 +72,15 @@ fn value(reply: &Reply<'_>) -> Value {
 }
 
 impl TestLog {
+    /// Returns a model that has applied all entries.
+    fn replayed(&self) -> Model {
+        let mut model = Model::default();
+        for (index, record) in &self.records {
+            model.apply(*index, &record.payload, record.revision).expect("the entry is valid");
+        }
+        model
+    }
+
     fn new() -> Self {
         Self::starting_at(1000)
     }
@@ -667,21 +675,21 @@ fn checker_disagreement_is_detected() {
 }
 
 #[test]
-fn job_for_a_closed_connection_is_detected() {
+fn model_gives_no_job_to_a_closed_connection() {
     let (mut push, mut close, latest) = (Vec::new(), Vec::new(), UnixMillis(u64::MAX));
     entry::push_command(&mut push, 2, latest, 0, &[b"RPUSH", b"queue:a", b"job"]);
     entry::push_unblock(&mut close, 1, latest, 1, UnblockMode::Disconnected);
-    let found = |batches: &[&[u8]]| {
+    let is_queued = |batches: &[&[u8]]| {
         let mut log = TestLog::new();
         log.send(1, &[Request::command([b"BLPOP", b"queue:a", b"0"])]);
         for (sequence, batch) in (2..).zip(batches) {
             log.append(&entry::encode_proposal(1, 1, sequence, BatchPart::Whole, batch));
         }
-        departures::check(&log.records, &[], &BTreeMap::new()).pop().map(|it| it.situations)
+        log.replayed().items_at(u64::MAX).contains_key(&b"queue:a"[..])
     };
-    assert_eq!(found(&[&[&push[..], &close].concat()]), Some(vec![Situation::ClosedConnections]));
-    assert_eq!(found(&[&[&close[..], &push].concat()]), None);
-    assert_eq!(found(&[&push, &close]), None, "the end was not known yet");
+    assert!(is_queued(&[&[&push[..], &close].concat()]));
+    assert!(is_queued(&[&[&close[..], &push].concat()]));
+    assert!(!is_queued(&[&push, &close]), "the end was not known yet");
 }
 
 #[test]
@@ -694,25 +702,22 @@ fn lock_for_a_client_of_an_earlier_process_is_detected() {
         log.append(&entry::encode_register(2, 1, ""));
         log.records.last_entry().expect("the log has entries").get_mut().term = term;
         let restarts = BTreeMap::from([((1, 1), Duration::ZERO)]);
-        departures::check(&log.records, &[], &restarts).pop().map(|it| it.situations)
+        departures::check(&log.records, &[], &restarts).pop().map(|it| it.check)
     };
     assert_eq!(found(1), None, "the entry is from before the restart");
-    assert_eq!(found(2), Some(vec![Situation::StoppedNodes]));
+    assert_eq!(found(2), Some("departures"));
 }
 
 /// Regression test for swarm seed 5149, in which an eviction reached the log after its deadline.
 #[test]
 fn model_ignores_a_late_eviction() {
     let keys_after_eviction = |latest: u64| {
-        let (mut log, mut batch, mut model) = (TestLog::new(), Vec::new(), Model::default());
+        let (mut log, mut batch) = (TestLog::new(), Vec::new());
         log.request(1, &Request::command([b"SET", b"a", b"1"]));
         let evict: [&[u8]; 3] = [b"EVICT", b"a", &log.machine.revision().to_le_bytes()];
         entry::push_command(&mut batch, entry::INTERNAL_CLIENT, UnixMillis(latest), 0, &evict);
         log.append(&entry::encode_proposal(1, 1, 2, BatchPart::Whole, &batch));
-        for (index, record) in &log.records {
-            model.apply(*index, &record.payload, record.revision).expect("the entry is valid");
-        }
-        model.items_at(u64::MAX).len()
+        log.replayed().items_at(u64::MAX).len()
     };
     assert_eq!([1000, 999].map(keys_after_eviction), [0, 1]);
 }

@@ -21,7 +21,7 @@
 //!   1 command      call
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
 //!   3 unblock      client u64 (of the same gateway)
-//!                  · mode u8 (0 disconnected, 1 timeout, 2 error)
+//!                  · mode u8 (0 disconnected, 1 timeout, 2 error, 3 unanswered)
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user
 //!            · renamed length u32 · renamed · request of another kind
 //! request  = like kind 4, with 6 u8 and a password's SHA-256 (32 bytes) after `renamed`
@@ -220,6 +220,15 @@ pub enum UnblockMode {
     Timeout,
     /// The client gets an error.
     Error,
+    /// The client disconnected while it held no job. If it holds one now, it has never received it.
+    Unanswered,
+}
+
+impl UnblockMode {
+    /// Returns whether the client's connection has ended.
+    pub const fn is_disconnect(self) -> bool {
+        matches!(self, Self::Disconnected | Self::Unanswered)
+    }
 }
 
 /// The preconditions and calls of one EXEC.
@@ -358,6 +367,7 @@ pub fn push_unblock(
             UnblockMode::Disconnected => 0,
             UnblockMode::Timeout => 1,
             UnblockMode::Error => 2,
+            UnblockMode::Unanswered => 3,
         });
     });
 }
@@ -617,6 +627,7 @@ impl<'a> EntryReader<'a> {
                     0 => UnblockMode::Disconnected,
                     1 => UnblockMode::Timeout,
                     2 => UnblockMode::Error,
+                    3 => UnblockMode::Unanswered,
                     _ => return Err(EntryError::Malformed("unknown unblock mode")),
                 },
             },
@@ -742,13 +753,14 @@ pub fn decode_op(bytes: &[u8]) -> Result<Op<'_>, EntryError> {
     Ok(op)
 }
 
-/// Checks that every request of a batch can be decoded.
-pub fn check_batch(bytes: &[u8]) -> Result<(), EntryError> {
-    let mut reader = EntryReader { rest: bytes };
+/// Checks that every request of a batch can be decoded. Returns whether any of them unblocks a
+/// client.
+pub fn check_batch(bytes: &[u8]) -> Result<bool, EntryError> {
+    let (mut reader, mut unblocks) = (EntryReader { rest: bytes }, false);
     while !reader.rest.is_empty() {
-        reader.request(false)?;
+        unblocks |= matches!(reader.request(false)?.body, RequestBody::Unblock { .. });
     }
-    Ok(())
+    Ok(unblocks)
 }
 
 /// Returns an iterator over the requests of a batch.

@@ -24,7 +24,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "HDEL",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | HASH),
             handler: Handler::Write(hdel),
             summary: "Removes the given fields from a hash. The hash is deleted if it becomes empty.",

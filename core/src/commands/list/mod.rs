@@ -155,7 +155,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "LREM",
             arity: Arity::Exactly(4),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(),
+            flags: flags!(RELEASES),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(lrem),
             summary: "Removes occurrences of a value from a list. The list is deleted if it becomes \

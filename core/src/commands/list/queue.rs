@@ -25,7 +25,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "QUEUE|ACK",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(ack),
             summary: "Acknowledges the connection's pending job, so that it is not redelivered.",

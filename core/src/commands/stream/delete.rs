@@ -23,7 +23,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XACKDEL",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xackdel),
             summary: "Acknowledges entries for a consumer group and removes them from the stream in \

@@ -39,7 +39,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XACK",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xack),
             summary: "Marks pending entries as processed for a consumer group, and returns how many \

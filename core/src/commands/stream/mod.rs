@@ -45,7 +45,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XDEL",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xdel),
             summary: "Removes stream entries by ID and returns how many existed.",

@@ -25,7 +25,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
                     if argv.len() == 2 { KeyFlags::RM_DELETE } else { KeyFlags::RW_DELETE }
                 },
             },
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(delex),
             summary: "Deletes a key, optionally only if its value or digest passes a comparison.",
@@ -37,7 +37,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "DELIFEQ",
             arity: Arity::Exactly(3),
             keys: Keys::at(1, KeyFlags::RM_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(delifeq),
             summary: "Deletes a key only if it holds the given value.",

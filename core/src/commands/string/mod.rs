@@ -80,7 +80,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "GETDEL",
             arity: Arity::Exactly(2),
             keys: Keys::at(1, KeyFlags::RW_ACCESS_DELETE),
-            flags: flags!(FAST | NOTIFIES_MISSES),
+            flags: flags!(FAST | NOTIFIES_MISSES | RELEASES),
             categories: categories!(WRITE | STRING),
             handler: Handler::Write(getdel),
             summary: "Deletes a key and returns the string that it held.",

@@ -267,7 +267,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "ZREM",
             arity: Arity::AtLeast(3),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(FAST),
+            flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | SORTED_SET),
             handler: Handler::Write(member::zrem),
             summary: "Removes the given members. A sorted set that becomes empty is deleted.",

@@ -4,6 +4,7 @@
 
 pub(super) mod lazy_free;
 pub(crate) mod lru;
+pub(crate) mod observed_messages;
 pub mod stats;
 pub mod tracking;
 
@@ -11,6 +12,7 @@ use core::cell::Cell;
 
 use lazy_free::LazyFree;
 use lru::Lru;
+use observed_messages::ObservedMessages;
 use stats::KeyspaceStats;
 use tracking::AccessRecorder;
 
@@ -26,6 +28,7 @@ pub(crate) struct LocalState {
     pub(crate) stats: KeyspaceStats,
     /// The keys that the running request has read and changed.
     pub(crate) tracking: AccessRecorder,
+    pub(crate) messages: ObservedMessages,
     /// Read-only scripts that only this node has run.
     pub(crate) scripts: LocalScriptCache,
     /// The calls and log lines of the running script.

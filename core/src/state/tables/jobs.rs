@@ -156,6 +156,21 @@ impl State {
         Some(job.row_key())
     }
 
+    /// Subtracts the last delivery from the job that `owner` holds but has never received. Must be
+    /// called between requests.
+    pub(crate) fn cancel_delivery(&mut self, owner: Subscriber) {
+        for row_key in self.jobs_of(owner.node, Some(owner.client)) {
+            if let Some(row) = self.delete_row(TableId::PendingJobs, &row_key)
+                && let Some(job) = PendingJob::decode(&row)
+            {
+                self.charge_due_item(bytes_to_return(&row));
+                let deliveries = job.deliveries.saturating_sub(1);
+                self.put_job(&PendingJob { deliveries, ..job }, row.deadline);
+            }
+            self.commit();
+        }
+    }
+
     /// Takes a job away from its owner and makes it due, so that a later entry returns it.
     pub(crate) fn return_job_later(&mut self, row_key: &[u8]) {
         let Some(row) = self.delete_row(TableId::PendingJobs, row_key) else { return };

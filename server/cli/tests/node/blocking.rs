@@ -252,7 +252,9 @@ fn waiters_of_unreachable_node_pop_nothing() {
     let mut pusher = cluster.nodes[other].client();
     let wait_for_session_expiry = |pusher: &mut Client| {
         wait_for("the subscription is removed", || {
-            (query(pusher, "PUBLISH news x") == "0").then_some(())
+            // Unlike PUBLISH, INFO still counts the subscriptions of an unreachable node.
+            query(pusher, "PUBLISH news x");
+            query(pusher, "INFO stats").contains("pubsub_channels:0").then_some(())
         });
     };
     for is_killed in [false, true] {

@@ -221,7 +221,7 @@ fn disconnected_subscribers_are_not_counted() {
         wait_for("the node has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
     }
     cluster.nodes[2].kill();
-    assert_eq!(query(&mut observer, "PUBSUB NUMSUB a"), "[a 2]", "the crash is not yet in the log");
+    wait_for_count(&mut observer, "a", 1);
     cluster.nodes[2].restart();
     drop(cluster.nodes[2].client());
     wait_for_count(&mut observer, "a", 1);
@@ -326,7 +326,8 @@ fn subscribers_of_a_node_that_skipped_messages_are_closed() {
     // This overflows the sockets and queues between the nodes, so the follower needs a snapshot.
     let large = "x".repeat(1 << 20);
     for _ in 0..64 {
-        assert_eq!(query(&mut publisher, "PUBLISH a skipped"), "1");
+        // The subscriber counts only until the leader finds its node unreachable.
+        assert!(matches!(&*query(&mut publisher, "PUBLISH a skipped"), "0" | "1"));
         assert_eq!(query(&mut publisher, &format!("SET large {large}")), "OK");
     }
     lagging.signal("CONT");
@@ -372,4 +373,36 @@ fn sentinel_port_announces_new_leader() {
     assert!(cluster.nodes.iter().any(|node| new == format!("{}]", node.port)), "{message}");
     assert!(next_reply(&mut subscriber).starts_with("[pmessage +switch* +switch-master mymaster "));
     cluster.nodes[leader].restart();
+}
+
+/// The other nodes are paused, so the leader reads all commands before it applies any. A client
+/// does not get a message that it has published itself before subscribing.
+#[test]
+fn message_that_overtakes_a_subscription_follows_the_confirmation() {
+    let cluster = Cluster::start(&[]);
+    let leader = &cluster.nodes[cluster.leader()];
+    let [mut publisher, mut subscriber, mut observer] = [(); 3].map(|()| leader.client());
+    let followers = || cluster.nodes.iter().filter(|node| node.port != leader.port);
+    let mut wait_until_read = |command: &str| {
+        wait_for(command, || query(&mut observer, "CLIENT LIST").contains(command).then_some(()));
+    };
+    followers().for_each(Node::pause);
+    send(&mut publisher, &["PUBLISH a 1", "PUBLISH b 2", "PUBLISH other 3", "SPUBLISH b 4"]);
+    wait_until_read("cmd=spublish");
+    send(&mut subscriber, &["PUBLISH a own", "SUBSCRIBE a", "PSUBSCRIBE b*", "SSUBSCRIBE b"]);
+    wait_until_read("cmd=ssubscribe");
+    followers().for_each(|node| node.signal("CONT"));
+    send(&mut subscriber, &["PING"]);
+    for expected in [
+        "0",
+        "[subscribe a 1]",
+        "[message a 1]",
+        "[psubscribe b* 2]",
+        "[pmessage b* b 2]",
+        "[ssubscribe b 1]",
+        "[smessage b 4]",
+        "[pong ]",
+    ] {
+        assert_eq!(next_reply(&mut subscriber), expected);
+    }
 }

@@ -70,3 +70,40 @@ fn a_backup_and_an_export_keep_rules_feeds_and_pending_jobs() {
         assert_eq!(lines.map(|line| query(&mut client, line)), expected, "{file}");
     }
 }
+
+#[test]
+fn ending_all_workers_at_once_costs_a_job_one_delivery() {
+    let endings: [fn(&mut Node); 3] = [
+        |node| drop(query(&mut node.client(), "CLIENT KILL TYPE normal")),
+        |node| node.kill_and_restart_with(&[]),
+        |node| {
+            node.signal("TERM");
+            node.exit_code();
+            node.restart();
+        },
+    ];
+    for end in endings {
+        let dir = TempDir::new();
+        let mut node = Node::start(dir.path(), &[]);
+        let mut busy = node.client();
+        let pop = format!("FENCED lock {} BRPOP q 0", query(&mut busy, "BSETNX lock me 600000 0"));
+        expect(&mut busy, &[("QUEUE SET q", "OK"), ("LPUSH q job", "1"), (&pop, "[q job]")]);
+        let _idle: Vec<_> = (1..8).map(|count| blocked_client(&node, "BRPOP q 0", count)).collect();
+        end(&mut node);
+        expect(
+            &mut node.client(),
+            &[("BRPOP q 0", "[q job]"), ("QUEUE PENDING q", "deliveries 2")],
+        );
+    }
+}
+
+#[test]
+fn a_push_directly_after_client_kill_stays_in_its_list() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (_worker, mut client) = (blocked_client(&node, "BRPOP q 0", 1), node.client());
+    client
+        .send_raw(b"CLIENT KILL TYPE normal\r\nLPUSH q job\r\nLPOP q\r\n")
+        .expect("send requests");
+    assert_eq!([(); 3].map(|()| next_reply(&mut client))[2], "job");
+}

@@ -1,0 +1,39 @@
+//! Recognizes the commands that acknowledge a job or release a lock. A node accepts them while its
+//! disk is full, because finished jobs would otherwise run again, and locks would stay taken.
+
+use super::StateMachine;
+use crate::spec::{CommandSpec, Flags};
+use crate::state::pubsub::Subscriber;
+use crate::txn::Handler;
+
+/// The size limit for a call or the source of a script that releases a lock.
+const SCRIPT_BYTES_MAX: usize = 4096;
+
+impl StateMachine {
+    /// Returns whether a command looks like an acknowledgment or a release in the applied state.
+    /// For `FENCED`, pass the inner command.
+    pub fn is_release(
+        &self,
+        (client, db): (Subscriber, usize),
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) -> bool {
+        let is_small = argv.iter().map(|it| it.len() + 4).sum::<usize>() <= SCRIPT_BYTES_MAX;
+        if let Handler::Script { .. } = spec.handler {
+            // Only running a script would show its effect. But a script that releases or extends a
+            // lock is given the lock's current value, which only the holder knows.
+            let mut keys = spec.keys.extract(argv);
+            let arguments = argv.get(3 + keys.len()..).unwrap_or_default();
+            return is_small
+                && keys.any(|key| {
+                    let lock = self.state.keyspace.live(db, key, self.state.stamp.time.0);
+                    let value = lock.and_then(|(_, item)| item.record.value.as_string());
+                    value.is_some_and(|value| arguments.contains(&value))
+                });
+        }
+        spec.flags.intersects(Flags::RELEASES | Flags::ONLY_DELETES)
+            || spec.flags.contains(Flags::POPS_JOB) && self.holds_job(client)
+            // Libraries load their release script when they first need it.
+            || spec.flags.contains(Flags::COMPILES_SCRIPT) && is_small
+    }
+}
