@@ -184,6 +184,10 @@ pub struct RaftMessage {
     /// Priority.
     #[prost(int64, tag = "16")]
     pub priority: i64,
+    /// Not part of `eraftpb`: for how many milliseconds the receiver of a leader's message must not
+    /// vote. Without a value, the receiver uses the longest hold.
+    #[prost(uint64, optional, tag = "100")]
+    pub vote_hold_ms: Option<u64>,
 }
 
 /// One frame from a node to a peer.
@@ -445,6 +449,7 @@ impl RaftMessage {
             request_snapshot: message.request_snapshot,
             commit_term: message.commit_term,
             priority: message.priority,
+            vote_hold_ms: None,
         }
     }
 

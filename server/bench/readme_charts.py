@@ -68,7 +68,7 @@ def draw_failover(rounds):
     axes.annotate("kill -9 of the leader", (0, 0.92), xycoords=("data", "axes fraction"), xytext=(5, 0), textcoords="offset points",
                   color=RED)
     axes.set_title(f"Failover: a pause of {median:.1f} s, no errors, none of {len(times):,} writes lost or repeated", loc="left")
-    axes.set(xlabel=f"Seconds (the median of {len(rounds)} failovers, with pauses from {shortest:.1f} to {longest:.1f} s)")
+    axes.set(xlabel=f"Seconds (the median of {len(rounds)} failovers, with pauses from {shortest:.2f} to {longest:.2f} s)")
     axes.set(ylabel="Writes per second")
     save(figure, "failover.svg")
 

@@ -6,10 +6,12 @@ use std::borrow::Cow;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::api::Status;
 use steadfast_replication::ports::Stream;
 use steadfast_replication::types::EarlierRuns;
 
@@ -100,6 +102,8 @@ pub trait Observer {
     fn opened(&self, _incarnation: u64) -> EarlierRuns {
         EarlierRuns::default()
     }
+    /// The Raft driver is about to start, and will publish its state in this status.
+    fn driver_starting(&self, _status: &Arc<Status>) {}
     /// The node had lost its disk, and its cluster has given this run a higher incarnation.
     fn incarnation_raised(&self, _incarnation: u64) {}
     /// The entry at `index` is about to be applied.

@@ -101,6 +101,7 @@ pub async fn run<N: Listeners>(
     let (cancellations, hold) = opened.plan_replay(observer.opened(origin.incarnation));
     let skipped = SkippedRequests::new(cancellations, hold);
     let status = Arc::new(Status::default());
+    observer.driver_starting(&status);
     let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (event_sender, event_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (workers, writer, driver) = opened.into_parts();

@@ -150,6 +150,22 @@ pub enum Canary {
     ReadLease,
     /// A lease outlasts the period during which voters refuse to vote for another candidate.
     LeaseTooLong,
+    /// A follower ends its vote hold when the link to the leader closes.
+    SuspicionEndsHold,
+    /// A voter takes the length of its hold from its own settings.
+    VoterUsesOwnHold,
+    /// A follower waits for the failover timeout although the leader's link has closed.
+    ClosedLinkIgnored,
+    /// A voter drops a pre-vote request that arrives before it suspects the leader.
+    EarlyPreVoteDropped,
+    /// Followers that start a pre-vote together all become candidates.
+    PreCandidatesNeverWithdraw,
+    /// A new leader treats its silent predecessor as reachable.
+    PredecessorStaysReachable,
+    /// A follower suspects the leader as soon as its vote hold ends.
+    LeaderSuspectedEarly,
+    /// An election times out while the votes are being stored.
+    ElectionsIgnoreSyncs,
     /// A lease starts when the responses to a read round arrive, rather than when the requests were
     /// sent.
     LeaseStartsAtResponse,

@@ -120,6 +120,7 @@ marks! {
     FollowerReadByLease Common "follower-read-by-lease" "A leader served a follower's read index request from its lease.";
     LeaseExpired Common "lease-expired" "A read on the leader found the lease expired and fell back to a quorum round.";
     LeaseReleased Common "lease-released" "A leader transferred leadership while it held a lease.";
+    LeaderSuspected Common "leader-suspected" "A follower forgot its leader, which was silent or had closed its link.";
     VoteWithheld Common "vote-withheld" "A node withheld its vote because a leader's lease might still depend on it.";
 
     // Storage.

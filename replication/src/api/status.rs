@@ -223,14 +223,18 @@ impl Status {
     /// was no other leader when the lease was loaded. The commit index, which is loaded in between,
     /// therefore covers every write acknowledged up to that point.
     pub fn lease_index(&self, clock: &dyn Clock) -> Option<u64> {
-        let until = self.lease_until_us.load(Ordering::Acquire);
-        if until == 0 {
+        let until = self.lease_until();
+        if until.is_zero() {
             return None;
         }
         let index = self.commit_index();
-        let is_valid = is_injected(Canary::LeaseWithoutClock)
-            || clock.monotonic() < Duration::from_micros(until);
+        let is_valid = is_injected(Canary::LeaseWithoutClock) || clock.monotonic() < until;
         is_valid.then_some(index)
+    }
+
+    /// Returns the end of the lease on the monotonic clock, or zero if there is no lease.
+    pub fn lease_until(&self) -> Duration {
+        Duration::from_micros(self.lease_until_us.load(Ordering::Acquire))
     }
 
     /// Publishes the end of the lease. The commit index must be published first.

@@ -115,6 +115,8 @@ pub struct ReplicationConfig {
     pub tick: Duration,
     /// Ticks in the election timeout, see `NodeConfig`.
     pub election_ticks: usize,
+    /// How long a leader may be silent before this node tries to replace it.
+    pub failover_timeout: Duration,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
     /// Whether the leader serves reads without a quorum round while its lease is valid.
@@ -297,6 +299,7 @@ impl Driver {
             incarnation: self.meta.incarnation,
             announced_address: self.config.announced.clone(),
             election_ticks: self.config.election_ticks,
+            failover_timeout: self.config.failover_timeout,
             heartbeat_ticks: self.config.heartbeat_ticks,
             tick: self.config.tick,
             lease_reads: self.config.lease_reads,
@@ -435,6 +438,7 @@ impl RunningDriver {
                     self.step(Input::Peer { message, time_sample });
                 }
             }
+            PeerEvent::PartialFrame { from } => self.step(Input::PartialFrame { from }),
             PeerEvent::Handshake { peer, incarnation, level } => {
                 self.step(Input::PeerLevel { peer, incarnation, level });
             }
@@ -520,7 +524,7 @@ impl RunningDriver {
             }
             Some(DriverRequest::Change { ticket, change }) => self.handle_change(ticket, change),
             Some(DriverRequest::Shutdown) => {
-                // Without a transfer, the other nodes would wait for a full election timeout.
+                // Without a transfer, the other nodes would first have to detect a failure.
                 self.step(Input::TransferLeadership { to: None });
                 self.shutdown_ticks_left = Some(self.transfer_timeout_ticks);
             }

@@ -16,9 +16,12 @@ pub struct NodeConfig {
     pub incarnation: u64,
     /// The `host:port` at which clients reach this node. Empty if none is announced.
     pub announced_address: String,
-    /// The election timeout in ticks, at least 3. An election starts after a random delay between
-    /// `election_ticks + 2` and `2 * election_ticks`. Leases require the same value on all nodes.
+    /// The election timeout in ticks, at least 3. A node without a leader campaigns at random
+    /// intervals between `election_ticks + 2` and `2 * election_ticks`. It is also the longest vote
+    /// hold, so leases require the same value on all nodes.
     pub election_ticks: usize,
+    /// How long a leader may be silent before this node tries to replace it.
+    pub failover_timeout: Duration,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
     /// The length of a tick. Ticks may be late but never early.
@@ -53,6 +56,24 @@ pub struct NodeConfig {
     pub cancelled_at: u64,
     /// The seed for election timeouts, the cluster id, the hash key and stamp seeds.
     pub seed: u64,
+}
+
+impl NodeConfig {
+    /// Returns the failover timeout in ticks, rounded up.
+    pub(super) fn failover_ticks(&self) -> u64 {
+        self.failover_timeout.as_micros().div_ceil(self.tick.as_micros().max(1)) as u64
+    }
+
+    /// Returns the vote hold that this node asks for as the leader, in whole milliseconds.
+    pub(super) fn vote_hold(&self) -> Duration {
+        let hold = (self.failover_timeout / 3).min(self.vote_hold_max());
+        Duration::from_millis(hold.as_millis() as u64)
+    }
+
+    /// Returns the longest vote hold that any leader asks for.
+    pub(super) fn vote_hold_max(&self) -> Duration {
+        self.tick * self.election_ticks as u32
+    }
 }
 
 /// The recovered state from which a node starts.

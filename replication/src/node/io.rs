@@ -28,6 +28,11 @@ pub enum Input {
         /// The sender's log time, if included.
         time_sample: Option<TimeSample>,
     },
+    /// More data has arrived of a frame that takes long to receive.
+    PartialFrame {
+        /// The peer.
+        from: u64,
+    },
     /// A peer has reported its wall clock.
     PeerClock {
         /// The peer.

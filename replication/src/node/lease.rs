@@ -2,10 +2,11 @@
 //! index covers every acknowledged write and reads need no quorum round (Raft thesis, section 6.4).
 //!
 //! After acknowledging a leader's round, a voter neither votes for another node nor campaigns until
-//! the minimum election timeout has passed. The voter measures this time from when it received the
-//! round. The leader measures from when it sent the round, and uses a shorter duration to allow for
-//! clock drift. Both sides use clocks that keep running while a machine is suspended, and neither
-//! counts ticks.
+//! the *vote hold* has passed. The leader chooses its length and sends it with the round, so nodes
+//! may have different settings. The voter measures this time from when it received the round. The
+//! leader measures from when it sent the round, and uses a shorter duration to allow for clock
+//! drift. Both sides use clocks that keep running while a machine is suspended, and neither counts
+//! ticks. A closed link never ends a hold, because the leader may still be serving reads.
 //!
 //! The leader counts itself in the quorum but does not withhold its vote. To vote for another node
 //! it must step down, and the driver withdraws the lease before that vote is sent.
@@ -20,7 +21,7 @@ use std::time::Duration;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
-/// The lease is shorter than the election timeout by `1 / DRIFT_DIVISOR`, to allow for clock drift.
+/// The lease is shorter than the vote hold by `1 / DRIFT_DIVISOR`, to allow for clock drift.
 /// A clock that is being slewed can run fast or slow by 1/12 (chrony's `maxslewrate`), and two
 /// clocks can be slewed in opposite directions.
 const DRIFT_DIVISOR: u32 = 5;
@@ -40,9 +41,9 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Creates a lease for the given minimum election timeout. A disabled lease is never valid.
-    pub(crate) fn new(election_timeout: Duration, is_enabled: bool) -> Self {
-        let length = election_timeout.saturating_sub(election_timeout / DRIFT_DIVISOR);
+    /// Creates a lease for the given vote hold. A disabled lease is never valid.
+    pub(crate) fn new(vote_hold: Duration, is_enabled: bool) -> Self {
+        let length = vote_hold.saturating_sub(vote_hold / DRIFT_DIVISOR);
         let length = if is_injected(Canary::LeaseTooLong) { length * 3 } else { length };
         let length = if is_enabled { length } else { Duration::ZERO };
         Self { length, term: None, sent: VecDeque::new(), until: None, is_revoked: false }
@@ -114,29 +115,31 @@ impl Lease {
 /// The voter's side of the lease: the period in which this node neither votes nor campaigns.
 #[derive(Debug)]
 pub(crate) struct VoteHold {
-    election_timeout: Duration,
-    /// When the hold ends, or `None` before the first step. The first step starts a hold of one
-    /// full election timeout, because the node may have acknowledged a leader before it restarted.
+    length_max: Duration,
+    /// When the hold ends, or `None` before the first step. The first step starts a hold of the
+    /// maximum length, because the node may have acknowledged a leader before it restarted.
     until: Option<Duration>,
 }
 
 impl VoteHold {
     /// If `is_new` is set, the node has never acknowledged a leader and may vote immediately.
-    pub(crate) fn new(election_timeout: Duration, is_new: bool) -> Self {
+    pub(crate) fn new(length_max: Duration, is_new: bool) -> Self {
         // The hold after startup would mask the injected bug that loses a vote.
         let would_mask_bug = is_injected(Canary::VoteNotPersisted);
         let skips_hold = is_new || is_injected(Canary::VoteAfterStart) || would_mask_bug;
-        Self { election_timeout, until: skips_hold.then_some(Duration::ZERO) }
+        Self { length_max, until: skips_hold.then_some(Duration::ZERO) }
     }
 
     /// Starts the initial hold at the node's first step.
     pub(crate) fn step(&mut self, now: Duration) {
-        self.until.get_or_insert(now + self.election_timeout);
+        self.until.get_or_insert(now + self.length_max);
     }
 
     /// Extends the hold when a message arrives from the leader, since this node may acknowledge it.
-    pub(crate) fn extend(&mut self, now: Duration) {
-        self.until = self.until.max(Some(now + self.election_timeout));
+    /// `requested` is the length in that message, if it has one.
+    pub(crate) fn extend(&mut self, now: Duration, requested: Option<Duration>) {
+        let length = requested.map_or(self.length_max, |length| length.min(self.length_max));
+        self.until = self.until.max(Some(now + length));
     }
 
     /// Returns whether this node must withhold its vote.
@@ -225,8 +228,11 @@ mod tests {
         hold.step(at(500));
         hold.step(at(1400));
         assert!(hold.is_active(at(1499)) && !hold.is_active(at(1500)));
-        hold.extend(at(2000));
+        hold.extend(at(2000), None);
+        hold.extend(at(2100), Some(at(100)));
         assert!(hold.is_active(at(2999)) && !hold.is_active(at(3000)));
+        hold.extend(at(4000), Some(at(100)));
+        assert!(hold.is_active(at(4099)) && !hold.is_active(at(4100)));
         let mut new = VoteHold::new(at(1000), true);
         new.step(at(0));
         assert!(!new.is_active(at(0)), "a new node has acknowledged no leader");

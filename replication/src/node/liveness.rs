@@ -35,9 +35,8 @@ impl Node {
     /// gone. Neither does a node that is stalled or has closed its connections (`progress.rs`).
     ///
     /// If a node has not responded yet, its timeout is measured from when this node became leader.
-    /// The exception is the previous leader, whose timeout is measured from its last message. That
-    /// node has probably failed, and the first pushes after a failover would otherwise go to its
-    /// waiters.
+    /// The exception is the previous leader, which is unreachable at once if this node suspected
+    /// it. The first pushes after a failover would otherwise go to its waiters.
     fn is_reachable(&self, node: u64, incarnation: u64) -> bool {
         if node == self.config.node_id {
             return incarnation == self.config.incarnation && self.progress.serves_clients();
@@ -47,7 +46,7 @@ impl Node {
         }
         let (previous_leader, previous_leader_seen_at) = self.changes.last_leader;
         let since =
-            if node == previous_leader { Some(previous_leader_seen_at) } else { self.leader_since };
+            if node == previous_leader { previous_leader_seen_at } else { self.leader_since };
         let last = self.changes.last_response.get(&node).copied().or(since);
         let timeout = self.config.election_ticks as u64;
         let peer_incarnation =

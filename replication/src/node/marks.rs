@@ -5,26 +5,9 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole, Storage};
 use steadfast_base::coverage::{self, Mark};
 
-/// Records marks after a tick. `before` is the node's previous role.
-pub(crate) fn after_tick<S: Storage>(before: StateRole, raft: &Raft<S>) {
-    let is_leader = raft.state == StateRole::Leader;
-    if before == StateRole::Leader && !is_leader {
-        coverage::reached(Mark::QuorumMissed);
-    }
-    if before == StateRole::Candidate && !is_leader {
-        mark_election_lost(raft.state);
-    }
-}
-
 /// Records marks after a peer's message. `before` is the node's previous role.
 pub(crate) fn after_message<S: Storage>(before: StateRole, raft: &Raft<S>) {
-    if before == StateRole::Candidate && raft.state != StateRole::Leader {
-        mark_election_lost(raft.state);
-    }
-}
-
-fn mark_election_lost(role: StateRole) {
-    if role != StateRole::Candidate {
+    if before == StateRole::Candidate && raft.state == StateRole::Follower {
         coverage::reached(Mark::ElectionLost);
     }
 }

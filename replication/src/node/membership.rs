@@ -38,8 +38,9 @@ pub(super) struct ChangeTracker {
     pending: VecDeque<PendingChange>,
     /// The tick at which each peer last responded to this leader in its current term.
     pub(super) last_response: BTreeMap<u64, u64>,
-    /// The last leader that this node followed, as `(id, tick of its last message)`.
-    pub(super) last_leader: (u64, u64),
+    /// The last leader that this node followed, as `(id, tick of its last message)`. There is no
+    /// tick once this node suspects that the leader has failed.
+    pub(super) last_leader: (u64, Option<u64>),
     /// If a committed entry removes this node while it is the leader, holds that entry and all
     /// later committed entries. The entries after a node's removal stay here.
     pub(super) deferred_entries: Vec<eraftpb::Entry>,

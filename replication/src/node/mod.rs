@@ -9,6 +9,7 @@
 //!   On the leader, `dedup` drops gaps and duplicates. `liveness` logs which gateways are
 //!   unreachable, and later that their sessions have expired.
 //! * Reads: `reads` gets read indexes, from a quorum or from the leader's `lease`.
+//! * Elections: `election` detects a failed leader, and decides when to campaign and to vote.
 //! * Time: `time` keeps log time (`log_clock`) and the offset to wall time (`wall_clocks`).
 //! * The cluster: `membership` adds and removes members, `transfer` transfers leadership, and
 //!   `level` raises the semantics level after an upgrade.
@@ -23,6 +24,7 @@ mod compaction;
 mod config;
 pub(crate) mod dedup;
 mod digest_check;
+mod election;
 mod empty_disks;
 mod error;
 mod hold;
@@ -52,7 +54,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
-use raft::{CAMPAIGN_TRANSFER, Config, RawNode, ReadOnlyOption, StateRole};
+use raft::{Config, RawNode, ReadOnlyOption, StateRole};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::{self, BatchPart, Op};
@@ -105,6 +107,7 @@ pub struct Node {
     read: ReadRound,
     lease: Lease,
     vote_hold: VoteHold,
+    elections: election::Elections,
     /// Readies that are not durable yet, oldest first.
     unpersisted: VecDeque<UnpersistedReady>,
     /// Checks the writes that this node requests.
@@ -192,11 +195,10 @@ impl Node {
         if config.election_ticks < 3 {
             return Err(NodeError::ElectionTimeoutTooShort);
         }
-        let election_timeout = config.tick * config.election_ticks as u32;
         // A node persists a term before it responds to that term's leader, so a node in term 0 has
         // never responded to a leader.
         let hard_state = start.hard_state;
-        let vote_hold = VoteHold::new(election_timeout, hard_state.term == 0);
+        let vote_hold = VoteHold::new(config.vote_hold_max(), hard_state.term == 0);
         let replayed_bytes = start.replayed.as_ref().map_or(0, |replayed| replayed.bytes);
         let InitialState { membership, snapshot, replayed, entries, .. } = start;
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
@@ -209,7 +211,7 @@ impl Node {
         let mut node = Self {
             raw,
             read: ReadRound::new(config.node_id, config.incarnation),
-            lease: Lease::new(election_timeout, config.lease_reads),
+            lease: Lease::new(config.vote_hold(), config.lease_reads),
             repair: repair::Repair::new(config.winning_checkpoint),
             holds: hold::Holds::new(&config),
             config,
@@ -221,6 +223,7 @@ impl Node {
             pending_ops: Vec::new(),
             outbox: Outbox::default(),
             vote_hold,
+            elections: election::Elections::default(),
             unpersisted: VecDeque::new(),
             writes,
             durable_vote: (hard_state.term, hard_state.vote),
@@ -272,6 +275,7 @@ impl Node {
             Input::Tick => self.tick(now, wall_us),
             Input::PeerClock { from, reading } => self.wall_clocks.record(now, from, reading),
             Input::Peer { message, time_sample } => self.peer(now, message, time_sample),
+            Input::PartialFrame { from } => self.on_partial_frame(now, from),
             Input::Forwarded { from, ops } => {
                 ops.into_iter().for_each(|op| self.admit_op(from, op));
             }
@@ -297,6 +301,7 @@ impl Node {
                 self.on_repair_restored(index);
             }
             Input::PeerLevel { peer, incarnation, level } => {
+                self.elections.record_link(peer, true);
                 self.record_peer_level(peer, incarnation, level);
             }
             Input::Persisted { number } => self.persisted(now, number),
@@ -331,6 +336,7 @@ impl Node {
     }
 
     fn on_unreachable(&mut self, peer: u64) {
+        self.elections.record_link(peer, false);
         self.checkpoints.forget_peer(peer);
         self.peer_levels.remove(&peer);
         self.changes.last_response.remove(&peer);
@@ -352,37 +358,10 @@ impl Node {
         if !self.changes.deferred_entries.is_empty() {
             self.transfer_to_successor();
         }
-        if self.set_election_timeout(now) {
-            let before = self.raw.raft.state;
-            self.raw.tick();
-            marks::after_tick(before, &self.raw.raft);
-            self.send_heartbeat(now);
-        }
+        self.tick_elections(now);
+        self.send_heartbeat(now);
         self.transfer_if_disk_fails();
         self.tick_hold();
-    }
-
-    /// Replaces Raft's election timeout, which comes from a thread-local RNG, with a deterministic
-    /// one. Returns whether Raft may process this tick: false if the tick would start a campaign
-    /// that is not allowed yet.
-    fn set_election_timeout(&mut self, now: Duration) -> bool {
-        let (term, role) = (self.raw.raft.term, self.raw.raft.state as u64);
-        let ticks = self.config.election_ticks;
-        let cannot_campaign = self.raw.raft.state != StateRole::Leader && !self.may_campaign();
-        // Wait at least two ticks longer than the voters' hold. The voters may have received the
-        // leader's last message slightly later, and a premature vote request would delay the
-        // election by another full timeout.
-        let jitter = 2 + mix(self.config.seed ^ mix(term) ^ role) % (ticks as u64 - 2);
-        // A node that is not allowed to campaign uses the longest timeout. Its election timer then
-        // still runs past the period in which Raft rejects vote requests.
-        let extra_ticks = if cannot_campaign { ticks - 1 } else { jitter as usize };
-        self.raw.raft.set_randomized_election_timeout(ticks + extra_ticks);
-        let would_campaign = self.raw.raft.state != StateRole::Leader
-            && self.raw.raft.election_elapsed + 1 >= ticks + extra_ticks;
-        if would_campaign && cannot_campaign {
-            coverage::reached(Mark::CampaignSkipped);
-        }
-        !would_campaign || !cannot_campaign && !self.vote_hold.is_active(now)
     }
 
     /// Returns whether this node may campaign. The newest snapshot must be restored and applied
@@ -395,13 +374,22 @@ impl Node {
     }
 
     fn peer(&mut self, now: Duration, message: RaftMessage, time_sample: Option<TimeSample>) {
+        let hold = if is_injected(Canary::VoterUsesOwnHold) {
+            Some(self.config.vote_hold())
+        } else {
+            message.vote_hold_ms.map(Duration::from_millis)
+        };
         let Some(message) = message.into_raft().filter(invariants::is_well_formed) else { return };
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
+        let is_from_leader = is_leader_message(&message) && message.term >= self.raw.raft.term;
+        if is_from_leader {
+            // The leader is alive even if this node has to drop the message.
+            self.record_leader_contact(message.from);
+        }
         if self.is_muted()
             || self.unpersisted.len() >= UNPERSISTED_MAX && !is_heartbeat
             || message.get_msg_type() == MessageType::MsgAppend && self.is_backlogged()
             || !self.accepts_message(message.get_msg_type())
-            || self.withholds_vote(now, &message)
             || self.serve_follower_read(now, &message)
         {
             return;
@@ -420,11 +408,11 @@ impl Node {
             return self.outputs.push_back(Output::LogLost(lost));
         }
         match message.get_msg_type() {
-            MessageType::MsgHeartbeat | MessageType::MsgAppend | MessageType::MsgSnapshot
-                if message.term >= self.raw.raft.term =>
-            {
-                self.vote_hold.extend(now);
-                self.changes.last_leader = (message.from, self.ticks);
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+                return self.on_vote_request(now, message);
+            }
+            _ if is_from_leader => {
+                self.vote_hold.extend(now, hold);
                 if let Some(sample) = time_sample {
                     self.clock.record_leader_sample(now, sample);
                 }
@@ -436,12 +424,17 @@ impl Node {
                 self.changes.last_response.insert(message.from, self.ticks);
             }
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
+                self.record_vote_response(&message);
                 time_sample
                     .into_iter()
                     .for_each(|time_sample| self.clock.record_sample(now, time_sample));
             }
             _ => {}
         }
+        self.step_raft(message);
+    }
+
+    fn step_raft(&mut self, message: eraftpb::Message) {
         let before = self.raw.raft.state;
         let only_commits = self.only_advances_commit(&message);
         marks::before_message(&message, before);
@@ -486,19 +479,6 @@ impl Node {
             MessageType::MsgTransferLeader => false,
             _ => true,
         }
-    }
-
-    /// Returns whether the message is a vote request that must be ignored, because a lease may be
-    /// valid or this node is rejoining.
-    fn withholds_vote(&self, now: Duration, message: &eraftpb::Message) -> bool {
-        let kinds = [MessageType::MsgRequestVote, MessageType::MsgRequestPreVote];
-        let is_transfer = &message.context[..] == CAMPAIGN_TRANSFER;
-        let withheld = kinds.contains(&message.get_msg_type())
-            && (self.is_rejoining() || !is_transfer && self.vote_hold.is_active(now));
-        if withheld {
-            coverage::reached(Mark::VoteWithheld);
-        }
-        withheld
     }
 
     /// Stops the node. No output follows the error.
@@ -621,6 +601,7 @@ impl Node {
             return;
         }
         self.try_finish_rejoin();
+        self.replace_failed_leader(now);
         self.sync_role(now, wall_us);
         let (leader, term) = (self.leader_id(), self.term());
         if leader != 0 {
@@ -663,6 +644,7 @@ impl Node {
 
     /// Initializes or clears the leader-only state after a role change.
     fn sync_role(&mut self, now: Duration, wall_us: u64) {
+        self.sync_election_timers();
         let is_leader = self.raw.raft.state == StateRole::Leader;
         if !is_leader {
             let deferred = std::mem::take(&mut self.changes.deferred_entries);
@@ -673,8 +655,12 @@ impl Node {
             self.pending_ops.clear();
             self.clock.step_down();
             self.tick_requested = false;
-            if self.leader_since.take().is_some_and(|since| self.changes.last_leader.1 <= since) {
-                self.changes.last_leader = (0, 0); // This node is now the most recent leader.
+            if self
+                .leader_since
+                .take()
+                .is_some_and(|since| self.changes.last_leader.1 <= Some(since))
+            {
+                self.changes.last_leader = (0, None); // This node is now the most recent leader.
             }
             return;
         }
@@ -743,13 +729,16 @@ impl Node {
     }
 }
 
-/// Returns the configuration for the `raft` crate.
+/// Returns whether a message is one by which a leader asserts its leadership.
+fn is_leader_message(message: &eraftpb::Message) -> bool {
+    use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
+    matches!(message.get_msg_type(), MsgHeartbeat | MsgAppend | MsgSnapshot)
+}
+
+/// Returns the configuration for the `raft` crate. Its timers are unused (see `election`).
 fn raft_config(config: &NodeConfig, applied: u64) -> Config {
     Config {
         id: config.node_id,
-        election_tick: config.election_ticks,
-        // The node sends its own, more frequent heartbeats (see `reads`).
-        heartbeat_tick: config.election_ticks - 1,
         applied,
         // The injected bug needs one entry per message, so that a new leader's first entry arrives
         // later than the old-term entries that it wrongly commits.

@@ -1,7 +1,6 @@
 //! Read indexes, and the heartbeat rounds that renew the lease. Every heartbeat is a Raft
 //! `ReadIndex` round with a unique number, so the leader can tell from a response when the request
-//! was sent. Raft's built-in heartbeats are sent only rarely. They carry either no number or the
-//! number of an earlier round that is still pending.
+//! was sent.
 //!
 //! Each read round of the event loop uses one or more single-use Raft contexts. Raft silently drops
 //! a read request if there is no leader, if the leader has not yet committed an entry in its term,

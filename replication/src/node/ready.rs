@@ -10,7 +10,7 @@ use steadfast_base::canary::{Canary, is_injected};
 
 use super::canaries::is_sent_before_sync;
 use super::io::Output;
-use super::{Node, NodeError, UnpersistedReady};
+use super::{Node, NodeError, UnpersistedReady, is_leader_message};
 use crate::types::{CommittedEntry, HardState, stamp_of};
 use crate::wire::{self, RaftMessage};
 
@@ -82,12 +82,13 @@ impl Node {
         }
     }
 
-    /// Returns whether a message depends only on state that is already durable. A heartbeat
-    /// response only confirms the term. If it waited for the disk, a brief stall on the followers
-    /// (during a snapshot, for example) would make the leader step down.
+    /// Returns whether a message promises nothing about the disk. A heartbeat response only says
+    /// that this node has not voted in a later term. If it waited for the disk, a brief stall on the
+    /// followers would make the leader step down. It waits only for the node's very first term,
+    /// without which the node would restart with no vote hold.
     fn can_send_before_sync(&self, message: &eraftpb::Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeatResponse
-            && message.term <= self.durable_vote.0
+            && self.durable_vote.0 > 0
             && !is_injected(Canary::HeartbeatsAwaitDisk)
     }
 
@@ -176,7 +177,10 @@ impl Node {
             // The driver publishes the revocation before it sends the message.
             self.lease.revoke();
         }
-        let message = RaftMessage::from_raft(message);
+        self.elections.record_sent(&message);
+        let vote_hold_ms =
+            is_leader_message(&message).then(|| self.config.vote_hold().as_millis() as u64);
+        let message = RaftMessage { vote_hold_ms, ..RaftMessage::from_raft(message) };
         self.outputs.push_back(if kind == MessageType::MsgSnapshot {
             Output::SendSnapshot { message }
         } else {

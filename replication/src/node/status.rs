@@ -20,13 +20,9 @@ impl Node {
         }
     }
 
-    /// Returns the current leader's id, or 0 if there is none. Raft clears a silent leader only
-    /// when the node campaigns. A node that cannot campaign, such as a learner, reports no leader
-    /// after the longest election timeout.
+    /// Returns the current leader's id, or 0 if there is none or it seems to have failed.
     pub fn leader_id(&self) -> u64 {
-        let raft = &self.raw.raft;
-        let is_silent = raft.election_elapsed + 2 >= self.config.election_ticks * 2;
-        if is_silent && raft.state != StateRole::Leader { 0 } else { raft.leader_id }
+        self.raw.raft.leader_id
     }
 
     /// Returns the current term.

@@ -243,6 +243,7 @@ fn stopping_leader_transfers_leadership() {
         let slow_election_config = |id| {
             let mut config = config(id, &NODE_IDS);
             config.election_ticks = 600; // half a minute
+            config.failover_timeout = Duration::from_secs(60);
             config
         };
         for id in NODE_IDS {

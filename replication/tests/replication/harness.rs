@@ -19,14 +19,14 @@ use steadfast_base::entry::{self, BatchPart, Op};
 use steadfast_base::stamp::{Stamp, UnixMillis};
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, DriverEvent, DriverRequest, Status};
 use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
-use steadfast_replication::membership::Member;
+use steadfast_replication::membership::{Member, Membership};
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{Node, NodeConfig};
+use steadfast_replication::node::{InitialState, Node, NodeConfig};
 use steadfast_replication::ports::{Accepted, Clock, Listener, LocalBoxFuture, Net, Stream};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{CopyPolicy, DamagePolicy, Fsync, LogConfig, StateChunk};
-use steadfast_replication::types::{Checkpoint, CommittedEntry, Role, is_checkpoint};
+use steadfast_replication::types::{Checkpoint, CommittedEntry, HardState, Role, is_checkpoint};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
@@ -42,6 +42,7 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         incarnation: 1,
         announced_address: String::new(),
         election_ticks: 10,
+        failover_timeout: Duration::from_millis(300),
         heartbeat_ticks: 2,
         tick: Duration::from_millis(30),
         lease_reads: true,
@@ -59,6 +60,19 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         held_bytes: u64::MAX,
         seed: 1,
     }
+}
+
+/// Returns a node of a new cluster with these voters.
+pub fn new_voter(config: NodeConfig, voters: &[u64]) -> Node {
+    let (hard_state, membership) = (HardState::default(), Membership::with_voters(voters));
+    let start = InitialState {
+        hard_state,
+        membership,
+        snapshot: None,
+        replayed: None,
+        entries: Vec::new(),
+    };
+    Node::new(config, start).expect("node should start")
 }
 
 /// Steps `node` with one input at a fixed time of one second, flushes it, and returns its outputs.
@@ -542,7 +556,8 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         listen_time: Duration::from_secs(2),
         tick: Duration::from_millis(50),
         election_ticks: 14,
-        heartbeat_ticks: 2,
+        failover_timeout: Duration::from_millis(300),
+        heartbeat_ticks: 1,
         lease_reads: true,
         session_time: Duration::from_secs(20),
         settings: Vec::new(),

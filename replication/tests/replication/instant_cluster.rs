@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use steadfast_base::entry::{self, Op};
-use steadfast_replication::membership::{MemberChange, MemberEntry, Membership};
+use steadfast_replication::membership::{MemberChange, MemberEntry};
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{InitialState, Node, NodeConfig};
-use steadfast_replication::types::{HardState, Role};
+use steadfast_replication::node::{Node, NodeConfig};
+use steadfast_replication::types::Role;
 use steadfast_replication::wire::{RaftEntry, RaftMessage};
 
-use crate::harness::node_config;
+use crate::harness::{new_voter, node_config};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 /// A semantics level that all three nodes support.
@@ -36,16 +36,7 @@ impl InstantCluster {
     fn new() -> (Self, u64) {
         let start = |id| {
             let config = NodeConfig { seed: id, level: NEWER_LEVEL, ..node_config(id) };
-            let membership = Membership::with_voters(&VOTERS);
-            let hard_state = HardState::default();
-            let start = InitialState {
-                hard_state,
-                membership,
-                snapshot: None,
-                replayed: None,
-                entries: Vec::new(),
-            };
-            (id, Node::new(config, start).expect("node should start"))
+            (id, new_voter(config, &VOTERS))
         };
         let nodes = VOTERS.into_iter().map(start).collect();
         let (rejected, other_outputs, levels, reachability_changes) =

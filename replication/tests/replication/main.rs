@@ -6,6 +6,7 @@ mod agreement;
 mod authentication;
 mod cluster;
 mod driver;
+mod elections;
 mod empty_disks;
 mod formation;
 mod harness;

@@ -226,6 +226,8 @@ pub struct Config {
     pub tick: Duration,
     /// Whether the leader serves reads without a quorum round trip while its lease is valid.
     pub lease_reads: bool,
+    /// How long a leader may be silent before this node tries to replace it.
+    pub failover_timeout: Duration,
     /// The pause between two scrubs of the data on disk. There is no flag for it; the simulator
     /// shortens it.
     pub scrub_pause: Duration,
@@ -235,6 +237,7 @@ pub struct Config {
 }
 
 impl Default for Config {
+    #[allow(clippy::too_many_lines)] // one line for each setting
     fn default() -> Self {
         Self {
             bind: "127.0.0.1".to_owned(),
@@ -303,6 +306,7 @@ impl Default for Config {
             listen_time: Duration::from_secs(2),
             tick: Duration::from_millis(50),
             lease_reads: true,
+            failover_timeout: Duration::from_millis(300),
             scrub_pause: Duration::from_secs(600),
             semantics_level: SEMANTICS_LEVEL,
         }
@@ -329,11 +333,10 @@ const CLIENT_BYTES_MIN: u64 = 8 << 20;
 /// Redis.
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// The election timeout (0.7 s) and heartbeat interval (0.1 s), in ticks. An election begins 0.8 to
-/// 1.35 s after the leader's last message. Leases depend on these values, so changing them requires
-/// a new `PROTOCOL` version.
+/// The election timeout (0.7 s) and heartbeat interval (0.05 s), in ticks. Leases depend on the
+/// election timeout, so changing it requires a new `PROTOCOL` version.
 const ELECTION_TICKS: usize = 14;
-const HEARTBEAT_TICKS: usize = 2;
+const HEARTBEAT_TICKS: usize = 1;
 
 impl Config {
     /// Validates the settings against each other.
@@ -544,6 +547,7 @@ impl Config {
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
             lease_reads: self.lease_reads,
+            failover_timeout: self.failover_timeout,
             session_time: self.session_timeout(),
             settings: self.replicated_settings().encode_changed(),
             users,

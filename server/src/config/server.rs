@@ -257,6 +257,22 @@ pub(super) const CLIENTS: &[Directive] = &[
         )),
     ),
     directive(
+        "failover-timeout",
+        ValueSyntax::Text("duration"),
+        "how long the leader may be silent before this node tries to replace it, from 200ms to \
+         60s. Raise it on every node if machines pause for longer, or if round trips between nodes \
+         take more than 30 ms",
+        Effect::Startup(accessors(
+            |c| c.failover_timeout.as_millis().to_string(),
+            |c, text| {
+                c.failover_timeout = parse_duration(text)
+                    .filter(|timeout| (200..=60_000).contains(&timeout.as_millis()))
+                    .ok_or(ValueError::Invalid("argument must be a duration from 200ms to 60s"))?;
+                Ok(())
+            },
+        )),
+    ),
+    directive(
         "lease-reads",
         ValueSyntax::YesNo,
         "serve reads under the leader's lease, without a quorum round trip. This assumes that the \

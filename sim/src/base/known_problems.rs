@@ -11,8 +11,6 @@ const PAGE: &str = include_str!("../../../docs/known-problems.md");
 pub enum Situation {
     /// A disk completes no sync.
     HungDisk,
-    /// Syncs take about a second.
-    SlowSyncs,
     /// The links between the node and its peers are cut or impaired.
     CutOffNode,
     /// A node evicted keys during a restore.
@@ -25,7 +23,6 @@ impl Situation {
         match self {
             Self::HungDisk => "hung-disk",
             Self::CutOffNode => "cut-off-node",
-            Self::SlowSyncs => "slow-syncs",
             Self::FullRestore => "full-restore",
         }
     }

@@ -36,6 +36,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("not-applied"),
     checker("real-time"),
     checker("stale-read"),
+    checker("lease"),
+    checker("failover-time"),
     checker("rejections"),
     checker("expiry"),
     checker("watch"),

@@ -7,8 +7,8 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, departures,
-    disk, fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison, queues,
-    reliable_queues, search, settings, snapshots, streams, unavailable,
+    disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison,
+    queues, reliable_queues, search, settings, snapshots, streams, unavailable,
 };
 
 /// All injected bugs.
@@ -401,6 +401,14 @@ pub const ALL: &[CanarySpec] = &[
         &["equal-state"],
     )
     .found_in("rolling-upgrade", 50),
+    failover::SUSPICION_ENDS_HOLD,
+    failover::VOTER_USES_OWN_HOLD,
+    failover::CLOSED_LINK_IGNORED,
+    failover::EARLY_PRE_VOTE_DROPPED,
+    failover::PRE_CANDIDATES_NEVER_WITHDRAW,
+    failover::PREDECESSOR_STAYS_REACHABLE,
+    failover::LEADER_SUSPECTED_EARLY,
+    failover::ELECTIONS_IGNORE_SYNCS,
     // Reads.
     CanarySpec::new(
         "read-lease",
@@ -409,20 +417,8 @@ pub const ALL: &[CanarySpec] = &[
         &["stale-read", "linearizable"],
     )
     .found_in("paused-leader-read", 10),
-    CanarySpec::new(
-        "lease-too-long",
-        InjectedBug::Product(Canary::LeaseTooLong),
-        "a lease outlasts the period in which the voters withhold their votes",
-        &["stale-read", "linearizable"],
-    )
-    .found_in("lease-cut-off", 100),
-    CanarySpec::new(
-        "lease-starts-at-response",
-        InjectedBug::Product(Canary::LeaseStartsAtResponse),
-        "a lease starts when its round is acknowledged, not when it is sent",
-        &["stale-read", "linearizable"],
-    )
-    .found_in("lease-cut-off", 300),
+    failover::LEASE_TOO_LONG,
+    failover::LEASE_STARTS_AT_RESPONSE,
     CanarySpec::new(
         "lease-at-election",
         InjectedBug::Product(Canary::LeaseAtElection),
@@ -430,13 +426,7 @@ pub const ALL: &[CanarySpec] = &[
         &["stale-read", "linearizable"],
     )
     .found_in("lease-at-election", 100),
-    CanarySpec::new(
-        "lease-in-transfer",
-        InjectedBug::Product(Canary::LeaseInTransfer),
-        "a lease survives a leadership transfer",
-        &["stale-read", "linearizable"],
-    )
-    .found_in("transfer-in-lease", 10),
+    failover::LEASE_IN_TRANSFER,
     CanarySpec::new(
         "lease-without-clock",
         InjectedBug::Product(Canary::LeaseWithoutClock),
@@ -451,13 +441,7 @@ pub const ALL: &[CanarySpec] = &[
         &["stale-read", "linearizable"],
     )
     .found_in("lease-cut-off", 10),
-    CanarySpec::new(
-        "vote-after-start",
-        InjectedBug::Product(Canary::VoteAfterStart),
-        "a node votes immediately after it starts",
-        &["stale-read", "linearizable"],
-    )
-    .found_in("restart-in-lease", 200), // exposed by about 3% of the seeds
+    failover::VOTE_AFTER_START,
     CanarySpec::new(
         "read-context-reused",
         InjectedBug::Product(Canary::ReadContextReused),

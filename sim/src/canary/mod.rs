@@ -14,6 +14,7 @@ mod clients;
 mod clocks;
 mod departures;
 mod disk;
+mod failover;
 mod fair_locks;
 mod feeds;
 mod fields;

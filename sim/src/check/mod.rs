@@ -9,6 +9,7 @@ pub mod departures;
 pub mod discovery;
 pub mod disk_usage;
 pub mod divergence;
+pub mod failover;
 pub mod fair_locks;
 pub mod feeds;
 pub mod final_state;

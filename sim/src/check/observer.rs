@@ -8,15 +8,18 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::entry::cancel::{Cancellations, cancelled_from};
 use steadfast_core::entry::{Op, decode_entry};
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::api::Status;
 use steadfast_replication::types::EarlierRuns;
 use steadfast_server::ports::Observer;
 
 use super::corruption::{Corruptions, fake_gateways};
+use super::failover::LeaseChecker;
 use super::final_state::{self, Items};
 use crate::base::Violation;
 use crate::base::heap;
@@ -64,6 +67,8 @@ pub struct Observations {
     pub cancellations: Cancellations,
     /// The highest index that a node has reached while it served clients.
     pub served_index: u64,
+    /// The nodes' leases.
+    pub leases: LeaseChecker,
 }
 
 impl Observations {
@@ -243,6 +248,11 @@ impl Observer for NodeObserver {
     fn serving(&self) {
         self.is_serving.set(true);
         self.record_served();
+    }
+
+    fn driver_starting(&self, status: &Arc<Status>) {
+        let _untracked = heap::untracked();
+        self.observations.borrow_mut().leases.watch(self.node, status);
     }
 
     fn incarnation_raised(&self, incarnation: u64) {

@@ -10,6 +10,8 @@ use crate::base::Violation;
 use crate::history::{CLOSED, Operation, Outcome, TRUNCATED_BY_CLIENT};
 use crate::plan::{Fault, Impairment, Plan, PlannedFault, Target, Trigger};
 
+/// The scenario whose pauses are all too short to justify an election.
+pub const THROTTLED_SCENARIO: &str = "throttled";
 /// The maximum number of elections after healing, not counting those caused by removing a leader.
 const ELECTIONS_HEALED_MAX: usize = 3;
 /// The maximum difference between the terms of those elections.
@@ -147,7 +149,9 @@ fn is_harmless_to_leader(plan: &Plan, planned: &PlannedFault) -> bool {
                 || slow_ms(plan) < TRANSFER_LAG_MS_MIN
                 || plan.faults.iter().filter(is_slow).count() == plan.header.clocks.len()
         }
-        Fault::Storm { .. } => true,
+        // Elsewhere, short pauses can add up, or meet a shorter failover timeout.
+        Fault::Pause { .. } => plan.header.scenario == THROTTLED_SCENARIO,
+        Fault::Storm { .. } | Fault::Throttle { ms: ..=75, .. } => true,
         _ => false,
     }
 }

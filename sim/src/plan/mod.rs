@@ -72,6 +72,9 @@ pub struct PlanHeader {
     pub snapshot_log_bytes: u64,
     /// The request timeout of the nodes.
     pub request_timeout_ms: u64,
+    /// The `failover-timeout` of each node that does not use the default, as (node, milliseconds).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failover_timeouts_ms: Vec<(u64, u64)>,
     /// The pause between two scrubs of a node's disk.
     #[serde(default = "scrub_pause_ms", skip_serializing_if = "is_scrub_pause_ms")]
     pub scrub_pause_ms: u64,
@@ -284,6 +287,7 @@ mod tests {
             segment_bytes: 4096,
             snapshot_log_bytes: 8192,
             request_timeout_ms: 800,
+            failover_timeouts_ms: Vec::new(),
             scrub_pause_ms: SCRUB_PAUSE_MS,
             maxmemory: 0,
             memory_limit: 0,

@@ -8,6 +8,8 @@ use crate::ports::net::StreamScope;
 
 /// An upper bound on the time for a lease to expire and an election to finish.
 const ELECTION_MS: u64 = 1400;
+/// The shortest `failover-timeout` that gives a leader the longest lease.
+const LONG_LEASE_TIMEOUT_MS: u64 = 2100;
 
 fn lease_builder(seed: u64, rng_stream: &str) -> PlanBuilder {
     let mut builder = PlanBuilder::new(seed, rng_stream, 3);
@@ -54,10 +56,25 @@ pub(super) fn partitioned_leader(seed: u64) -> Plan {
     builder.build()
 }
 
+/// A firewall resets every connection between the leader and its peers. The nodes have different
+/// settings, so the leader's lease may be longer than the one that a voter would choose.
+pub(super) fn reset_links(seed: u64) -> Plan {
+    let mut builder = lease_builder(seed, "reset-in-lease");
+    builder.header.latency_ms = builder.rng.between(1, 4);
+    builder.header.failover_timeouts_ms = vec![(builder.random_node(), LONG_LEASE_TIMEOUT_MS / 3)];
+    for at in (FORMED_MS..builder.header.heal_ms).step_by(1500) {
+        let (node, scope, impairment) = (Target::Leader, StreamScope::Peers, Impairment::Reset(1));
+        let when = Trigger::At(at + builder.rng.below(100));
+        builder.add(when, 600, Fault::Streams { node, scope, impairment });
+    }
+    builder.build()
+}
+
 /// A leader with a full disk transfers leadership. Its `MsgTimeoutNow` is delayed, and it is
 /// partitioned just as the message arrives.
 pub(super) fn leadership_transfer(seed: u64) -> Plan {
     let mut builder = lease_builder(seed, "transfer-in-lease");
+    builder.header.failover_timeouts_ms = (1..=3).map(|id| (id, LONG_LEASE_TIMEOUT_MS)).collect();
     builder.header.latency_ms = builder.rng.between(10, 25);
     let mut at = FORMED_MS;
     let mut nth = 1;
@@ -88,6 +105,7 @@ pub(super) fn voter_restarts(seed: u64) -> Plan {
     let mut builder = lease_builder(seed, "restart-in-lease");
     builder.header.heal_ms = 12_000;
     let leader = builder.random_node();
+    builder.header.failover_timeouts_ms = vec![(leader, LONG_LEASE_TIMEOUT_MS)];
     let partition = |node, from: CutFrom, held| {
         let node = Target::Node(node);
         Fault::Cut { node, direction: CutDirection::Both, from, held }
@@ -96,7 +114,7 @@ pub(super) fn voter_restarts(seed: u64) -> Plan {
     // elected.
     let [one, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     builder.add(Trigger::At(1500), 4000, partition(one, CutFrom::Node(other), false));
-    builder.add(Trigger::At(1700), 2000, Fault::Pause { node: Target::Leader });
+    builder.add(Trigger::At(1700), 3000, Fault::Pause { node: Target::Leader });
     let mut at = 6000;
     while at + 3000 < builder.header.heal_ms {
         let (voter, candidate) = if builder.rng.chance(50) { (one, other) } else { (other, one) };

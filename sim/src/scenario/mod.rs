@@ -24,6 +24,7 @@ mod corrupted;
 mod divergence;
 pub(crate) mod empty_disks;
 mod expiry_failover;
+mod failover;
 mod fair_locks;
 mod feeds;
 mod fencing;
@@ -118,7 +119,7 @@ pub const ALL: &[Scenario] = &[
         plan: production::lookups,
     },
     Scenario {
-        name: Situation::SlowSyncs.scenario(),
+        name: "slow-syncs",
         description: "nodes restart while syncs take a second on all disks",
         plan: |seed| Degradation::SlowSyncs.plan(seed),
     },
@@ -244,6 +245,21 @@ pub const ALL: &[Scenario] = &[
         name: "paused-leader-read",
         description: "the leader is paused while a new one is elected, and resumes with reads pending",
         plan: paused_leader_read::plan,
+    },
+    Scenario {
+        name: crate::check::failover::TIMED_SCENARIO,
+        description: "leaders are killed, paused or cut off, and must be replaced in time",
+        plan: failover::timed,
+    },
+    Scenario {
+        name: crate::check::stability::THROTTLED_SCENARIO,
+        description: "nodes are paused for 75 of every 100 ms, and the leader must not change",
+        plan: failover::throttled,
+    },
+    Scenario {
+        name: "reset-in-lease",
+        description: "the leader's peer connections are reset while its clients keep reading",
+        plan: leases::reset_links,
     },
     Scenario {
         name: "lease-cut-off",
@@ -591,6 +607,7 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         // The timeout is sometimes shorter than the faults, so that requests time out at every
         // stage.
         request_timeout_ms: rng.pick(&[800, 1500, 5000]),
+        failover_timeouts_ms: Vec::new(),
         scrub_pause_ms: SCRUB_PAUSE_MS,
         clients: rng.between(4, 6),
         checks_service: false,

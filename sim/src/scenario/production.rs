@@ -109,6 +109,10 @@ pub(super) fn swarm(seed: u64) -> Plan {
         }
         rng.pick(&Degradation::ALL).add_to(&mut plan, &mut rng);
     }
+    if rng.chance(25) {
+        let timeouts = (1..=plan.nodes()).map(|id| (id, rng.pick(&[200, 300, 600, 900])));
+        plan.header.failover_timeouts_ms = timeouts.collect();
+    }
     plan
 }
 

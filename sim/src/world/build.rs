@@ -241,11 +241,17 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         snapshot_pace: snapshot_pace(header),
         scrub_pause: Duration::from_millis(header.scrub_pause_ms),
         request_timeout: Duration::from_millis(header.request_timeout_ms),
+        failover_timeout: failover_timeout(header, id),
         // Leases rely on bounded clocks, so they are disabled without them.
         lease_reads: header.class.has_bounded_clocks(),
         replicated: replicated_settings(header),
         ..Config::default()
     }
+}
+
+fn failover_timeout(header: &PlanHeader, id: u64) -> Duration {
+    let planned = header.failover_timeouts_ms.iter().find(|(node, _)| *node == id);
+    planned.map_or_else(|| Config::default().failover_timeout, |(_, ms)| Duration::from_millis(*ms))
 }
 
 /// Returns the cluster secret. For odd seeds the secret is empty, and the nodes generate one

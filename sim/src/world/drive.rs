@@ -50,6 +50,7 @@ impl World<'_> {
             self.throttle();
             self.supervise(now);
             self.sample_clocks(now);
+            self.sample_leases(now);
             let panicked = panics::take_recorded().into_iter();
             self.violations.extend(panicked.map(|text| Violation::new("no-panic", text)));
             if self.has_violation(shared) {
@@ -84,6 +85,19 @@ impl World<'_> {
         let all_running = voters().all(|node| node.down_until.is_none() && node.shutdown.is_none());
         let is_healthy = all_running && self.active_faults.is_empty() && self.damaged.is_empty();
         self.clock_history.record(now, &clocks_ms, is_healthy);
+    }
+
+    /// Checks the leases of the running nodes. A violation does not stop the run, so that the other
+    /// checkers can report its effects.
+    fn sample_leases(&self, now: Duration) {
+        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+        let Some(leader) = persistence.leaders.last() else { return };
+        let leases = &mut self.recorder.observations.borrow_mut().leases;
+        // A node with a restored disk may not know yet that it is no longer the only voter.
+        let is_restored = |id| self.damaged.get(&id).is_some_and(|damage| damage.restored);
+        for node in self.nodes.iter().filter(|it| it.down_until.is_none() && !is_restored(it.id)) {
+            leases.sample(node.id, node.clock.monotonic_at(now), *leader);
+        }
     }
 
     pub(super) fn check_wall_time(&mut self) {

@@ -22,7 +22,7 @@ use crate::check::observer::LogRecord;
 use crate::check::persistence::PersistenceChecker;
 use crate::check::wall_time::ClockHistory;
 use crate::check::{
-    CheckerResults, availability, closed_connections, discovery, disk_usage, divergence,
+    CheckerResults, availability, closed_connections, discovery, disk_usage, divergence, failover,
     fair_locks, feeds, final_state, log, memory, messages, once, rejections, reliable_queues,
     retained_history, sessions, stability,
 };
@@ -189,7 +189,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
     violations.extend(messages::check(plan, &operations, &subscriptions, &log));
     violations.extend(is_modeled.then(|| final_state::check(&log, &finals)).into_iter().flatten());
-    violations.extend(drive_violations);
+    violations.extend([drive_violations, failover::check(plan, &leader_history, &log)].concat());
     let shared = shared.borrow();
     violations.extend(stability::check(
         plan,
@@ -255,6 +255,7 @@ fn begin_run(bug: Option<InjectedBug>) -> Recorder {
 /// Runs the checks that inspect the nodes and their disks at the end of a run.
 fn check_world(world: &mut World<'_>, shared: &SharedClientState) {
     world.check_durability();
+    world.violations.extend(world.recorder.observations.borrow().leases.violation());
     world.check_disk_usage();
     world.check_memory_usage();
     world.check_retained_history();

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::entry::Request;
 use steadfast_core::entry::cancel::{RequestPosition, cancelled_from};
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::api::Status;
 use steadfast_replication::types::EarlierRuns;
 use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker};
 use steadfast_server::ports::Observer;
@@ -177,6 +179,10 @@ impl Observer for ProcessObserver {
     fn opened(&self, incarnation: u64) -> EarlierRuns {
         self.checkers.opened(incarnation);
         self.tracker.opened(incarnation)
+    }
+
+    fn driver_starting(&self, status: &Arc<Status>) {
+        self.checkers.driver_starting(status);
     }
 
     fn incarnation_raised(&self, incarnation: u64) {

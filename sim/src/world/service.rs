@@ -164,9 +164,6 @@ impl World<'_> {
             self.active_faults.iter().filter(|it| it.node == index || self.is_needed(it.node));
         let situations = relevant.filter_map(|active| match &active.effect {
             FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
-            FaultEffect::SlowDisk(_) if Duration::from_millis(active.ms) >= LONG_DELAY => {
-                Some(Situation::SlowSyncs)
-            }
             FaultEffect::Partition(from, to) | FaultEffect::Held(from, to)
                 if from == name || to == name =>
             {

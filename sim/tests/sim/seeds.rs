@@ -38,6 +38,13 @@ fn a_few_seeds_pass() {
     (1000..1004).for_each(|seed| assert_ne!(run_clean(seed), 0));
 }
 
+#[test]
+fn failovers_are_fast_safe_and_necessary() {
+    for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {
+        assert_eq!(run_scenario(scenario, 0, None).violations, [], "{scenario}");
+    }
+}
+
 /// The list of known problems can only shrink.
 #[test]
 fn known_problems_still_occur() {

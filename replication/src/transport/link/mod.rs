@@ -45,6 +45,8 @@ use crate::wire::{PeerFrame, RaftMessage};
 /// Target size of a batched write. A Raft message is delayed by at most one such write and one
 /// frame.
 const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The interval at which the driver learns that a frame is still arriving.
+const PARTIAL_FRAME_INTERVAL: Duration = Duration::from_millis(50);
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
 /// Interval between pings. A link is closed after `IDLE_TIMEOUT` without incoming data.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
@@ -107,6 +109,11 @@ pub enum PeerEvent {
         from: u64,
         /// The decoded frame.
         frame: PeerFrame,
+    },
+    /// More data has arrived of a frame that takes long to receive.
+    PartialFrame {
+        /// The peer.
+        from: u64,
     },
     /// The link to a peer is up.
     Up {
@@ -356,6 +363,7 @@ async fn receive(
     shared.redial(peer).notify_waiters();
     let mut last_pong = Instant::now();
     let mut reader = FrameDecoder::default();
+    let mut partial_since = None;
     loop {
         let body = reader.step(&mut stream, FRAME_BYTES_MAX, wait_max).await?;
         wait_max = IDLE_TIMEOUT;
@@ -378,6 +386,7 @@ async fn receive(
             last_pong = Instant::now();
             frame::write(&mut stream, &shared.clock_reading(), IDLE_TIMEOUT).await?;
         }
+        partial_since = shared.report_partial_frame(peer, body.is_none(), partial_since).await?;
         let Some(body) = body.filter(|_| !is_ping) else { continue };
         let frame = PeerFrame::decode(body).map_err(|_| invalid("malformed frame"))?;
         if frame.raft.as_ref().is_some_and(|raft| raft.from != peer) {
@@ -575,6 +584,22 @@ impl LinkContext {
     /// Sends an event to the driver. Fails if the driver has stopped, which closes the stream.
     async fn emit(&self, event: PeerEvent) -> io::Result<()> {
         self.events.send(event).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    /// Tells the driver at intervals that a frame is still arriving. Takes and returns the start of
+    /// the current interval.
+    async fn report_partial_frame(
+        &self,
+        from: u64,
+        is_partial: bool,
+        since: Option<Instant>,
+    ) -> io::Result<Option<Instant>> {
+        let mut since = is_partial.then(|| since.unwrap_or_else(Instant::now));
+        if since.is_some_and(|since| since.elapsed() >= PARTIAL_FRAME_INTERVAL) {
+            since = Some(Instant::now());
+            self.emit(PeerEvent::PartialFrame { from }).await?;
+        }
+        Ok(since)
     }
 
     /// Returns the body of a pong: the local monotonic clock in microseconds.

@@ -99,7 +99,7 @@ fn entries_after_snapshot_are_acknowledged_only_when_durable() {
 }
 
 #[test]
-fn heartbeat_response_waits_only_for_durable_term() {
+fn heartbeat_response_waits_only_for_first_term() {
     let mut cluster = TestCluster::new(1);
     let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
     let responses = |outputs: &[Output]| {
@@ -124,6 +124,8 @@ fn heartbeat_response_waits_only_for_durable_term() {
         1,
         "the term is durable, although the entry is not"
     );
+    let message = RaftMessage { msg_type: HEARTBEAT, term: 99, ..leader_message() };
+    assert_eq!(responses(&step_and_flush(node, Input::Peer { message, time_sample: None })), 1);
 }
 
 /// Two snapshots may arrive before one flush if the first was delayed. The one that Raft accepts is

@@ -1,4 +1,4 @@
-"""Control groups with a memory limit, as in a container. Needs Linux and root. Supports cgroup v1 and v2."""
+"""Control groups with a memory or CPU limit, as in a container. Needs Linux and root. Supports cgroup v1 and v2."""
 
 import contextlib
 import os
@@ -11,17 +11,19 @@ from .processes import wait_until
 _V1_ROOT, _V2_ROOT = Path("/sys/fs/cgroup/memory"), Path("/sys/fs/cgroup")
 
 
-class MemoryCgroup:
-    """A context manager that creates a control group. On exit, it kills the processes in the group and removes the group."""
+class Cgroup:
+    """A context manager for a new control group. On exit, it kills the group's processes. The limits map file names to values."""
 
-    def __init__(self, limit_bytes):
-        self.limit_bytes = limit_bytes
-        self._is_v1 = _V1_ROOT.is_dir()
+    def __init__(self, controller, v1_limits, v2_limits):
+        self._is_v1 = (_V2_ROOT / controller).is_dir()
+        self._root, self._limits = (_V2_ROOT / controller, v1_limits) if self._is_v1 else (_V2_ROOT, v2_limits)
+        self._path = None
 
     def __enter__(self):
-        self._path = Path(tempfile.mkdtemp(prefix="steadfast-", dir=_V1_ROOT if self._is_v1 else _V2_ROOT))
+        self._path = Path(tempfile.mkdtemp(prefix="steadfast-", dir=self._root))
         try:
-            (self._path / ("memory.limit_in_bytes" if self._is_v1 else "memory.max")).write_text(str(self.limit_bytes))
+            for name, value in self._limits.items():
+                (self._path / name).write_text(str(value))
         except OSError:
             self._path.rmdir()
             raise
@@ -41,6 +43,31 @@ class MemoryCgroup:
     def pids(self):
         """Returns the IDs of the processes in the group."""
         return [int(pid) for pid in (self._path / "cgroup.procs").read_text().split()]
+
+    def add(self, pid):
+        """Moves a running process into the group."""
+        (self._path / "cgroup.procs").write_text(str(pid))
+
+
+class CpuCgroup(Cgroup):
+    """A control group that may use a share of one core in every 100 ms, as with `docker run --cpus`."""
+
+    def __init__(self, cores):
+        quota_us = int(cores * 100_000)
+        super().__init__("cpu", {"cpu.cfs_quota_us": quota_us}, {"cpu.max": quota_us})
+
+    def throttled_share(self):
+        """Returns the share of the periods in which the group has used up its quota."""
+        counts = dict(line.split() for line in (self._path / "cpu.stat").read_text().splitlines())
+        return int(counts["nr_throttled"]) / int(counts["nr_periods"])
+
+
+class MemoryCgroup(Cgroup):
+    """A control group with a memory limit."""
+
+    def __init__(self, limit_bytes):
+        super().__init__("memory", {"memory.limit_in_bytes": limit_bytes}, {"memory.max": limit_bytes})
+        self.limit_bytes = limit_bytes
 
     def oom_kills(self):
         """Returns how many processes in the group the kernel has killed for lack of memory."""
