@@ -46,9 +46,18 @@ struct Addresses {
 }
 
 impl Addresses {
-    fn replace(&self, found: Vec<SocketAddr>) {
-        if let Some(first) = self.known.replace(found).first() {
-            self.prefer(*first);
+    /// Replaces the addresses, and keeps the order of those that were known.
+    fn replace(&self, mut found: Vec<SocketAddr>) {
+        let old = self.known.take();
+        found.sort_by_key(|address| old.iter().position(|it| it == address).unwrap_or(usize::MAX));
+        self.known.replace(found);
+    }
+
+    /// Moves the first address to the end, so that the next long attempt uses another one.
+    fn rotate(&self) {
+        let mut known = self.known.borrow_mut();
+        if !known.is_empty() {
+            known.rotate_left(1);
         }
     }
 
@@ -96,7 +105,9 @@ impl Dialer {
         };
         tokio::select! {
             biased; // either stream will do
-            opened = with_timeout(auth::TIMEOUT, self.attempt(0)) => opened,
+            opened = with_timeout(auth::TIMEOUT, self.attempt(0)) => {
+                opened.inspect_err(|_| self.addresses.rotate())
+            }
             opened = short_attempts => Ok(opened),
         }
     }
