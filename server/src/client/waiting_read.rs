@@ -48,8 +48,8 @@ pub(crate) enum ReadPurpose {
     /// SYNC: start a dump. By this point the state includes every write that was acknowledged
     /// before the command (`crate::replica::snapshot::rdb_stream`).
     Dump,
-    /// Publish a message. Unlike a read, the command is never logged with a later write, and has no
-    /// index only while it waits for a subscription (`replica/publish.rs`).
+    /// Publish a message. Unlike a read, the command is never logged with a later write. Its index
+    /// is `None` while it waits for a subscription (`replica/publish.rs`).
     Publish,
 }
 

@@ -10,9 +10,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::acl::{AclRequest, DEFAULT, DenialReason};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::resolve;
+use steadfast_core::entry::INTERNAL_CLIENT;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_core::state::pubsub::Subscriber;
@@ -41,7 +43,8 @@ struct InflightSubscription {
 impl InflightSubscription {
     fn has_ended(&self) -> bool {
         let ReplyTo { client, ticket } = &self.request;
-        client.is_closed() || !client.replies.borrow_mut().is_pending(*ticket)
+        let mut replies = client.replies.borrow_mut();
+        client.is_closed() || !replies.is_pending(*ticket) || replies.is_executing()
     }
 }
 
@@ -52,6 +55,8 @@ pub(super) struct WaitingPublishes {
     subscriptions: VecDeque<InflightSubscription>,
     /// The client that got the last reply, if its next command is a PUBLISH.
     next: Option<Rc<Client>>,
+    /// The last request that may define a feed. Messages go through the log while it is in flight.
+    feed_change: Option<ReplyTo>,
 }
 
 impl WaitingPublishes {
@@ -146,12 +151,22 @@ impl<'a> Publisher<'a> {
             };
             let (argv, began, mut error) = (waiting.command.first(), self.env.now(), None);
             let spec = resolve(&argv).expect("the command was resolved when it arrived");
-            self.publish(spec, &argv, began, |reply| {
+            let mut send = |reply: Reply<'static>| {
                 ReplyTo::new(client, ticket).fill(&reply);
                 if let Reply::Error(failure) = reply {
                     error = Some(failure);
                 }
-            });
+            };
+            // The user may have lost the permission while the command waited.
+            let (name, request) =
+                (waiting.user.as_deref().unwrap_or(DEFAULT), AclRequest::new(spec, &argv));
+            let user = self.machine.users().get(name).ok_or(DenialReason::Command);
+            match user.and_then(|user| user.check(&request)) {
+                Err(denied) if client.id != INTERNAL_CLIENT => {
+                    send(Reply::Error(request.error(name, denied)))
+                }
+                _ => self.publish(spec, &argv, began, send),
+            }
             error.iter().for_each(|error| self.activity.commands.record_error(error));
             let now = self.env.now();
             let finished = FinishedCommand {
@@ -175,6 +190,11 @@ impl Replica {
             && self.status().is_only_member()
             && !self.is_restoring()
             && !self.machine.has_feed_for(argv[1])
+            && !self
+                .publishes
+                .feed_change
+                .as_ref()
+                .is_some_and(|to| to.client.replies.borrow_mut().is_pending(to.ticket))
     }
 
     /// Runs a command for which [`Self::is_local_publish`] is true. If the command has to wait, calls
@@ -221,6 +241,9 @@ impl Replica {
         }
         if flags.contains(Flags::ADMIN) {
             client.replies.borrow_mut().stall(); // the request may define a feed
+            if argv.first().is_none_or(|name| name.eq_ignore_ascii_case(b"FEED")) {
+                self.publishes.feed_change = Some(ReplyTo::new(client, ticket));
+            }
         }
         if flags.contains(Flags::SUBSCRIBES) {
             let channel = match argv {

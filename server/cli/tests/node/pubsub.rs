@@ -69,6 +69,24 @@ fn single_node_publishes_in_order_without_storing_messages() {
     assert_eq!(["in-exec", "in-feed", "private-"].map(is_stored), [true, true, false]);
 }
 
+/// The messages wait behind more replies than the sockets can hold.
+#[test]
+fn waiting_publish_fails_after_its_permission_is_revoked() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (mut admin, mut publisher) = (node.client(), node.client());
+    assert_eq!(query(&mut admin, "ACL SETUSER u on >p +@all ~* &a &b"), "OK");
+    assert_eq!(query(&mut admin, "SETRANGE large 999999 x"), "1000000");
+    assert_eq!(query(&mut publisher, "AUTH u p"), "OK");
+    let lines = [&["SET sent 1"][..], &["GET large"; 64], &["PUBLISH a m", "PUBLISH b m"]].concat();
+    send(&mut publisher, &lines);
+    wait_for("the pipeline runs", || (query(&mut admin, "EXISTS sent") == "1").then_some(()));
+    assert_eq!(query(&mut admin, "ACL SETUSER u resetchannels &a"), "OK");
+    (0..65).for_each(|_| drop(publisher.receive()));
+    assert_eq!(next_reply(&mut publisher), "0");
+    assert!(next_reply(&mut publisher).starts_with("-NOPERM"));
+}
+
 /// A RESP2 subscriber receives arrays and may run only a few commands. A RESP3 subscriber receives
 /// pushes and may run any command.
 #[test]

@@ -1,6 +1,6 @@
 //! The slots of PUBLISH commands that need no log entry (`replica/publish.rs`).
 
-use super::{ReadPurpose, ReplyQueue, ReplySlot, WaitingRead};
+use super::{QueueFlags, ReadPurpose, ReplyQueue, ReplySlot, WaitingRead};
 
 impl ReplyQueue {
     /// Returns true if the request with this ticket was proposed and has no reply yet.
@@ -8,11 +8,16 @@ impl ReplyQueue {
         matches!(self.slot(ticket), Some(ReplySlot::Pending { .. }))
     }
 
+    /// Returns true if a transaction has been applied, and its node-local commands have yet to run.
+    pub(crate) fn is_executing(&self) -> bool {
+        self.has_flag(QueueFlags::EXECUTING)
+    }
+
     /// Returns true if the next command is a PUBLISH that can run now.
     #[inline]
     pub(crate) fn has_publish_at_head(&self) -> bool {
         matches!(self.slots.front(), Some(ReplySlot::Read(read))
-            if read.purpose == ReadPurpose::Publish && read.index.is_some() && !self.is_abandoned())
+            if read.purpose == ReadPurpose::Publish && read.index.is_some())
     }
 
     /// Takes the next command and its ticket, if it is a PUBLISH that can run now. The caller must
