@@ -246,7 +246,7 @@ pub struct ProgressReport {
     /// How long the sender has been running, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub sent_ms: u64,
-    /// The id of the sender's leader, or 0 if it knows none.
+    /// The id of the sender's leader, or 0 if it has not heard from one recently.
     #[prost(uint64, tag = "2")]
     pub leader: u64,
     /// The sender's commit index.

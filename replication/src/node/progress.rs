@@ -72,6 +72,8 @@ pub(super) struct ProgressTracker {
     stalled_since: Option<Duration>,
     /// The longest recent wait for the disk, and when it was observed.
     slowest_write: (Duration, Duration),
+    /// The persisted index at the last tick, unless a write was waiting for the disk.
+    idle_index: Option<u64>,
     /// When this node was last in contact with a leader, or last lacked a quorum to elect one.
     leader_contact_at: Duration,
     has_closed_clients: bool,
@@ -146,10 +148,7 @@ impl ProgressTracker {
         let gap = now.saturating_sub(self.last_tick.replace(now).unwrap_or(now));
         self.now += gap.min(TICK_GAP_MAX);
         self.peers.retain(|_, peer| self.now < peer.received_at + CONTACT_TIMEOUT);
-        let (slowest, observed_at) = self.slowest_write;
-        if own.disk_wait >= slowest || self.now > observed_at + 2 * slowest {
-            self.slowest_write = (own.disk_wait, self.now);
-        }
+        self.observe_disk(own);
         let served = self.serves_clients();
         let stall = self.check_stall(own, is_quorum);
         self.unavailability = self.check_contact(own, is_quorum).or(stall);
@@ -161,6 +160,18 @@ impl ProgressTracker {
             self.next_report = self.now + REPORT_INTERVAL;
         }
         is_due
+    }
+
+    /// Remembers a slow write for as long as an equally slow peer may need for it, or until this
+    /// disk has proven to be fast again.
+    fn observe_disk(&mut self, own: &LocalState) {
+        let was_fast = self.idle_index.is_some_and(|index| index < own.persisted_index);
+        self.idle_index = own.disk_wait.is_zero().then_some(own.persisted_index);
+        let (slowest, observed_at) = self.slowest_write;
+        let kept_for = if was_fast { STALLED_AFTER } else { 2 * slowest };
+        if own.disk_wait >= slowest || self.now > observed_at + kept_for {
+            self.slowest_write = (own.disk_wait, self.now);
+        }
     }
 
     fn check_contact(
@@ -287,9 +298,16 @@ impl Node {
                 self.committed.as_ref().map_or(0, |it| it.last_sequence_of((node, incarnation)));
             ProgressEcho { node, sent_ms: peer.report.sent_ms, incarnation, committed_sequence }
         };
+        // Raft may keep a dead leader for longer than the other nodes wait before they are cut off.
+        let leader = self.leader_id();
+        let has_contact = leader == self.config.node_id
+            || tracker
+                .peers
+                .get(&leader)
+                .is_some_and(|it| tracker.now < it.received_at + 2 * STALLED_AFTER);
         ProgressReport {
             sent_ms: tracker.now.as_millis() as u64,
-            leader: self.leader_id(),
+            leader: if has_contact { leader } else { 0 },
             commit_index: self.commit_index(),
             write_ms: u32::try_from(tracker.slowest_write.0.as_millis()).unwrap_or(u32::MAX),
             serves_clients: tracker.serves_clients(),
@@ -390,6 +408,17 @@ mod tests {
         });
         let busy = after(20_000, |_, own, _| (own.persisted_index, own.is_backlogged) = (0, true));
         assert!(all_slow.serves_clients() && busy.serves_clients());
+    }
+
+    /// The peers would otherwise tolerate an equally long hang of their own disks.
+    #[test]
+    fn recovered_disk_is_no_longer_reported_as_slow() {
+        let recovered = after(62_000, |since, own, reports| {
+            if since.as_secs() < 60 {
+                hang_disk(since, own, reports);
+            }
+        });
+        assert_eq!(recovered.slowest_write.0, Duration::ZERO);
     }
 
     /// A repaired link first delivers the reports from before the peer closed its connections.
