@@ -359,9 +359,14 @@ impl EventLoop {
     fn is_release(
         &self,
         call: &CallState<'_>,
-        spec: &CommandSpec<Handler>,
+        spec: &'static CommandSpec<Handler>,
         argv: &[&[u8]],
     ) -> bool {
+        // The result depends on a key's value, so it must not tell a user whether a guess is right.
+        let user = call.user.as_deref().unwrap_or(DEFAULT);
+        if self.check_acl(user, &ResolvedCommand::Core(spec).acl_request(argv)).is_err() {
+            return false;
+        }
         let (spec, argv) =
             self.fenced_command(spec, argv).map_or((spec, argv), |inner| (inner, &argv[3..]));
         let client = self.front.clients.subscriber(call.client_id);

@@ -159,7 +159,8 @@ impl Replica {
             self.blocked.requests.remove(&request);
         }
         // Entries that are already on their way can still give the client a job.
-        let is_unanswered = to.client.is_closed() && !self.may_hold_job(&to.client);
+        let gets_no_reply = to.client.is_closed() || to.client.replies.borrow().drops_replies();
+        let is_unanswered = gets_no_reply && !self.may_hold_job(&to.client);
         let mode = if is_unanswered { UnblockMode::Unanswered } else { UnblockMode::Disconnected };
         let latest = UnixMillis(u64::MAX);
         self.proposals.push(env.deadline(), to, |open| match ticket {

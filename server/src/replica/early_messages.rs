@@ -18,9 +18,11 @@ use steadfast_core::state::pubsub::{PublishedMessage, SubscriptionKind};
 const BYTES_MAX: usize = 1 << 20;
 /// The estimated overhead of a name or a message.
 const ITEM_BYTES: usize = 256;
-/// The limit on the work of matching one channel against the unconfirmed patterns, in the unit of
-/// [`glob::work`].
-const MATCHING_WORK_MAX: usize = 1 << 20;
+/// The limit on the work of matching channels against the unconfirmed patterns, in the unit of
+/// [`glob::work`]. It applies to all messages between two confirmations.
+const MATCHING_WORK_MAX: usize = 1 << 22;
+/// The work of visiting one pattern.
+const PATTERN_WORK: usize = 32;
 
 /// Sends a message to the client with this id.
 pub(super) type SendMessage<'a> = &'a mut dyn FnMut(u64, &Reply<'_>);
@@ -41,6 +43,7 @@ pub(super) struct EarlyMessages {
     /// For each kind of subscription, the requests for each name.
     by_name: [BTreeMap<Rc<[u8]>, BTreeSet<RequestKey>>; 3],
     name_bytes: usize,
+    matching_work: usize,
     /// The messages of each client, in log order. The first one always awaits a confirmation.
     held: BTreeMap<u64, VecDeque<HeldMessage>>,
     held_bytes: usize,
@@ -84,8 +87,11 @@ impl EarlyMessages {
         let (kind, channel) = (message.kind(), message.channel());
         let patterns = self.by_name[SubscriptionKind::Pattern as usize].iter();
         let patterns = patterns.take_while(|_| kind == SubscriptionKind::Channel);
-        let work: usize = patterns.clone().map(|(it, _)| glob::work(it, channel.len())).sum();
-        if work > MATCHING_WORK_MAX {
+        if self.matching_work <= MATCHING_WORK_MAX {
+            let work = patterns.clone().map(|(it, _)| PATTERN_WORK + glob::work(it, channel.len()));
+            self.matching_work += work.sum::<usize>();
+        }
+        if self.matching_work > MATCHING_WORK_MAX {
             return self.drop_early(send);
         }
         let named = self.by_name[kind as usize].get_key_value(channel).map(|it| (kind, it));
@@ -147,6 +153,7 @@ impl EarlyMessages {
         send: SendMessage<'_>,
     ) {
         let Some(names) = self.requests.remove(&key) else { return };
+        self.matching_work = 0;
         for (kind, name) in names {
             self.name_bytes -= ITEM_BYTES + name.len();
             let by_name = &mut self.by_name[kind as usize];
@@ -246,6 +253,12 @@ mod tests {
     #[test]
     fn other_reply_follows_the_messages_of_confirmed_subscriptions() {
         assert_eq!(received("c1 a2 +1 +2 +3 +4"), "+1 +2 a2 +3 +4 c1");
+    }
+
+    #[test]
+    fn matching_work_is_limited_across_messages() {
+        let unmatched = "x2 ".repeat(MATCHING_WORK_MAX / PATTERN_WORK);
+        assert_eq!(received(&format!("c1 {unmatched}c3 +1 c4 +2 +4")), "+1 +2 +4 c4");
     }
 
     #[test]

@@ -163,7 +163,7 @@ impl<'a> Publisher<'a> {
             let user = self.machine.users().get(name).ok_or(DenialReason::Command);
             match user.and_then(|user| user.check(&request)) {
                 Err(denied) if client.id != INTERNAL_CLIENT => {
-                    send(Reply::Error(request.error(name, denied)))
+                    send(Reply::Error(request.error(name, denied)));
                 }
                 _ => self.publish(spec, &argv, began, send),
             }

@@ -35,9 +35,11 @@ enum Availability {
     Available,
     Unavailable,
     /// The node serves again, but the state may still have waiters of the closed connections.
-    /// `last_sequence` is the last proposal from the time when the node was unavailable.
+    /// `last_sequence` is the last proposal from the time when the node was unavailable, and
+    /// `first_client` is the ID of the first connection after it.
     Recovering {
         last_sequence: u64,
+        first_client: u64,
     },
 }
 
@@ -124,16 +126,20 @@ impl Replica {
         self.progress.availability = match self.progress.availability {
             Availability::Available | Availability::Recovering { .. } if is_unavailable => {
                 self.raft.send(DriverRequest::SetHasClosedClients(true));
-                self.close_all_clients(front);
                 self.blocked.close_all();
+                self.close_all_clients(front);
                 Availability::Unavailable
             }
-            Availability::Unavailable if !is_unavailable => {
-                Availability::Recovering { last_sequence: self.proposals.last_sequence() }
-            }
-            Availability::Recovering { last_sequence }
+            Availability::Unavailable if !is_unavailable => Availability::Recovering {
+                last_sequence: self.proposals.last_sequence(),
+                first_client: front.clients.allocate_id(),
+            },
+            Availability::Recovering { last_sequence, first_client }
                 if self.proposals.is_applied(last_sequence)
-                    && !self.proposals.owners().any(|to| is_cleanup(to.ticket)) =>
+                    && !self
+                        .proposals
+                        .owners()
+                        .any(|to| is_cleanup(to.ticket) && to.client.id < first_client) =>
             {
                 self.raft.send(DriverRequest::SetHasClosedClients(false));
                 Availability::Available
