@@ -289,7 +289,7 @@ impl Node {
             Input::PeerState { from, report } => self.on_state_report(from, report),
             Input::PeerHold(peer, report) => self.on_hold_report(peer, report),
             Input::HoldEnded => self.holds.end(),
-            Input::PeerProgress(id, it) => self.progress.record_report(self.config.node_id, id, it),
+            Input::PeerProgress(peer, report) => self.on_progress_report(peer, report),
             Input::HasClosedClients(value) => self.progress.set_has_closed_clients(value),
             Input::SnapshotsReplaced(meta) => self.on_snapshots_replaced(meta),
             Input::Restored { index, stamp, level, gateways } => {

@@ -269,6 +269,11 @@ impl Node {
         }
     }
 
+    pub(super) fn on_progress_report(&mut self, peer: u64, report: ProgressReport) {
+        self.elections.record_alive(peer, &self.config);
+        self.progress.record_report(self.config.node_id, peer, report);
+    }
+
     fn disk_wait(&self) -> Duration {
         let ticks = self.unpersisted.front().map_or(0, |first| self.ticks - first.since);
         self.config.tick * ticks.saturating_sub(1) as u32

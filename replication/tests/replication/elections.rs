@@ -7,6 +7,7 @@ use std::time::Duration;
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{Node, NodeConfig};
 use steadfast_replication::types::Role;
+use steadfast_replication::wire::ProgressReport;
 
 use crate::harness::{new_voter, node_config};
 
@@ -153,6 +154,18 @@ fn followers_wait_longer_for_a_leader_that_was_recently_late() {
     cluster.run(30_000);
     assert_eq!(cluster.leader(), Some((leader, 1)));
     cluster.silence(leader, 400);
+    assert_eq!(cluster.leader_term(), Some(2));
+}
+
+#[test]
+fn recurring_pauses_cause_only_one_election() {
+    let (mut cluster, _) = TimedCluster::new(3, 1, 300);
+    for _ in 0..5 {
+        let (leader, _) = cluster.leader().expect("there should be a leader");
+        cluster.silence(leader, 450);
+        cluster.notify_others(leader, || Input::PeerProgress(leader, ProgressReport::default()));
+        cluster.run(3000);
+    }
     assert_eq!(cluster.leader_term(), Some(2));
 }
 

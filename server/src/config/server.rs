@@ -260,14 +260,14 @@ pub(super) const CLIENTS: &[Directive] = &[
         "failover-timeout",
         ValueSyntax::Text("duration"),
         "how long the leader may be silent before this node tries to replace it, from 200ms to \
-         60s. Raise it on every node if machines pause for longer, or if round trips between nodes \
+         3s. Raise it on every node if machines pause for longer, or if round trips between nodes \
          take more than 30 ms",
         Effect::Startup(accessors(
             |c| c.failover_timeout.as_millis().to_string(),
             |c, text| {
                 c.failover_timeout = parse_duration(text)
-                    .filter(|timeout| (200..=60_000).contains(&timeout.as_millis()))
-                    .ok_or(ValueError::Invalid("argument must be a duration from 200ms to 60s"))?;
+                    .filter(|timeout| (200..=3000).contains(&timeout.as_millis()))
+                    .ok_or(ValueError::Invalid("argument must be a duration from 200ms to 3s"))?;
                 Ok(())
             },
         )),

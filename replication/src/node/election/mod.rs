@@ -23,7 +23,7 @@ use steadfast_base::coverage::{self, Mark};
 use detector::FailureDetector;
 use leader::LeaderTimers;
 
-use super::{Node, NodeError, mix};
+use super::{Node, NodeConfig, NodeError, mix};
 
 /// The state of the election timers.
 #[derive(Debug, Default)]
@@ -58,6 +58,11 @@ impl Elections {
         self.detector.record_link(peer, is_up);
     }
 
+    /// Records that a progress report has arrived from a peer.
+    pub(super) fn record_alive(&mut self, peer: u64, config: &NodeConfig) {
+        self.detector.record_alive(peer, config);
+    }
+
     /// Keeps a copy of an outgoing vote request of the current term, in case it is lost.
     pub(super) fn record_sent(&mut self, message: &Message) {
         let (_, term, ..) = self.raft_state;
@@ -79,7 +84,7 @@ impl Node {
     }
 
     pub(super) fn tick_elections(&mut self, now: Duration) {
-        self.elections.detector.tick();
+        self.elections.detector.tick(&self.config);
         if self.raw.raft.state == StateRole::Leader {
             self.elections.leader.tick(&mut self.raw.raft, &self.config);
         } else if self.raw.raft.leader_id == INVALID_ID {
@@ -188,6 +193,7 @@ impl Node {
         }
         if has_failed {
             coverage::reached(Mark::LeaderSuspected);
+            self.elections.detector.record_suspicion();
             if !is_injected(Canary::PredecessorStaysReachable) {
                 self.changes.last_leader = (leader, None);
             }
