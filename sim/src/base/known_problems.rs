@@ -9,10 +9,6 @@ const PAGE: &str = include_str!("../../../docs/known-problems.md");
 /// The circumstances of a violation, which tell a known problem from a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Situation {
-    /// A disk completes no sync.
-    HungDisk,
-    /// The links between the node and its peers are cut or impaired.
-    CutOffNode,
     /// A node evicted keys during a restore.
     FullRestore,
 }
@@ -21,8 +17,6 @@ impl Situation {
     /// Returns the name of the scenario that sets up this situation.
     pub const fn scenario(self) -> &'static str {
         match self {
-            Self::HungDisk => "hung-disk",
-            Self::CutOffNode => "cut-off-node",
             Self::FullRestore => "full-restore",
         }
     }

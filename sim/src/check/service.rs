@@ -9,11 +9,9 @@
 //! Whether a node serves is observed and not derived from the faults: each node has a client that
 //! keeps writing to it (`workload/application.rs`).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::Violation;
-use crate::base::known_problems::Situation;
 
 /// The time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,8 +50,6 @@ pub struct NodeSample {
     pub last_write: Duration,
     /// The violation of the limits on disk usage, if the node is able to remove files.
     pub excess_files: Option<Violation>,
-    /// The faults that may keep the node from serving.
-    pub situations: BTreeSet<Situation>,
 }
 
 /// One client at one point in time.
@@ -103,7 +99,7 @@ fn check_readiness(samples: &[Sample], index: usize) -> impl Iterator<Item = Vio
     };
     periods(samples, REACTION_TIME, last_write).map(move |period| {
         let text = format!("n{} was ready, but completed no write {}", index + 1, span(period));
-        Violation::new("readiness", text).during(situations(period, |it| &it.nodes[index]))
+        Violation::new("readiness", text)
     })
 }
 
@@ -129,7 +125,7 @@ fn check_client(
     periods(samples, limit, last_write).map(move |period| {
         let (node, span) = (period[period.len() / 2].clients[client].node, span(period));
         let text = format!("a majority served, but a client of n{node} completed no write {span}");
-        Violation::new("client-progress", text).during(situations(period, |it| it.node_of(client)))
+        Violation::new("client-progress", text)
     })
 }
 
@@ -140,8 +136,7 @@ fn check_outages(samples: &[Sample]) -> impl Iterator<Item = Violation> {
     };
     periods(samples, OUTAGE_MAX, last_write).map(|period| {
         let text = format!("a majority was running, but completed no write {}", span(period));
-        let of_node = |index: usize| situations(period, move |it| &it.nodes[index]);
-        Violation::new("outage", text).during((0..period[0].nodes.len()).flat_map(of_node))
+        Violation::new("outage", text)
     })
 }
 
@@ -154,12 +149,6 @@ fn periods<T: PartialEq>(
     samples
         .chunk_by(move |one, next| value(one).is_some() && value(one) == value(next))
         .filter(move |period| matches!(period, [first, .., last] if last.at > first.at + limit))
-}
-
-/// Returns the situations that a node was in for most of the period.
-fn situations(period: &[Sample], node: impl Fn(&Sample) -> &NodeSample) -> BTreeSet<Situation> {
-    let all = || period.iter().flat_map(|sample| node(sample).situations.iter().copied());
-    all().filter(|one| all().filter(|other| other == one).count() * 2 > period.len()).collect()
 }
 
 fn span(period: &[Sample]) -> String {
@@ -226,15 +215,6 @@ mod tests {
         };
         assert_eq!(outage(21, 1), ["outage"]);
         assert!(outage(20, 1).is_empty() && outage(21, 2).is_empty());
-    }
-
-    #[test]
-    fn short_fault_does_not_explain_a_long_failure() {
-        let mut period =
-            vec![Sample { nodes: vec![NodeSample::default()], ..Sample::default() }; 3];
-        period[0].nodes[0].situations = [Situation::CutOffNode].into();
-        period[1].nodes[0].situations = [Situation::CutOffNode, Situation::HungDisk].into();
-        assert_eq!(situations(&period, |it| &it.nodes[0]), [Situation::CutOffNode].into());
     }
 
     #[test]

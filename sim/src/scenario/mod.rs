@@ -104,12 +104,12 @@ pub const ALL: &[Scenario] = &[
         plan: swarm::plan,
     },
     Scenario {
-        name: Situation::HungDisk.scenario(),
+        name: "hung-disk",
         description: "one node's disk completes no sync",
         plan: |seed| Degradation::HungDisk.plan(seed),
     },
     Scenario {
-        name: Situation::CutOffNode.scenario(),
+        name: "cut-off-node",
         description: "one node is cut off from its peers, but not from its clients",
         plan: |seed| Degradation::CutOffNode.plan(seed),
     },

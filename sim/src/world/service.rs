@@ -1,7 +1,6 @@
 //! Runs applications and readiness probes, and takes the samples for `check/service.rs`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ use tokio::time::sleep;
 use super::active_faults::FaultEffect;
 use super::{LONG_DELAY, World};
 use crate::base::Violation;
-use crate::base::known_problems::Situation;
 use crate::check::service::{self, NodeSample, SAMPLE_INTERVAL, Sample};
 use crate::check::stability::Leadership;
 use crate::check::{departures, disk_usage};
@@ -144,34 +142,6 @@ impl World<'_> {
                 && self.is_logged_as_reachable(node.id),
             last_write: self.service.on_one_node[index].sample().last_write,
             excess_files: files.and_then(|it| disk_usage::check(&self.plan.header, node.id, &it)),
-            situations: self.situations_of(index),
         }
-    }
-
-    /// Returns whether a fault of the node at `index` can keep other nodes from serving.
-    fn is_needed(&self, index: usize) -> bool {
-        let healthy = self.nodes.iter().enumerate().filter(|(at, node)| {
-            node.down_until.is_none()
-                && !self.damaged.contains_key(&node.id)
-                && self.faults_of(*at).next().is_none()
-        });
-        self.leader() == Some(index) || healthy.count() * 2 <= self.nodes.len()
-    }
-
-    fn situations_of(&self, index: usize) -> BTreeSet<Situation> {
-        let name = &self.nodes[index].name;
-        let relevant =
-            self.active_faults.iter().filter(|it| it.node == index || self.is_needed(it.node));
-        let situations = relevant.filter_map(|active| match &active.effect {
-            FaultEffect::HungDisk(_) => Some(Situation::HungDisk),
-            FaultEffect::Partition(from, to) | FaultEffect::Held(from, to)
-                if from == name || to == name =>
-            {
-                Some(Situation::CutOffNode)
-            }
-            FaultEffect::Streams(at, ..) if *at == index => Some(Situation::CutOffNode),
-            _ => None,
-        });
-        situations.collect()
     }
 }
