@@ -271,7 +271,7 @@ fn smallest_node_sets_the_memory_limit() {
     assert_eq!(world.machine.memory_limit(), limit, "the limit applies without maxmemory too");
     world.query(&format!("SET key {:0>2000}", 1));
     let refused = world.query("SET other 1");
-    assert!(refused.starts_with(OOM_ERROR) && refused.contains("can hold 1000 bytes"), "{refused}");
+    assert_eq!(refused, OOM_ERROR);
     world.query("CONFIG SET maxmemory 900");
     assert_eq!(world.query("SET other 1"), OOM_ERROR, "maxmemory is now the lower limit");
     world.query("CONFIG SET maxmemory 0");
