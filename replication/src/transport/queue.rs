@@ -1,4 +1,4 @@
-//! The bounded send queue of a peer. It has two lanes, and it updates a frame's timestamps when the
+//! The bounded send queue of a peer. It has three lanes, and it updates a frame's timestamps when the
 //! frame is sent.
 
 use std::cell::Cell;
@@ -19,9 +19,10 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The sending side of a peer's queue. Each lane is ordered and has its own capacity. Raft messages
 /// overtake proposals, because a leader would step down if its followers' responses waited behind a
-/// large request.
+/// large request. Progress reports overtake both, so that a busy link does not seem to be down.
 pub(super) struct PeerQueue {
     pub(super) peer: Member,
+    reports: LaneSender,
     raft: LaneSender,
     ops: LaneSender,
     clock: Arc<dyn Clock>,
@@ -72,6 +73,7 @@ struct LaneSender {
 
 /// The receiving side of a peer's queue.
 pub(super) struct PeerQueueReceiver {
+    reports: LaneReceiver,
     raft: LaneReceiver,
     ops: LaneReceiver,
     clock: Arc<dyn Clock>,
@@ -87,10 +89,16 @@ struct LaneReceiver {
 impl PeerQueue {
     pub(super) fn new(peer: Member, clock: Arc<dyn Clock>) -> (Self, PeerQueueReceiver) {
         let ((raft, raft_end), (ops, ops_end)) = (LaneSender::open(), LaneSender::open());
+        let (reports, reports_end) = LaneSender::open();
         let echo_us = Rc::default();
-        let receiver =
-            PeerQueueReceiver { raft: raft_end, ops: ops_end, clock: Arc::clone(&clock), echo_us };
-        (Self { peer, raft, ops, clock }, receiver)
+        let receiver = PeerQueueReceiver {
+            reports: reports_end,
+            raft: raft_end,
+            ops: ops_end,
+            clock: Arc::clone(&clock),
+            echo_us,
+        };
+        (Self { peer, reports, raft, ops, clock }, receiver)
     }
 
     pub(super) fn has_ops(&self) -> bool {
@@ -98,7 +106,11 @@ impl PeerQueue {
     }
 
     pub(super) fn push(&self, frame: &PeerFrame) {
-        let lane = if frame.raft.is_some() { &self.raft } else { &self.ops };
+        let lane = match frame {
+            PeerFrame { raft: Some(_), .. } => &self.raft,
+            PeerFrame { progress: Some(_), .. } => &self.reports,
+            _ => &self.ops,
+        };
         lane.push(QueuedFrame::new(frame, &*self.clock));
     }
 }
@@ -123,6 +135,7 @@ impl PeerQueueReceiver {
     pub(super) async fn next(&mut self) -> Option<Vec<u8>> {
         let frame = tokio::select! {
             biased;
+            frame = self.reports.next() => frame,
             frame = self.raft.next() => frame,
             frame = self.ops.next() => frame,
         };
@@ -130,7 +143,9 @@ impl PeerQueueReceiver {
     }
 
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
-        let frame = self.raft.try_next().or_else(|| self.ops.try_next());
+        let frame = [&mut self.reports, &mut self.raft, &mut self.ops]
+            .into_iter()
+            .find_map(LaneReceiver::try_next);
         frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.get()))
     }
 }
@@ -162,7 +177,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::wire::RaftMessage;
+    use crate::wire::{ProgressReport, RaftMessage};
 
     fn frame(raft: bool, ops: &[u8]) -> PeerFrame {
         let ops = vec![Bytes::copy_from_slice(ops)];
@@ -206,6 +221,18 @@ mod tests {
         assert_eq!(receiver.try_next(), None);
         queue.push(&large);
         assert_eq!(receiver.try_next(), Some(large.to_bytes()), "the lane has capacity again");
+    }
+
+    /// The driver resends no proposal while it sees one in the queue.
+    #[test]
+    fn progress_report_comes_first_and_does_not_count_as_a_proposal() {
+        let (queue, mut receiver) = queue(Arc::default());
+        let report =
+            PeerFrame { progress: Some(ProgressReport::default()), ..PeerFrame::default() };
+        queue.push(&frame(true, b"a"));
+        queue.push(&report);
+        assert!(!queue.has_ops());
+        assert_eq!(receiver.try_next(), Some(report.to_bytes()));
     }
 
     #[test]
