@@ -362,15 +362,16 @@ impl EventLoop {
         spec: &'static CommandSpec<Handler>,
         argv: &[&[u8]],
     ) -> bool {
-        // The result depends on a key's value, so it must not tell a user whether a guess is right.
-        let user = call.user.as_deref().unwrap_or(DEFAULT);
-        if self.check_acl(user, &ResolvedCommand::Core(spec).acl_request(argv)).is_err() {
-            return false;
-        }
         let (spec, argv) =
             self.fenced_command(spec, argv).map_or((spec, argv), |inner| (inner, &argv[3..]));
         let client = self.front.clients.subscriber(call.client_id);
-        self.machine().is_release((client, call.db), spec, argv)
+        // For a script, the result tells the user whether an argument equals the value of a key.
+        let may_get = |key: &[u8]| {
+            let (user, get) = (call.user.as_deref().unwrap_or(DEFAULT), [&b"GET"[..], key]);
+            find(&get).is_ok_and(|found| self.check_acl(user, &found.acl_request(&get)).is_ok())
+        };
+        (!matches!(spec.handler, Handler::Script { .. }) || spec.keys.extract(argv).all(may_get))
+            && self.machine().is_release((client, call.db), spec, argv)
     }
 
     /// Returns the inner command if this is a valid call of FENCED.
