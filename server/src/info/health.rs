@@ -250,12 +250,9 @@ impl HealthLog {
     }
 
     pub(crate) fn record(&mut self, mut problems: Vec<Problem>) {
-        let is_ready = problems.iter().all(|it| it.severity == Severity::Warning);
         for ended in self.logged.iter().filter(|old| problems.iter().all(|it| it.name != old.name))
         {
-            if is_ready || ended.severity == Severity::Warning {
-                tracing::info!("health: `{}` has ended", ended.name);
-            }
+            tracing::info!("health: `{}` has ended", ended.name);
         }
         problems.retain(|problem| !LOGGED_ELSEWHERE.contains(&problem.name));
         for Problem { name, severity, message } in
