@@ -264,6 +264,9 @@ pub struct ProgressReport {
     /// One echo for each node from which the sender has recently received a report.
     #[prost(message, repeated, tag = "7")]
     pub echoes: Vec<ProgressEcho>,
+    /// Whether the sender's process was paused just before this report.
+    #[prost(bool, tag = "8")]
+    pub was_paused: bool,
 }
 
 /// Confirms the latest `ProgressReport` of a node, and tells it which of its proposals are committed.

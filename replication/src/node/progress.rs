@@ -64,6 +64,8 @@ pub(super) struct ProgressTracker {
     now: Duration,
     /// The monotonic clock at the last tick.
     last_tick: Option<Duration>,
+    /// Whether the gap before the last tick was so long that it delayed a report.
+    was_paused: bool,
     next_report: Duration,
     next_transfer: Duration,
     peers: BTreeMap<u64, PeerProgress>,
@@ -147,6 +149,7 @@ impl ProgressTracker {
     ) -> bool {
         let gap = now.saturating_sub(self.last_tick.replace(now).unwrap_or(now));
         self.now += gap.min(TICK_GAP_MAX);
+        self.was_paused = gap >= REPORT_INTERVAL;
         self.peers.retain(|_, peer| self.now < peer.received_at + CONTACT_TIMEOUT);
         self.observe_disk(own);
         let served = self.serves_clients();
@@ -224,14 +227,18 @@ impl ProgressTracker {
         let is_stalled = if is_injected(Canary::StallIgnoresCommitIndex) {
             own.disk_wait >= STALLED_AFTER
         } else {
-            // If all disks are slow, the last node stores an entry up to two writes after the others.
-            let limit = || STALLED_AFTER + 2 * self.write_time_of_peers(is_quorum);
-            self.commits.front().is_some_and(|(_, at)| self.now >= *at + limit())
+            self.commits.front().is_some_and(|(_, at)| self.now >= *at + self.lag_max(is_quorum))
         };
         self.stalled_since = is_stalled.then_some(self.stalled_since.unwrap_or(self.now));
         (self.now + STALLED_AFTER >= self.stalled_since? + UNAVAILABLE_AFTER).then_some(
             if is_disk_slow { Unavailability::DiskStalled } else { Unavailability::Behind },
         )
+    }
+
+    /// Returns how long this node may take to store an entry. If all disks are slow, the last node
+    /// stores it up to two writes after the others.
+    fn lag_max(&self, is_quorum: &dyn Fn(&[u64]) -> bool) -> Duration {
+        STALLED_AFTER + 2 * self.write_time_of_peers(is_quorum)
     }
 
     /// Returns the time that the fastest majority of other nodes needs for a write.
@@ -256,9 +263,13 @@ impl Node {
         peers.sort_unstable(); // Raft's order is not deterministic.
         let is_silent =
             |id: &u64| tracker.now >= CONTACT_TIMEOUT && tracker.contacts().all(|it| it.0 != *id);
+        let awaits_disk = !self.disk_wait().is_zero() && !self.no_space;
         Progress {
             unavailability: tracker.unavailability,
-            awaits_disk: !self.disk_wait().is_zero() && !self.no_space,
+            awaits_disk,
+            peers_have_faster_disks: awaits_disk
+                && !self.is_sole_voter()
+                && self.disk_wait() > tracker.lag_max(&|ids| self.is_quorum(ids)),
             committed_sequence: own_echoes
                 .fold(self.committed_sequence(), |last, echo| last.max(echo.committed_sequence)),
             silent_peers: peers.iter().copied().filter(is_silent).collect(),
@@ -270,7 +281,7 @@ impl Node {
     }
 
     pub(super) fn on_progress_report(&mut self, peer: u64, report: ProgressReport) {
-        self.elections.record_alive(peer, &self.config);
+        self.elections.record_alive(peer, report.was_paused, &self.config);
         self.progress.record_report(self.config.node_id, peer, report);
     }
 
@@ -318,6 +329,7 @@ impl Node {
             serves_clients: tracker.serves_clients(),
             is_unavailable: tracker.unavailability.is_some(),
             echoes: tracker.peers.iter().map(echo).collect(),
+            was_paused: tracker.was_paused,
         }
     }
 }

@@ -27,6 +27,8 @@ pub struct Progress {
     pub unavailability: Option<Unavailability>,
     /// Whether a write to this node's log has been pending for at least a tick.
     pub awaits_disk: bool,
+    /// Whether that write has taken much longer than the writes of the other nodes.
+    pub peers_have_faster_disks: bool,
     /// The last sequence number of this node's proposals that any node knows to be committed.
     pub committed_sequence: u64,
     /// The members with which messages no longer pass in both directions, sorted by id.

@@ -158,15 +158,18 @@ fn followers_wait_longer_for_a_leader_that_was_recently_late() {
 }
 
 #[test]
-fn recurring_pauses_cause_only_one_election() {
-    let (mut cluster, _) = TimedCluster::new(3, 1, 300);
-    for _ in 0..5 {
-        let (leader, _) = cluster.leader().expect("there should be a leader");
-        cluster.silence(leader, 450);
-        cluster.notify_others(leader, || Input::PeerProgress(leader, ProgressReport::default()));
-        cluster.run(3000);
+fn recurring_network_delays_cause_one_election_but_every_paused_leader_is_replaced() {
+    for (was_paused, term) in [(false, 2), (true, 6)] {
+        let (mut cluster, _) = TimedCluster::new(3, 1, 300);
+        let report = ProgressReport { was_paused, ..ProgressReport::default() };
+        for _ in 0..5 {
+            let (leader, _) = cluster.leader().expect("there should be a leader");
+            cluster.silence(leader, 450);
+            cluster.notify_others(leader, || Input::PeerProgress(leader, report.clone()));
+            cluster.run(3000);
+        }
+        assert_eq!(cluster.leader_term(), Some(term));
     }
-    assert_eq!(cluster.leader_term(), Some(2));
 }
 
 #[test]

@@ -174,6 +174,9 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     } else if status.is_disk_space_low() {
         warn("disk-space-low", "the disk may be too full for the next snapshot. Free some space");
     }
+    if node.replica.has_slow_disk() {
+        warn("disk-slow", "writes have waited more than two seconds for the disk. Check the disk");
+    }
     // While the log is replayed, the state describes the past.
     if node.front.lifecycle.is_serving() {
         if machine.is_full() {

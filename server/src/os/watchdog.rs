@@ -97,6 +97,12 @@ async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRec
             super::logging::flush();
             std::process::exit(1);
         }
+        if ticks_since_signal == Some(EXIT_TICKS) {
+            tracing::warn!(
+                "still shutting down after {EXIT_TICKS} seconds: the node is waiting for its disk, \
+                 or for other nodes to commit its last writes. If it does not exit, check the disk"
+            );
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! Requests time out only while the cluster makes no progress, so overload causes back-pressure.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
@@ -15,7 +16,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::api::DriverRequest;
-use steadfast_replication::types::UNAVAILABLE_AFTER;
+use steadfast_replication::types::{Progress, UNAVAILABLE_AFTER};
 
 use super::Replica;
 use super::blocked::is_cleanup;
@@ -28,6 +29,9 @@ use crate::stats::Counter;
 /// The maximum time between two checks that counts as waiting. A longer gap means that the event
 /// loop was busy and could not observe progress.
 const CHECK_GAP_MAX: Duration = Duration::from_millis(200);
+/// A wait for the disks in this range shows that they are slow. A longer one was an outage.
+const SLOW_SYNC: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(15);
+const SLOW_SYNC_REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Availability {
@@ -51,15 +55,42 @@ pub(super) struct StallTracker {
     applied_index: u64,
     waited: Duration,
     /// The part of `waited` that counts towards `request-timeout`. Waiting for the local disk does
-    /// not count: if other disks were faster, the Raft driver would report this node as stalled.
+    /// not count unless other disks are faster.
     stalled_for: Duration,
+    /// The last wait for slow disks, and when it is forgotten.
+    slow_sync: Option<(Duration, Duration)>,
     availability: Availability,
 }
 
 impl StallTracker {
     /// Resets the timers. Also used when the node makes progress without applying an entry.
-    pub(super) const fn record_progress(&mut self) {
+    pub(super) fn record_progress(&mut self) {
+        let for_disk = self.waited.saturating_sub(self.stalled_for);
+        if SLOW_SYNC.contains(&for_disk) {
+            self.slow_sync = Some((for_disk, self.checked_at + SLOW_SYNC_REMEMBERED_FOR));
+        }
         (self.waited, self.stalled_for) = (Duration::ZERO, Duration::ZERO);
+    }
+
+    /// Returns how much of the time since the last call counts as waiting.
+    fn check(&mut self, now: Duration, applied: u64, is_idle: bool, node: &Progress) -> Duration {
+        let waited =
+            now.saturating_sub(std::mem::replace(&mut self.checked_at, now)).min(CHECK_GAP_MAX);
+        self.slow_sync.take_if(|(_, until)| now >= *until);
+        if std::mem::replace(&mut self.applied_index, applied) != applied || is_idle {
+            self.record_progress();
+        } else {
+            self.waited += waited;
+            if !node.awaits_disk || node.peers_have_faster_disks {
+                self.stalled_for += waited;
+            }
+        }
+        waited
+    }
+
+    fn unexpected_wait(&self) -> Duration {
+        let slow_sync = self.slow_sync.filter(|_| self.availability != Availability::Unavailable);
+        self.waited.saturating_sub(slow_sync.map_or(Duration::ZERO, |(took, _)| 2 * took))
     }
 }
 
@@ -76,8 +107,14 @@ impl Replica {
     }
 
     /// Returns how long requests, or a node that is starting, have waited for an entry to be applied.
-    pub(crate) const fn time_without_progress(&self) -> Duration {
-        self.progress.waited
+    /// Two syncs of a disk that has proven to be slow do not count.
+    pub(crate) fn time_without_progress(&self) -> Duration {
+        self.progress.unexpected_wait()
+    }
+
+    /// Returns true if requests have recently waited two seconds or more for a sync that completed.
+    pub(crate) const fn has_slow_disk(&self) -> bool {
+        self.progress.slow_sync.is_some()
     }
 
     /// Checks whether an entry was applied since the last call, and ends the requests that cannot be
@@ -86,15 +123,7 @@ impl Replica {
         let is_idle =
             self.proposals.is_empty() && self.reads.is_empty() && front.lifecycle.has_started();
         let (progress, applied) = (self.status().progress(), self.machine.applied_index());
-        let state = &mut self.progress;
-        let waited =
-            now.saturating_sub(std::mem::replace(&mut state.checked_at, now)).min(CHECK_GAP_MAX);
-        if std::mem::replace(&mut state.applied_index, applied) != applied || is_idle {
-            state.record_progress();
-        } else {
-            state.waited += waited;
-            state.stalled_for += if progress.awaits_disk { Duration::ZERO } else { waited };
-        }
+        let waited = self.progress.check(now, applied, is_idle, &progress);
         if is_injected(Canary::ConnectionsStayOpen) {
             return waited;
         }
@@ -207,5 +236,27 @@ pub(super) fn fail(front: &Frontend, to: &ReplyTo, error: Option<&ReplyError>) {
     match error {
         Some(error) => to.send(&front.clients, &Reply::Error(error.clone())),
         None => to.close_without_reply(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Applies an entry, and then waits `seconds` for the disk. Returns the unexpected wait.
+    fn sync(tracker: &mut StallTracker, seconds: u64) -> u64 {
+        let node = Progress { awaits_disk: true, ..Progress::default() };
+        let applied = tracker.applied_index + 1;
+        for _ in 0..=10 * seconds {
+            tracker.check(tracker.checked_at + Duration::from_millis(100), applied, false, &node);
+        }
+        tracker.unexpected_wait().as_secs()
+    }
+
+    #[test]
+    fn slow_syncs_become_expected_but_a_hung_disk_does_not() {
+        let mut tracker = StallTracker::default();
+        let waits = [5, 5, 0, 6, 20, 70, 4].map(|seconds| sync(&mut tracker, seconds));
+        assert_eq!(waits, [5, 0, 0, 0, 8, 70, 4]);
     }
 }

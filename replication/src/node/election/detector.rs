@@ -37,9 +37,12 @@ impl FailureDetector {
         self.suspect = (!self.is_link_down).then_some((self.leader, self.silence));
     }
 
-    /// Records that a peer is running. If it was suspected wrongly, later leaders get more time.
-    pub(super) fn record_alive(&mut self, peer: u64, config: &NodeConfig) {
-        if let Some((_, gap)) = self.suspect.take_if(|(id, _)| *id == peer) {
+    /// Records that a peer is running. If it was suspected although it was not paused, the network
+    /// was late, and later leaders get more time. A pause says nothing about other leaders.
+    pub(super) fn record_alive(&mut self, peer: u64, was_paused: bool, config: &NodeConfig) {
+        if let Some((_, gap)) = self.suspect.take_if(|(id, _)| *id == peer)
+            && !was_paused
+        {
             self.record_gap(gap, config);
         }
     }

@@ -59,8 +59,8 @@ impl Elections {
     }
 
     /// Records that a progress report has arrived from a peer.
-    pub(super) fn record_alive(&mut self, peer: u64, config: &NodeConfig) {
-        self.detector.record_alive(peer, config);
+    pub(super) fn record_alive(&mut self, peer: u64, was_paused: bool, config: &NodeConfig) {
+        self.detector.record_alive(peer, was_paused, config);
     }
 
     /// Keeps a copy of an outgoing vote request of the current term, in case it is lost.

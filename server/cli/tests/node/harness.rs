@@ -1,6 +1,6 @@
 //! Starts nodes and sends commands to them. Tests wait for a condition, never for a fixed time.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -161,14 +161,18 @@ impl Node {
     }
 
     fn spawn(program: &Path, arguments: &[String], environment: &[(&str, PathBuf)]) -> Child {
-        Command::new(program)
+        let mut child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::null())
             .envs(environment.iter().cloned())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .spawn()
-            .expect("spawn steadfast")
+            .expect("spawn steadfast");
+        // The test runner shows these lines only if the test fails.
+        let errors = BufReader::new(child.stderr.take().expect("the output is piped"));
+        thread::spawn(|| errors.lines().map_while(Result::ok).for_each(|line| eprintln!("{line}")));
+        child
     }
 
     /// Kills the process with SIGKILL and waits for it to exit.
