@@ -48,7 +48,8 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The interval at which the driver learns that a frame is still arriving.
 const PARTIAL_FRAME_INTERVAL: Duration = Duration::from_millis(50);
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
-/// Interval between pings. A link is closed after `IDLE_TIMEOUT` without incoming data.
+/// A stream that has carried nothing for this long gets a ping. Other data also causes a pong, at
+/// most this often. A link is closed after `IDLE_TIMEOUT` without incoming data.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
@@ -361,7 +362,7 @@ async fn receive(
     }
     let number = shared.begin_stream(peer);
     shared.redial(peer).notify_waiters();
-    let mut last_pong = Instant::now();
+    let mut next_pong = Instant::now();
     let mut reader = FrameDecoder::default();
     let mut partial_since = None;
     loop {
@@ -378,12 +379,11 @@ async fn receive(
             coverage::reached(Mark::NewerIncarnationKnown);
             return Err(invalid("the log has a newer incarnation of this peer"));
         }
-        // Keep sending pongs while data is arriving, even in the middle of a frame. A ping may be
-        // queued behind megabytes of messages, and on a slow link a single frame can take longer
-        // than the idle timeout.
+        // Keep sending pongs while data is arriving, even in the middle of a frame. A busy peer
+        // sends no pings, and on a slow link a single frame can take longer than the idle timeout.
         let is_ping = body.as_ref().is_some_and(Bytes::is_empty);
-        if is_ping || last_pong.elapsed() >= PING_INTERVAL {
-            last_pong = Instant::now();
+        if is_ping || Instant::now() >= next_pong {
+            next_pong = Instant::now() + PING_INTERVAL;
             frame::write(&mut stream, &shared.clock_reading(), IDLE_TIMEOUT).await?;
         }
         partial_since = shared.report_partial_frame(peer, body.is_none(), partial_since).await?;
@@ -535,7 +535,7 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
     let error = loop {
         out.clear();
         tokio::select! {
-            biased; // pings first, so that constant traffic cannot starve them
+            biased; // the order does not matter
             _ = ticker.tick() => frame::encode(&mut out, &[]),
             // The peer is gone or silent, so further writes would be lost silently.
             _ = &mut pong_reader => break io::ErrorKind::UnexpectedEof.into(),
@@ -547,6 +547,7 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
                 {
                     frame::encode(&mut out, &next);
                 }
+                ticker.reset(); // a ping of its own would wake both nodes again
             }
         }
         let written = tokio::select! {
