@@ -104,6 +104,14 @@ impl Users {
         self.all.get(name)
     }
 
+    /// Checks a command against the permissions of the user with this name.
+    ///
+    /// # Errors
+    /// Returns the reason for a denial. A user that has been deleted may run no command.
+    pub fn check(&self, name: &[u8], request: &AclRequest<'_>) -> Result<(), DenialReason> {
+        self.get(name).ok_or(DenialReason::Command)?.check(request)
+    }
+
     /// Returns a copy of a user's name that lives as long as `self`. The name of a deleted user
     /// becomes the empty name, which no user has.
     #[inline]

@@ -102,7 +102,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Lists every node with its address, role and link state.",
             nodes,
         )
-        .with(Flags::NONDETERMINISTIC),
+        .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
         command(
             "CLUSTER|SHARDS",
             2,
@@ -110,7 +110,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Describes the single shard, which owns all slots, and its nodes.",
             shards,
         )
-        .with(Flags::NONDETERMINISTIC),
+        .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
         command(
             "CLUSTER|SLOTS",
             2,
@@ -118,7 +118,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Returns the single slot range and the nodes that serve it.",
             slots,
         )
-        .with(Flags::NONDETERMINISTIC),
+        .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
         connection(command(
             "READONLY",
             1,

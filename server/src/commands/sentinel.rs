@@ -4,7 +4,7 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
@@ -55,10 +55,13 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             NAME,
             "Returns the address of the leader.",
             get_master_addr_by_name,
-        ),
+        )
+        .with(Flags::DISCOVERY),
         help("SENTINEL|HELP", "6.2.0"),
-        sentinel("SENTINEL|MASTER", 3, NAME, "Describes the leader.", master),
-        sentinel("SENTINEL|MASTERS", 2, "", "Lists the leader as the only master.", masters),
+        sentinel("SENTINEL|MASTER", 3, NAME, "Describes the leader.", master)
+            .with(Flags::DISCOVERY),
+        sentinel("SENTINEL|MASTERS", 2, "", "Lists the leader as the only master.", masters)
+            .with(Flags::DISCOVERY),
         sentinel("SENTINEL|MYID", 2, "", "Returns this node's Sentinel ID.", myid),
         sentinel("SENTINEL|REPLICAS", 3, NAME, "Lists all nodes except the leader.", replicas),
         sentinel("SENTINEL|SENTINELS", 3, NAME, "Lists all other nodes as sentinels.", sentinels),

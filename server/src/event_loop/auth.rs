@@ -3,9 +3,7 @@
 //! state (`core/src/acl`). This module therefore also disconnects clients when an applied entry
 //! revokes their access.
 
-use steadfast_core::acl::{
-    AclContext, AclRequest, DEFAULT, Denial, DenialReason, User, UserChange,
-};
+use steadfast_core::acl::{AclContext, AclRequest, DEFAULT, Denial, User, UserChange};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
@@ -115,15 +113,6 @@ impl EventLoop {
         }
     }
 
-    pub(super) fn check_acl(
-        &self,
-        name: &[u8],
-        request: &AclRequest<'_>,
-    ) -> Result<(), DenialReason> {
-        let user = self.machine().users().get(name);
-        user.map_or(Err(DenialReason::Command), |user| user.check(request))
-    }
-
     /// Checks a command against the ACL rules of the client's user, and records any denial in the
     /// ACL log.
     ///
@@ -139,7 +128,7 @@ impl EventLoop {
         let user = client.session.borrow().user.clone();
         let name = user.as_deref().unwrap_or(DEFAULT);
         let request = found.acl_request(argv);
-        let Err(denied) = self.check_acl(name, &request) else { return Ok(()) };
+        let Err(denied) = self.machine().users().check(name, &request) else { return Ok(()) };
         if denied.is_logged() {
             let in_multi = client.session.borrow().multi.is_some();
             let context = if in_multi { AclContext::Multi } else { context };
@@ -167,7 +156,7 @@ impl EventLoop {
         }
         let (name, found) = (read.user.as_deref().unwrap_or(DEFAULT), find(argv)?);
         let request = found.acl_request(argv);
-        self.check_acl(name, &request).map_err(|denied| request.error(name, denied))
+        self.machine().users().check(name, &request).map_err(|denied| request.error(name, denied))
     }
 
     /// Adds an ACL log entry for each command from this node's clients that the state machine

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use super::EventLoop;
 use crate::client::Client;
-use crate::client::session::Consistency;
 use crate::commands::{LocalHandler, ResolvedCommand, find};
 use crate::replica::Replica;
 
@@ -64,9 +63,7 @@ impl EventLoop {
     /// Whether a command may add a request to the queue.
     pub(super) fn is_logged(&self, client: &Client, argv: &[&[u8]], is_once: bool) -> bool {
         let session = client.session.borrow();
-        let logs_reads = self.machine().notifies_misses()
-            && session.consistency == Consistency::Linearizable
-            && !self.replica.is_unavailable();
+        let logs_reads = self.logs_reads(session.consistency);
         match find(argv) {
             _ if !session.authenticated && !self.is_open() => false,
             Ok(ResolvedCommand::Core(spec)) => {

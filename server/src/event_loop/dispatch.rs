@@ -29,16 +29,6 @@ use crate::replica::sandbox::contain_read;
 use crate::resp::Protocol;
 use crate::stats::{Counter, RunningCommand};
 
-/// The commands with which clients choose a node. An unavailable node might name itself.
-const DISCOVERY_COMMANDS: [&str; 6] = [
-    "CLUSTER|NODES",
-    "CLUSTER|SHARDS",
-    "CLUSTER|SLOTS",
-    "SENTINEL|GET-MASTER-ADDR-BY-NAME",
-    "SENTINEL|MASTER",
-    "SENTINEL|MASTERS",
-];
-
 /// A copy of the session's state, taken when a command arrives.
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct CallState<'a> {
@@ -268,7 +258,7 @@ impl EventLoop {
         let is_needed = self.is_logged(client, argv, false)
             || find(argv).is_ok_and(|found| match found {
                 ResolvedCommand::Core(spec) => in_multi && spec.handler.is_write(),
-                ResolvedCommand::Local(spec) => DISCOVERY_COMMANDS.contains(&spec.name),
+                ResolvedCommand::Local(spec) => spec.flags.contains(Flags::DISCOVERY),
             });
         if is_needed {
             self.front.stats.counters.add(Counter::Refused, 1);
@@ -368,7 +358,9 @@ impl EventLoop {
         // For a script, the result tells the user whether an argument equals the value of a key.
         let may_get = |key: &[u8]| {
             let (user, get) = (call.user.as_deref().unwrap_or(DEFAULT), [&b"GET"[..], key]);
-            find(&get).is_ok_and(|found| self.check_acl(user, &found.acl_request(&get)).is_ok())
+            find(&get).is_ok_and(|found| {
+                self.machine().users().check(user, &found.acl_request(&get)).is_ok()
+            })
         };
         (!matches!(spec.handler, Handler::Script { .. }) || spec.keys.extract(argv).all(may_get))
             && self.machine().is_release((client, call.db), spec, argv)
@@ -447,8 +439,8 @@ impl EventLoop {
                     }
                 }
             }
-            Some(read) if !self.logs_reads(call) => self.read(client, call, read, argv),
-            None if self.is_script_read(call, spec, argv) && !self.logs_reads(call) => {
+            Some(read) if !self.logs_reads(call.consistency) => self.read(client, call, read, argv),
+            None if self.is_script_read(call, spec, argv) && !self.logs_reads(call.consistency) => {
                 self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Script));
             }
             _ => {

@@ -3,13 +3,15 @@
 //! machine has applied the other commands (`client/exec_plan.rs`).
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use steadfast_core::acl::AclContext;
+use steadfast_core::acl::{AclContext, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry;
+use steadfast_core::machine::ReadOutcome;
 use steadfast_core::spec::Flags;
 
 use super::EventLoop;
@@ -24,8 +26,12 @@ use crate::commands::{LocalHandler, ResolvedCommand, find, planned_select, selec
 use crate::errors;
 use crate::frontend::Frontend;
 use crate::replica::AppliedTransaction;
+use crate::replica::sandbox::contain_read;
 use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, RunningCommand};
+
+/// A transaction that reads for longer than this starts again in the log, which limits its work.
+const UNLOGGED_EXEC_MAX: Duration = Duration::from_millis(20);
 
 impl EventLoop {
     fn admit_queued(&mut self, call: &CallState<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
@@ -88,6 +94,9 @@ impl EventLoop {
             // for example, the disk has filled up since the command was queued
             return send_reply(client, call, &Reply::Error(error));
         }
+        if watched.is_empty() && self.exec_reads(client, call, &multi.calls) {
+            return;
+        }
         let (plan, replacements) = if multi.local_bytes > 0 {
             self.plan_exec(client, &multi.calls)
         } else {
@@ -131,6 +140,65 @@ impl EventLoop {
         if flags.is_subscription() {
             client.begin_subscribing();
         }
+    }
+
+    /// On a sole voter, answers a transaction that only reads without a log entry, so that it waits
+    /// for no sync. Libraries wrap plain pipelines in MULTI. Returns false if it must be logged.
+    fn exec_reads(
+        &mut self,
+        client: &Client,
+        call: &CallState<'_>,
+        calls: &PackedCommands,
+    ) -> bool {
+        let (user, machine) = (call.user.as_deref().unwrap_or(DEFAULT), self.replica.machine());
+        let is_allowed_read = |argv: Vec<&[u8]>| {
+            find(&argv).is_ok_and(|found| {
+                matches!(found, ResolvedCommand::Core(spec) if spec.handler.reader(&argv).is_some())
+                    && self.machine().users().check(user, &found.acl_request(&argv)).is_ok()
+            })
+        };
+        let needs_log = call.once.is_some()
+            || call.is_tracked
+            || machine.notifies_misses()
+            || !self.replica.status().sole_voter()
+            || self.replica.readable_index().is_none()
+            || !client.replies.borrow().is_empty();
+        if needs_log || !calls.commands().all(is_allowed_read) {
+            return false;
+        }
+        let (env, mut free_bytes) = (&self.front.env, self.budget().read_bytes());
+        let (clock, mut replies, mut reads) = (self.replica.log_time(env), Vec::new(), Vec::new());
+        let deadline = env.now() + UNLOGGED_EXEC_MAX;
+        for argv in calls.commands() {
+            let (began, seed) = (env.now(), self.replica.read_seed());
+            if began > deadline {
+                return false;
+            }
+            machine.limit_reads(free_bytes);
+            machine.set_no_touch(call.no_touch);
+            let outcome = contain_read(|| machine.read_as(user, call.db, &argv, clock, seed));
+            machine.set_no_touch(false);
+            let reply = match outcome {
+                // The state machine decides how an error affects the rest of a transaction.
+                ReadOutcome::AwaitStamp(_) | ReadOutcome::Reply(Reply::Error(_)) => return false,
+                ReadOutcome::Reply(reply) => reply,
+            };
+            let bytes = LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, call.protocol);
+            let Some(left) = free_bytes.checked_sub(bytes as u64) else { return false };
+            free_bytes = left;
+            reads.extend(
+                self.front.stats.activity.measure_late_read(env, call.db, &argv, &reply, began),
+            );
+            replies.push(reply);
+        }
+        let is_answered =
+            client.replies.borrow_mut().try_reply(call.protocol, &Reply::Array(replies));
+        if is_answered {
+            reads
+                .iter()
+                .for_each(|read| self.front.stats.activity.record_late_read(env, client, read));
+        }
+        is_answered
     }
 
     /// Decides where each queued command runs. For each node-local command, also returns the

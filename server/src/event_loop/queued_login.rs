@@ -42,7 +42,9 @@ impl QueuedLogin {
             _ if self.session.authenticated => {
                 let user = self.session.user.as_deref().unwrap_or(DEFAULT);
                 event_loop
-                    .check_acl(user, &found.acl_request(argv))
+                    .machine()
+                    .users()
+                    .check(user, &found.acl_request(argv))
                     .map_err(AclRequest::error_in_exec)?;
             }
             _ => {}

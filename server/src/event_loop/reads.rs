@@ -60,9 +60,9 @@ impl EventLoop {
 
     /// Whether reads go through the log, so that they can publish `keymiss` events. Reads bypass
     /// the log while it is not accepting writes.
-    pub(super) fn logs_reads(&self, call: &CallState<'_>) -> bool {
+    pub(super) fn logs_reads(&self, consistency: Consistency) -> bool {
         self.machine().notifies_misses()
-            && call.consistency == Consistency::Linearizable
+            && consistency == Consistency::Linearizable
             && !self.replica.is_unavailable()
             && !self.replica.status().disk_full()
     }
@@ -182,7 +182,7 @@ impl EventLoop {
             }
             match outcome {
                 ReadOutcome::Reply(reply) => {
-                    finished.extend(activity.measure_late_read(env, read, &argv, &reply, began));
+                    finished.extend(activity.measure_late_read(env, read.db, &argv, &reply, began));
                     if read.is_tracked {
                         tracked_reads.push(read.command.clone());
                     }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{AclRequest, DEFAULT, DenialReason};
+use steadfast_core::acl::{AclRequest, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::resolve;
@@ -21,6 +21,7 @@ use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::Handler;
 
 use super::Replica;
+use super::subscribing::message_sender;
 use crate::client::{Client, Clients, ReplySlot, ReplyTo, WaitingRead};
 use crate::env::Env;
 use crate::frontend::Frontend;
@@ -129,17 +130,13 @@ impl<'a> Publisher<'a> {
             Err(error) => return reply(Reply::Error(error)),
         };
         // The state still lists closed connections until their departure is applied.
-        let connected =
-            |it: &Subscriber| self.clients.get(it.client).filter(|_| it.node == self.node);
-        reply(Reply::Int(
-            routes.iter().flat_map(|(_, all)| *all).filter_map(connected).count() as i64
-        ));
-        let limit = self.env.config().output_limits.pubsub;
+        let is_connected =
+            |it: &&Subscriber| it.node == self.node && self.clients.get(it.client).is_some();
+        let receivers = routes.iter().flat_map(|(_, all)| *all).filter(is_connected).count();
+        reply(Reply::Int(receivers as i64));
+        let mut send = message_sender(self.env, self.clients, now);
         for (message, subscribers) in &routes {
-            for client in subscribers.iter().filter_map(connected) {
-                let protocol = client.session.borrow().protocol;
-                client.replies.borrow_mut().push(protocol, message, limit, now);
-            }
+            subscribers.iter().filter(is_connected).for_each(|it| send(it.client, message));
         }
     }
 
@@ -160,8 +157,7 @@ impl<'a> Publisher<'a> {
             // The user may have lost the permission while the command waited.
             let (name, request) =
                 (waiting.user.as_deref().unwrap_or(DEFAULT), AclRequest::new(spec, &argv));
-            let user = self.machine.users().get(name).ok_or(DenialReason::Command);
-            match user.and_then(|user| user.check(&request)) {
+            match self.machine.users().check(name, &request) {
                 Err(denied) if client.id != INTERNAL_CLIENT => {
                     send(Reply::Error(request.error(name, denied)));
                 }

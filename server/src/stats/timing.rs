@@ -9,8 +9,8 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
 
 use super::{Activity, FinishedCommand, RunningCommand, nanos};
+use crate::client::Client;
 use crate::client::packed::PackedCommands;
-use crate::client::{Client, WaitingRead};
 use crate::env::Env;
 
 /// A read that had to wait and has now run.
@@ -113,22 +113,22 @@ impl Activity {
         self.finish(client, &finished, now, env.config().output_limits);
     }
 
-    /// Measures a read that had to wait. Returns `None` for WATCH, which was already recorded when
-    /// it arrived.
+    /// Measures a read that had to wait. Returns `None` for a node-local command such as WATCH, which
+    /// was already recorded when it arrived.
     pub(crate) fn measure_late_read(
         &self,
         env: &Env,
-        read: &WaitingRead,
+        db: usize,
         argv: &[&[u8]],
         reply: &Reply<'_>,
         began: Duration,
     ) -> Option<LateRead> {
-        let spec = commands::resolve(argv).ok().filter(|_| read.purpose.runs_command())?;
+        let spec = commands::resolve(argv).ok()?;
         let took = env.now().saturating_sub(began);
-        let argv = self.needs_argv(took).then(|| read.command.clone());
+        let argv = self.needs_argv(took).then(|| PackedCommands::from_argv(argv));
         let error = if let Reply::Error(error) = reply { Some(error.clone()) } else { None };
         let command = RunningCommand { name: spec.name, flags: spec.flags };
-        Some(LateRead { command, db: read.db, argv, took, error })
+        Some(LateRead { command, db, argv, took, error })
     }
 
     /// Records a read that [`Self::measure_late_read`] has measured.

@@ -6,7 +6,7 @@
 //! * The log order respects real time and the order of each connection.
 //! * A read that bypassed the log matches some state in a range. The range starts at the last state
 //!   acknowledged before the read began, and ends at the last state applied when the read returned.
-//!   The same holds for no-op writes that bypassed the log.
+//!   The same holds for no-op writes, and for all reads of a transaction together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -441,17 +441,27 @@ impl ReadChecker<'_> {
         floor: u64,
         ceiling: u64,
     ) -> Result<Option<u64>, Violation> {
-        let Some(call) = operation.request.calls().first() else { return Ok(None) };
+        if operation.request.calls().is_empty() {
+            return Ok(None);
+        }
         let no_op = operation.as_no_op();
-        let (call, reply) = no_op.as_ref().map_or((call, reply), |(call, reply)| (call, reply));
-        let call = &*fields::to_item_command(call);
-        let keys = call.get(1..).unwrap_or_default();
+        let reads: Vec<_> = match &no_op {
+            Some((call, reply)) => vec![(fields::to_item_command(call), reply)],
+            None => {
+                let results = operation.request.results(reply);
+                results.map(|(call, reply)| (fields::to_item_command(call), reply)).collect()
+            }
+        };
+        let keys: &Vec<_> = &reads.iter().flat_map(|(call, _)| call[1..].to_vec()).collect();
         let mut changes = self.model.changes(keys, floor, ceiling);
         // A step changes the reply to PEXPIRETIME without changing the key.
         changes.extend(self.model.wall_time_steps(floor, ceiling));
         let candidates = std::iter::once(floor).chain(changes);
         let indexes: Vec<u64> = candidates.filter(|index| *index <= ceiling).collect();
-        let matches = |index: u64, real| self.model.read_matches(call, index, reply, real);
+        let matches = |index: u64, real| {
+            reads.len() == operation.request.calls().len()
+                && reads.iter().all(|(call, it)| self.model.read_matches(call, index, it, real))
+        };
         let mut until = indexes.iter().skip(1).map(|next| next - 1).chain([ceiling]);
         let matches_in_time = |index: &&u64| {
             let until = until.next().unwrap_or(ceiling);

@@ -6,6 +6,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::commands::resolve;
+
 use value::{Argv, Value, code, readable_argv};
 
 /// The prefix of the keys that hold hashes whose fields expire.
@@ -94,6 +96,19 @@ impl Request {
         Self::Command(args.iter().map(|arg| arg.to_vec()).collect())
     }
 
+    /// Creates a transaction that always gets a log entry, for reads whose replies the checkers can
+    /// verify only there. If `calls` has only reads, this adds a write that changes nothing.
+    pub fn logged_transaction(mut calls: Vec<Argv>) -> Self {
+        let is_read = |call: &Argv| {
+            let argv = value::slices(call);
+            resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_some())
+        };
+        if !calls.is_empty() && calls.iter().all(is_read) {
+            calls.push(value::argv([b"DEL", b"absent"]));
+        }
+        Self::Transaction(calls)
+    }
+
     /// Formats the request for the trace.
     pub fn readable(&self) -> String {
         match self {
@@ -154,6 +169,13 @@ impl Request {
     /// Returns whether the request is a read, which may be served without the log.
     pub fn is_read(&self) -> bool {
         READ_COMMANDS.contains(&self.name())
+    }
+
+    /// Returns whether the request is a transaction of reads, which a single node may serve without
+    /// the log.
+    pub fn is_read_transaction(&self) -> bool {
+        let is_read = |call: &Argv| READ_COMMANDS.contains(&&*call[0]);
+        matches!(self, Self::Transaction(calls) if !calls.is_empty() && calls.iter().all(is_read))
     }
 
     /// Returns whether the request is a PUBLISH outside a transaction and without `ONCE`.
@@ -275,7 +297,10 @@ impl Operation {
 
     /// Returns whether the operation may have been served without the log.
     pub fn may_bypass_log(&self) -> bool {
-        self.request.is_read() || self.request.is_publish() || self.as_no_op().is_some()
+        self.request.is_read()
+            || self.request.is_read_transaction()
+            || self.request.is_publish()
+            || self.as_no_op().is_some()
     }
 
     /// Formats the operation for violation messages.

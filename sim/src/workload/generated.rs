@@ -40,7 +40,7 @@ impl WorkloadClient {
                 resolve(&args).is_ok()
             };
             if calls.iter().all(is_queued) {
-                return Request::Transaction(calls);
+                return Request::logged_transaction(calls);
             }
         }
     }

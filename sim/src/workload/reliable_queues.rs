@@ -50,7 +50,7 @@ impl WorkloadClient {
         let mut first_reply_at = None;
         loop {
             let is_last = first_reply_at.is_some_and(|at| now() > at + RETURNED_WITHIN);
-            let reply = self.call_until_applied(Request::Transaction(calls.clone())).await;
+            let reply = self.call_until_applied(Request::logged_transaction(calls.clone())).await;
             first_reply_at.get_or_insert_with(now);
             let mut pending = reply.elements().iter().take(QUEUES.len()).flat_map(Value::elements);
             if is_last || pending.next().is_none() {

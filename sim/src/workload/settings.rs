@@ -26,7 +26,7 @@ impl WorkloadClient {
             _ => (0..self.rng.between(1, 3)).map(|_| self.high_database_command()).collect(),
         };
         let call = |line: &String| -> Argv { line.split(' ').map(Vec::from).collect() };
-        Request::Transaction(lines.iter().map(call).collect())
+        Request::logged_transaction(lines.iter().map(call).collect())
     }
 
     fn high_database_command(&mut self) -> String {

@@ -81,6 +81,21 @@ fn transaction_preserves_selected_database() {
     assert_eq!(replies[6], Reply::Nil);
 }
 
+/// A single node starts such a transaction without a log entry, and so without a work limit.
+#[test]
+fn transaction_that_only_reads_has_a_work_limit() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    assert_eq!(query(&mut client, "SETRANGE bits 8000000 x"), "8000001");
+    let commands = [&["MULTI"][..], &["BITCOUNT bits"; 3000], &["EXEC"]].concat();
+    let Some(Reply::Array(replies)) = call(&mut client, &commands).pop() else {
+        panic!("EXEC should return an array");
+    };
+    assert_eq!(replies[0], Reply::Int(4));
+    assert!(matches!(replies.last(), Some(Reply::Error(_))), "{:?}", replies.last());
+}
+
 /// All listeners together stay within the open file limit, so the log can still open new segments.
 #[test]
 fn connections_cannot_exhaust_file_descriptors() {

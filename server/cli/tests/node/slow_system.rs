@@ -57,8 +57,27 @@ fn reads_do_not_wait_for_another_clients_sync() {
     submit(&mut writer, "SET k new");
     faults.wait_until_hanging();
     assert_eq!(query(&mut node.client(), "GET k"), "old");
+    let mut reader = node.client();
+    let replies = ["MULTI", "GET k", "STRLEN k", "EXEC"].map(|line| query(&mut reader, line));
+    assert_eq!(replies, ["OK", "QUEUED", "QUEUED", "[old 3]"]);
     faults.end("syncs-hang");
     assert_eq!(next_reply(&mut writer), "OK");
+}
+
+/// Without this node nothing is committed, so it never lacks a committed entry.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn node_that_the_quorum_needs_closes_connections_if_only_its_disk_hangs() {
+    let (faults, healthy) = (Faults::new(), Faults::new());
+    let list = format!("1=127.0.0.1:{},2=127.0.0.1:{}", free_port(), free_port());
+    let [node, _other] = [(&faults, "1"), (&healthy, "2")].map(|(it, id)| {
+        it.start(id, &["--node-id", id, "--cluster", &list, "--request-timeout", "3s"])
+    });
+    let (mut idle, mut writer) = (node.client(), node.client());
+    faults.begin("syncs-hang");
+    writer.assert_closed_by(&["SET", "k", "v"]);
+    idle.assert_closed();
+    assert_eq!(node.info("health_ready").as_deref(), Some("0"));
 }
 
 #[test]
