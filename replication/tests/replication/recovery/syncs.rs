@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
-    Fsync, LogConfig, LogEvent, LogRequest, StorageWorkers, open, write_loop,
+    Fsync, HistoryPolicy, LogConfig, LogEvent, LogRequest, StorageWorkers, open, write_loop,
 };
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 
 use super::log_harness::{
-    LogHarness, LogOp, SMALL_SEGMENTS, inspect, meta, run, snapshot_meta, state_chunks,
+    LogHarness, LogOp, SMALL_SEGMENTS, entry, inspect, meta, run, snapshot_meta, state_chunks,
 };
 
 /// With `appendfsync everysec`, entries that fit in the current segment are synced even on a full
@@ -173,6 +173,30 @@ fn large_groups_skip_zero_fill() {
                 max_operations = max_operations.max(disk.operations() - before);
             }
             assert_eq!(max_operations > 32, is_filled, "{bytes}: {max_operations}");
+        }
+    });
+}
+
+/// Time is simulated, so the durations count syncs.
+#[test]
+fn appends_on_a_slow_disk_wait_for_no_needless_sync() {
+    const SYNC_TIME: Duration = Duration::from_secs(2);
+    run(async {
+        let (disk, config) =
+            (MemoryDisk::default(), LogConfig { segment_bytes: 1 << 20, ..SMALL_SEGMENTS });
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
+        tokio::time::sleep(SYNC_TIME).await;
+        disk.set_sync_time(SYNC_TIME);
+        for indexes in [1..=5, 6..=6] {
+            let started = Instant::now();
+            for index in indexes {
+                harness.append(vec![entry(index, 0, 10)], None).await;
+                harness.send(LogRequest::TrimHistory(HistoryPolicy::default())).await;
+            }
+            assert!(harness.settle().await);
+            assert_eq!(started.elapsed().as_secs(), SYNC_TIME.as_secs());
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
 }

@@ -241,7 +241,11 @@ impl LogWriter {
                 }
                 LogRequest::RecordDigests(digests) => self.store.record_digests(digests),
                 other => {
-                    self.write().await?;
+                    // A trim arrives every second. If each one ended the group, a disk with slower
+                    // syncs would fall further and further behind.
+                    if !matches!(other, LogRequest::TrimHistory(_)) {
+                        self.write().await?;
+                    }
                     if !self.handle_request(other).await? {
                         return Ok(false);
                     }
@@ -368,6 +372,8 @@ impl LogWriter {
             }
             if needs_sync || self.store.config.fsync == Fsync::Always {
                 self.store.sync().await?;
+                // A seal right after a slow sync would delay the client's next write by another.
+                self.last_write = Instant::now();
             }
             (self.hard_state, self.must_sync) = (None, false);
             self.bytes = self.bytes.saturating_sub(rest.iter().map(entry_size).sum());
