@@ -182,9 +182,9 @@ struct RunningDriver {
     snapshot_messages: BTreeMap<u64, RaftMessage>,
     /// Receives the event loop's snapshot chunks. Held here until it is passed to the log writer.
     chunks: Option<mpsc::Receiver<StateChunk>>,
-    /// During shutdown, the ticks left for the leadership transfer before the log is closed.
+    /// During shutdown, the ticks left to start a leadership transfer.
     shutdown_ticks_left: Option<usize>,
-    /// The timeout of the leadership transfer at shutdown. It equals the election timeout.
+    /// How long a shutdown tries to start a leadership transfer. It equals the election timeout.
     transfer_timeout_ticks: usize,
     /// Whether `Status` has a reason for which this node waits.
     has_wait_reason: bool,
@@ -384,8 +384,8 @@ impl RunningDriver {
                 self.tick_pending_member();
                 self.retry_meta_save()?;
                 self.tick_history()?;
-                if let Some(ticks) = &mut self.shutdown_ticks_left {
-                    *ticks = ticks.saturating_sub(1);
+                if let Some(ticks @ 1..) = &mut self.shutdown_ticks_left {
+                    *ticks -= 1;
                     // retry, in case no follower was active enough at the last attempt
                     self.step(Input::TransferLeadership { to: None });
                 }
@@ -538,7 +538,9 @@ impl RunningDriver {
     fn continue_shutdown(&mut self) -> Result<(), FatalError> {
         let alone = self.node.is_sole_leader();
         let Some(ticks) = self.shutdown_ticks_left else { return Ok(()) };
-        if !self.log.is_closed() && (alone || ticks == 0 || self.node.role() != Role::Leader) {
+        // The node limits a transfer in progress, and allows for slow disks.
+        let has_given_up = ticks == 0 && !self.node.is_transferring_leadership();
+        if !self.log.is_closed() && (alone || has_given_up || self.node.role() != Role::Leader) {
             self.log.submit(LogRequest::Close)?;
         }
         Ok(())

@@ -16,6 +16,11 @@ impl Node {
         }
     }
 
+    /// Returns whether this node is the leader and is waiting for a successor to take over.
+    pub fn is_transferring_leadership(&self) -> bool {
+        self.raw.raft.lead_transferee.is_some()
+    }
+
     /// Transfers leadership if the disk is full or stalled. Runs at each tick.
     pub(super) fn transfer_if_disk_fails(&mut self) {
         let timeout = self.config.election_ticks as u64;

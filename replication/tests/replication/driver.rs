@@ -233,6 +233,32 @@ fn an_unreadable_batch_is_not_logged() {
     });
 }
 
+/// The successor needs longer than an election timeout to store the last entry.
+#[test]
+fn stopping_leader_transfers_leadership_on_slow_disks() {
+    run(async {
+        let (net, mut nodes) = (MemoryNet::new(), Vec::new());
+        let disks = NODE_IDS.map(|_| MemoryDisk::default());
+        for (id, disk) in NODE_IDS.into_iter().zip(disks.clone()) {
+            let mut config = config(id, &NODE_IDS);
+            config.failover_timeout = Duration::from_secs(60);
+            nodes.push(RunningNode::start(&net, config, disk).await.expect("open should succeed"));
+        }
+        wait_for("all gateways are registered", || nodes.iter().all(RunningNode::is_registered))
+            .await;
+        disks.iter().for_each(|disk| disk.set_sync_time(Duration::from_secs(2)));
+        let mut leader = nodes.remove(leader_of(&nodes).await);
+        leader.submit(100);
+        wait_for("the proposal is applied", || leader.has_applied_all()).await;
+        leader.submit(100);
+        sleep(Duration::from_millis(10)).await;
+        let stopped_at = tokio::time::Instant::now();
+        leader.stop().await;
+        leader_of(&nodes).await;
+        assert!(stopped_at.elapsed().as_secs() < 60, "the followers have waited for their timeout");
+    });
+}
+
 /// A leader that shuts down transfers leadership first, so the other nodes do not wait for an
 /// election timeout.
 #[test]
