@@ -76,14 +76,18 @@ def parse_url(url: str) -> dict[str, Any]:
     return {"nodes": [f"{scheme}://{login}{at}{host}{slash}{path}?{urlencode(others)}" for host in hosts.split(",")], **options}
 
 
+def without_retries(options: dict[str, Any]) -> dict[str, Any]:
+    """Turns off redis-py's default retries, which would try to connect for longer than retry_timeout."""
+    return {"retry": None, **options}
+
+
 def create_pools(client_class: Any, addresses: Sequence[Address], options: dict[str, Any]) -> list[Any]:
     """Returns the pool that the redis-py class `client_class` would create for each address."""
     if isinstance(addresses, str) or not addresses:
-        raise ValueError("nodes must be a list with at least one address")
+        raise ValueError("nodes must be a list with at least one address, such as ['node1:6379', 'node2:6379']")
     if conflicts := options.keys() & {"host", "port", "unix_socket_path", "connection_pool"}:
         raise ValueError(f"nodes cannot be combined with {', '.join(sorted(conflicts))}")
-    # By default, redis-py would try to connect to a dead node for seconds.
-    options = {"retry": None, **options}
+    options = without_retries(options)
     pools = []
     for address in addresses:
         if isinstance(address, str) and "://" in address:

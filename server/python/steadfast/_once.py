@@ -221,6 +221,8 @@ class Channel(ABC):
                     break
                 raise failure
             await self._sleep(next(pauses))
+        if request.is_idempotent and failure:
+            raise failure  # the caller can repeat it without a check
         raise _errors.OutcomeUnknownError(
             f"the request may or may not have been applied; check before you repeat it. The last error was: {failure}"
         ) from failure

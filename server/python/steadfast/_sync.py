@@ -14,7 +14,7 @@ import redis.lock
 
 from . import _commands, _once
 from ._methods import CALLBACKS, Methods
-from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url
+from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url, without_retries
 from ._settings import ClientSettings
 from ._subscriber import Subscriber, WithoutReconnects
 
@@ -66,7 +66,7 @@ class Redis(Methods, redis.Redis):
         self._single_channel: _Channel | None = None
         self._single_channel_lock = threading.Lock()
         if nodes is None:
-            super().__init__(*args, **kwargs)
+            super().__init__(*args, **without_retries(kwargs))
         elif args:
             raise ValueError("nodes cannot be combined with positional arguments")
         else:

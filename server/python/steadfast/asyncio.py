@@ -13,7 +13,7 @@ import redis.asyncio.lock
 
 from . import _commands, _once
 from ._methods import CALLBACKS, Methods
-from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url
+from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url, without_retries
 from ._settings import ClientSettings
 from ._subscriber import Subscriber, WithoutReconnects
 
@@ -54,7 +54,7 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
     ) -> None:
         self._retry_timeout, self._plain_redis, self._settings = retry_timeout, plain_redis, ClientSettings()
         if nodes is None:
-            super().__init__(**kwargs)
+            super().__init__(**without_retries(kwargs))
         else:
             pools = create_pools(redis.asyncio.Redis, nodes, kwargs)
             super().__init__(connection_pool=pools[0])

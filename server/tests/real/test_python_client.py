@@ -238,6 +238,18 @@ def test_an_unknown_outcome_has_its_own_error(clients, node, start_proxy):
     assert not isinstance(raised.value, steadfast.OutcomeUnknownError), "the second command was never sent"
 
 
+def test_a_read_has_no_unknown_outcome(clients, node, start_proxy):
+    proxy = start_proxy(node.port)
+    proxy.lose_reply(b"STRLEN", then=node.kill)
+    with pytest.raises(redis.ConnectionError) as raised:
+        clients.connect(proxy, retry_timeout=0.2).strlen("key")
+    assert not isinstance(raised.value, steadfast.OutcomeUnknownError)
+
+
+def test_redis_py_does_not_retry_beyond_the_retry_timeout(clients):
+    assert clients.connect(port=free_port()).connection_pool.make_connection().retry._retries == 0
+
+
 def test_the_outcome_stays_unknown_if_settling_is_rejected(client, proxy):
     proxy.lose_reply(b"INCRBY")
     for _ in range(2):
