@@ -1,6 +1,7 @@
 //! The lifecycle of a node: starting, importing Redis files, serving, shutting down, and stopped.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use steadfast_core::entry::EntryError;
 use steadfast_core::state::scrub::Corruption;
@@ -76,6 +77,8 @@ pub(crate) struct Lifecycle {
     importer: Option<u64>,
     is_shutdown_requested: bool,
     shutdown: Shutdown,
+    /// The earliest time at which a shutdown closes the log.
+    drains_until: Duration,
     result: Option<Result<(), FatalError>>,
     stopped: Rc<Notify>,
 }
@@ -136,13 +139,19 @@ impl Lifecycle {
     }
 
     /// Returns whether the node is shutting down and its log is still open.
-    pub(crate) fn is_draining(&self) -> bool {
+    fn is_draining(&self) -> bool {
         self.shutdown == Shutdown::Draining
     }
 
-    pub(crate) fn begin_closing(&mut self) {
+    /// Returns whether the log is still open, and has been for as long as the shutdown requires.
+    pub(crate) fn may_close_log(&self, now: impl FnOnce() -> Duration) -> bool {
+        self.is_draining() && now() >= self.drains_until
+    }
+
+    /// Begins a shutdown that keeps the log open at least until `drains_until`.
+    pub(crate) fn begin_closing(&mut self, drains_until: Duration) {
         if !self.is_closing() {
-            self.shutdown = Shutdown::Draining;
+            (self.shutdown, self.drains_until) = (Shutdown::Draining, drains_until);
         }
     }
 
@@ -159,7 +168,7 @@ impl Lifecycle {
     pub(crate) fn stop(&mut self, result: Result<(), FatalError>) {
         assert!(!self.has_stopped(), "the first reason to stop is kept");
         if result.is_err() {
-            self.begin_closing();
+            self.begin_closing(Duration::ZERO);
         }
         self.result = Some(result);
         self.stopped.notify_one();

@@ -25,6 +25,8 @@ const CONTACT_TIMEOUT: Duration =
 /// How long a peer's report that it serves clients is believed. The belief must end before the peer
 /// can have closed its connections for lack of contact.
 const SERVING_TIMEOUT: Duration = UNAVAILABLE_AFTER;
+/// A peer that has missed two reports may have closed connections that it could not report.
+const REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_mul(3);
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// How long an election may take. On slow disks, it needs several syncs.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
@@ -113,6 +115,7 @@ impl ProgressTracker {
     pub(super) fn peer_serves_clients(&self, peer: u64) -> bool {
         self.peers.get(&peer).is_some_and(|peer| {
             peer.report.serves_clients
+                && self.now < peer.received_at + REPORT_TIMEOUT
                 && peer.contact_at.is_some_and(|at| self.now < at + SERVING_TIMEOUT)
         })
     }
@@ -241,6 +244,12 @@ impl ProgressTracker {
         STALLED_AFTER + 2 * self.write_time_of_peers(is_quorum)
     }
 
+    /// Returns whether this node's disk is slow, or one of those that it needs for a majority.
+    fn needs_slow_disk(&self, own_id: u64, is_quorum: &dyn Fn(&[u64]) -> bool) -> bool {
+        let of_peers = self.write_time_of_peers(&|ids| is_quorum(&[ids, &[own_id]].concat()));
+        of_peers.max(self.slowest_write.0) >= STALLED_AFTER
+    }
+
     /// Returns the time that the fastest majority of other nodes needs for a write.
     fn write_time_of_peers(&self, is_quorum: &dyn Fn(&[u64]) -> bool) -> Duration {
         let mut peers: Vec<(u32, u64)> =
@@ -270,6 +279,7 @@ impl Node {
             peers_have_faster_disks: awaits_disk
                 && !self.is_sole_voter()
                 && self.disk_wait() > tracker.lag_max(&|ids| self.is_quorum(ids)),
+            needs_slow_disk: tracker.needs_slow_disk(own.0, &|ids| self.is_quorum(ids)),
             committed_sequence: own_echoes
                 .fold(self.committed_sequence(), |last, echo| last.max(echo.committed_sequence)),
             silent_peers: peers.iter().copied().filter(is_silent).collect(),
@@ -436,6 +446,24 @@ mod tests {
             }
         });
         assert_eq!(recovered.slowest_write.0, Duration::ZERO);
+    }
+
+    #[test]
+    fn slow_disk_of_a_peer_matters_only_if_the_majority_needs_it() {
+        for is_other_peer_down in [false, true] {
+            let tracker = after(5000, |_, _, reports| {
+                reports.entry(2).and_modify(|report| report.write_ms = 3500);
+                reports.retain(|id, _| *id == 2 || !is_other_peer_down);
+            });
+            assert_eq!(tracker.needs_slow_disk(1, &|ids| ids.len() >= 2), is_other_peer_down);
+        }
+    }
+
+    /// A new leader would otherwise serve the waiters that such a peer has lost in the meantime.
+    #[test]
+    fn silent_peer_is_not_assumed_to_serve() {
+        let silent = after(1000, |_, _, reports| drop(reports.remove(&3)));
+        assert!(silent.peer_serves_clients(2) && !silent.peer_serves_clients(3));
     }
 
     /// A repaired link first delivers the reports from before the peer closed its connections.

@@ -29,6 +29,9 @@ pub struct Progress {
     pub awaits_disk: bool,
     /// Whether that write has taken much longer than the writes of the other nodes.
     pub peers_have_faster_disks: bool,
+    /// Whether a recent write took a second or more, on this node or on a peer that it needs for a
+    /// majority.
+    pub needs_slow_disk: bool,
     /// The last sequence number of this node's proposals that any node knows to be committed.
     pub committed_sequence: u64,
     /// The members with which messages no longer pass in both directions, sorted by id.

@@ -267,7 +267,9 @@ pub(super) const CLIENTS: &[Directive] = &[
             |c, text| {
                 c.failover_timeout = parse_duration(text)
                     .filter(|timeout| (200..=3000).contains(&timeout.as_millis()))
-                    .ok_or(ValueError::Invalid("argument must be a duration from 200ms to 3s"))?;
+                    .ok_or(ValueError::Invalid(
+                        "argument must be from 200ms to 3s, as a whole number such as 1500ms",
+                    ))?;
                 Ok(())
             },
         )),

@@ -12,6 +12,11 @@ use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
 
+/// How long a node of a cluster keeps replicating after it has begun to shut down. If all nodes stop
+/// together, each needs the others to commit its last requests. Its jobs also return only after the
+/// other nodes have reported their own workers as gone.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(300);
+
 impl EventLoop {
     /// Handles one event from the Raft driver. Call [`Self::settle`] after the last event of an
     /// iteration.
@@ -203,7 +208,9 @@ impl EventLoop {
     /// Finishes the commands in flight, closes the connections, and then closes the log.
     pub(crate) fn begin_shutdown(&mut self) {
         if !self.front.lifecycle.is_closing() {
-            self.front.lifecycle.begin_closing();
+            let has_peers = self.front.lifecycle.has_started() && !self.replica.is_sole_voter();
+            let grace = if has_peers { SHUTDOWN_GRACE } else { Duration::ZERO };
+            self.front.lifecycle.begin_closing(self.front.env.now() + grace);
             self.replica.close_all_clients(&self.front);
         }
         self.replica.begin_shutdown(self.front.env.now());
@@ -214,11 +221,13 @@ impl EventLoop {
     /// Closes the log once no request is waiting for its reply. Without a quorum, this happens when
     /// all of them have timed out.
     pub(super) fn close_log_if_drained(&mut self) {
-        if self.front.lifecycle.is_draining() && self.replica.status().leader_id() != 0 {
+        if !self.front.lifecycle.may_close_log(|| self.front.env.now()) {
+            return;
+        }
+        if self.replica.status().leader_id() != 0 {
             self.replica.return_jobs(&self.front.env, Duration::MAX);
         }
-        if self.front.lifecycle.is_draining()
-            && !self.replica.has_pending_requests()
+        if !self.replica.has_pending_requests()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)
             && !self.replica.awaits_last_snapshot(&self.front)
         {

@@ -175,7 +175,7 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
         warn("disk-space-low", "the disk may be too full for the next snapshot. Free some space");
     }
     if node.replica.has_slow_disk() {
-        warn("disk-slow", "writes have waited more than two seconds for the disk. Check the disk");
+        warn("disk-slow", "writes have waited over two seconds for a sync. Check all nodes' disks");
     }
     // While the log is replayed, the state describes the past.
     if node.front.lifecycle.is_serving() {

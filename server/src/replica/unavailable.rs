@@ -19,7 +19,7 @@ use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::{Progress, UNAVAILABLE_AFTER};
 
 use super::Replica;
-use super::blocked::is_cleanup;
+use super::blocked::{UNBLOCK_TICKET, is_cleanup};
 use crate::client::ReplyTo;
 use crate::env::Env;
 use crate::errors;
@@ -38,8 +38,8 @@ enum Availability {
     #[default]
     Available,
     Unavailable,
-    /// The node serves again, but the state may still have waiters of the closed connections.
-    /// `last_sequence` is the last proposal from the time when the node was unavailable, and
+    /// The node serves, but the state may still have waiters of connections that closed while it was
+    /// unavailable or had no leader. `last_sequence` is the last proposal from that time, and
     /// `first_client` is the ID of the first connection after it.
     Recovering {
         last_sequence: u64,
@@ -57,6 +57,8 @@ pub(super) struct StallTracker {
     /// The part of `waited` that counts towards `request-timeout`. Waiting for the local disk does
     /// not count unless other disks are faster.
     stalled_for: Duration,
+    /// Whether the current wait is for a slow disk.
+    needs_slow_disk: bool,
     /// The last wait for slow disks, and when it is forgotten.
     slow_sync: Option<(Duration, Duration)>,
     availability: Availability,
@@ -65,9 +67,8 @@ pub(super) struct StallTracker {
 impl StallTracker {
     /// Resets the timers. Also used when the node makes progress without applying an entry.
     pub(super) fn record_progress(&mut self) {
-        let for_disk = self.waited.saturating_sub(self.stalled_for);
-        if SLOW_SYNC.contains(&for_disk) {
-            self.slow_sync = Some((for_disk, self.checked_at + SLOW_SYNC_REMEMBERED_FOR));
+        if self.needs_slow_disk && SLOW_SYNC.contains(&self.waited) {
+            self.slow_sync = Some((self.waited, self.checked_at + SLOW_SYNC_REMEMBERED_FOR));
         }
         (self.waited, self.stalled_for) = (Duration::ZERO, Duration::ZERO);
     }
@@ -81,6 +82,7 @@ impl StallTracker {
             self.record_progress();
         } else {
             self.waited += waited;
+            self.needs_slow_disk = node.needs_slow_disk;
             if !node.awaits_disk || node.peers_have_faster_disks {
                 self.stalled_for += waited;
             }
@@ -152,6 +154,10 @@ impl Replica {
             && !is_injected(Canary::ConnectionsStayOpen)
             && (self.status().progress().unavailability.is_some()
                 || has_timed_out && !self.status().disk_full());
+        let recovering = || Availability::Recovering {
+            last_sequence: self.proposals.last_sequence(),
+            first_client: front.clients.allocate_id(),
+        };
         self.progress.availability = match self.progress.availability {
             Availability::Available | Availability::Recovering { .. } if is_unavailable => {
                 self.raft.send(DriverRequest::SetHasClosedClients(true));
@@ -159,10 +165,15 @@ impl Replica {
                 self.close_all_clients(front);
                 Availability::Unavailable
             }
-            Availability::Unavailable if !is_unavailable => Availability::Recovering {
-                last_sequence: self.proposals.last_sequence(),
-                first_client: front.clients.allocate_id(),
-            },
+            Availability::Unavailable if !is_unavailable => recovering(),
+            // The next leader would serve these waiters before their departures could reach it.
+            Availability::Available
+                if self.status().leader_id() == 0
+                    && self.proposals.owners().any(|to| to.ticket == UNBLOCK_TICKET) =>
+            {
+                self.raft.send(DriverRequest::SetHasClosedClients(true));
+                recovering()
+            }
             Availability::Recovering { last_sequence, first_client }
                 if self.proposals.is_applied(last_sequence)
                     && !self
@@ -192,6 +203,10 @@ impl Replica {
 
     /// Gives up on the writes that have left this node, as far as that is safe.
     fn expire_sent_writes(&mut self, front: &mut Frontend, now: Duration, committed: u64) {
+        if front.lifecycle.is_closing() {
+            // The next start, or the expiry of this node's session, has the same effect.
+            self.proposals.forget_numbered_owners(|to| is_cleanup(to.ticket));
+        }
         self.proposals.expire_numbered(now, committed, |to| {
             if is_cleanup(to.ticket) {
                 return;
@@ -245,7 +260,7 @@ mod tests {
 
     /// Applies an entry, and then waits `seconds` for the disk. Returns the unexpected wait.
     fn sync(tracker: &mut StallTracker, seconds: u64) -> u64 {
-        let node = Progress { awaits_disk: true, ..Progress::default() };
+        let node = Progress { needs_slow_disk: true, ..Progress::default() };
         let applied = tracker.applied_index + 1;
         for _ in 0..=10 * seconds {
             tracker.check(tracker.checked_at + Duration::from_millis(100), applied, false, &node);

@@ -1,5 +1,7 @@
 //! `QUEUE` and `FEED` on real nodes: closed connections, killed nodes, permissions and backups.
 
+use std::process::Command;
+
 use crate::blocking::blocked_client;
 use crate::harness::{Node, TempDir, next_reply, query, steadfast};
 use crate::once::expect;
@@ -95,6 +97,22 @@ fn ending_all_workers_at_once_costs_a_job_one_delivery() {
             &[("BRPOP q 0", "[q job]"), ("QUEUE PENDING q", "deliveries 2")],
         );
     }
+}
+
+#[test]
+fn stopping_all_nodes_at_once_costs_a_job_one_delivery() {
+    let mut cluster = Cluster::start(&[]);
+    let leader = cluster.leader();
+    let mut busy = cluster.nodes[leader].client();
+    expect(&mut busy, &[("QUEUE SET q", "OK"), ("LPUSH q job", "1"), ("BRPOP q 0", "[q job]")]);
+    let _idle: Vec<_> = cluster.nodes.iter().map(|it| blocked_client(it, "BRPOP q 0", 1)).collect();
+    let process_ids = (leader..leader + 3).map(|it| cluster.nodes[it % 3].process_id().to_string());
+    let script = format!("kill {}", process_ids.collect::<Vec<_>>().join(" "));
+    assert!(Command::new("sh").args(["-c", &script]).status().expect("run sh").success());
+    cluster.nodes.iter_mut().for_each(|node| assert_eq!(node.exit_code(), Some(0)));
+    cluster.nodes.iter_mut().for_each(Node::restart);
+    let mut worker = cluster.nodes[0].client();
+    expect(&mut worker, &[("BRPOP q 0", "[q job]"), ("QUEUE PENDING q", "deliveries 2")]);
 }
 
 #[test]

@@ -513,7 +513,7 @@ mod tests {
     use std::task::{Wake, Waker};
 
     use steadfast_core::base::reply::Reply;
-    use steadfast_replication::api::Status;
+    use steadfast_replication::api::{DriverRequest, Status};
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
 
@@ -529,7 +529,10 @@ mod tests {
     type Shared = SharedEventLoop;
 
     fn new_event_loop() -> Shared {
-        let (requests, _) = mpsc::channel(1);
+        event_loop_with_driver(mpsc::channel(1).0)
+    }
+
+    fn event_loop_with_driver(requests: mpsc::Sender<DriverRequest>) -> Shared {
         let origin = Origin { node: 1, incarnation: 1 };
         let (config, status) = (Config::default(), Arc::new(Status::default()));
         let env = Env::new(config, Arc::new(SystemClock), Rc::new(()));
@@ -625,6 +628,25 @@ mod tests {
             }
             drop(conn);
             assert_eq!(exchange(&mut other, b"DEL key\r\n"), "");
+        }
+    }
+
+    /// The next leader must skip the waiter until its departure is logged.
+    #[test]
+    fn waiter_that_leaves_a_node_without_a_leader_is_reported() {
+        let (sender, mut requests) = mpsc::channel(16);
+        let event_loop = event_loop_with_driver(sender);
+        let mut conn = connect(&event_loop);
+        exchange(&mut conn, b"BLPOP queue 0\r\n");
+        let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
+        for has_left in [false, true] {
+            if has_left {
+                replica.clean_up_client(&front.env, &conn.0.client);
+            }
+            replica.update_availability(front);
+            let is_reported = std::iter::from_fn(|| requests.try_recv().ok())
+                .any(|it| matches!(it, DriverRequest::SetHasClosedClients(true)));
+            assert_eq!(is_reported, has_left);
         }
     }
 

@@ -224,7 +224,7 @@ fn state(
         }
     };
     let reason = report.not_serving();
-    let warnings: Vec<_> = report.problems.iter().filter(|it| !is_about_peer(it)).collect();
+    let own_problems: Vec<_> = report.problems.iter().filter(|it| !is_about_peer(it)).collect();
     let has_no_link = leader_report.is_some_and(|it| it.links_down.contains(&node.id));
     if report.members.is_empty() {
         problem("not-joined", reason.unwrap_or("not a member of any cluster"))
@@ -239,14 +239,14 @@ fn state(
             "no contact with the leader. Check the network, and check the node's log for cluster \
              secret errors",
         )
-    } else if let Some(reason) = reason {
-        problem("not-serving", reason)
-    } else if let Some(first) = warnings.first() {
-        let messages: Vec<&str> = warnings.iter().map(|it| it.message.as_str()).collect();
-        problem(
-            if first.name == "disk-full" { "disk-full" } else { "warning" },
-            &messages.join("; "),
-        )
+    } else if let Some(first) = own_problems.first() {
+        let messages: Vec<&str> = own_problems.iter().map(|it| it.message.as_str()).collect();
+        let name = match first.name.as_str() {
+            _ if reason.is_some() => "not-serving",
+            "disk-full" => "disk-full",
+            _ => "warning",
+        };
+        problem(name, &messages.join("; "))
     } else {
         NodeState { name: "ok", problem: None }
     }
