@@ -57,6 +57,11 @@ impl StateMachine {
         self.state.local.stats.lookups()
     }
 
+    /// Forgets the lookups since [`Self::lookups`] returned `before`, because they will be repeated.
+    pub fn reset_lookups(&self, before: LookupCounts) {
+        self.state.local.stats.reset_lookups(before);
+    }
+
     /// Index of the last entry applied.
     pub const fn applied_index(&self) -> u64 {
         self.state().applied

@@ -72,8 +72,8 @@ bitflags::bitflags! {
         const SKIP_SLOWLOG = 1 << 25;
         /// Returns one command description per argument, so the reply can be very large.
         const DESCRIBES_COMMANDS = 1 << 26;
-        /// Clients use the reply to choose a node. An unavailable node closes the connection instead,
-        /// because it might name itself.
+        /// Clients use the reply to choose a node. An unavailable node closes the connection
+        /// instead, because it might name itself.
         const DISCOVERY = 1 << 42;
 
         /// Tip: the reply may differ between calls on the same data.

@@ -67,6 +67,9 @@ use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 /// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
 /// retried at a shorter interval, even if a peer is unresponsive.
 const PEER_REPORT_TTL: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for a leadership transfer in progress, in election timeouts. This allows
+/// for slow disks, and ends well before `docker stop` kills the process.
+const SHUTDOWN_TRANSFER_TIMEOUTS: usize = 8;
 const PEER_EVENTS_MAX: usize = 1024;
 /// Maximum inputs per iteration, so that outputs are not delayed indefinitely.
 const ITERATION_INPUTS_MAX: usize = 1024;
@@ -182,10 +185,10 @@ struct RunningDriver {
     snapshot_messages: BTreeMap<u64, RaftMessage>,
     /// Receives the event loop's snapshot chunks. Held here until it is passed to the log writer.
     chunks: Option<mpsc::Receiver<StateChunk>>,
-    /// During shutdown, the ticks left to start a leadership transfer.
-    shutdown_ticks_left: Option<usize>,
-    /// How long a shutdown tries to start a leadership transfer. It equals the election timeout.
-    transfer_timeout_ticks: usize,
+    /// The ticks since the shutdown was requested.
+    shutdown_ticks: Option<usize>,
+    /// The election timeout. A shutdown tries to start a leadership transfer for this long.
+    election_ticks: usize,
     /// Whether `Status` has a reason for which this node waits.
     has_wait_reason: bool,
     stopped: bool,
@@ -261,8 +264,8 @@ impl Driver {
             history: HistoryState::new(self.config.log.history),
             snapshot_messages: BTreeMap::new(),
             chunks: None,
-            shutdown_ticks_left: None,
-            transfer_timeout_ticks: self.config.election_ticks,
+            shutdown_ticks: None,
+            election_ticks: self.config.election_ticks,
             has_wait_reason: false,
             stopped: false,
         };
@@ -384,8 +387,8 @@ impl RunningDriver {
                 self.tick_pending_member();
                 self.retry_meta_save()?;
                 self.tick_history()?;
-                if let Some(ticks @ 1..) = &mut self.shutdown_ticks_left {
-                    *ticks -= 1;
+                self.shutdown_ticks = self.shutdown_ticks.map(|ticks| ticks + 1);
+                if self.shutdown_ticks.is_some_and(|ticks| ticks < self.election_ticks) {
                     // retry, in case no follower was active enough at the last attempt
                     self.step(Input::TransferLeadership { to: None });
                 }
@@ -526,7 +529,7 @@ impl RunningDriver {
             Some(DriverRequest::Shutdown) => {
                 // Without a transfer, the other nodes would first have to detect a failure.
                 self.step(Input::TransferLeadership { to: None });
-                self.shutdown_ticks_left = Some(self.transfer_timeout_ticks);
+                self.shutdown_ticks = Some(0);
             }
             None => self.stopped = true,
         }
@@ -537,9 +540,10 @@ impl RunningDriver {
     /// timed out.
     fn continue_shutdown(&mut self) -> Result<(), FatalError> {
         let alone = self.node.is_sole_leader();
-        let Some(ticks) = self.shutdown_ticks_left else { return Ok(()) };
-        // The node limits a transfer in progress, and allows for slow disks.
-        let has_given_up = ticks == 0 && !self.node.is_transferring_leadership();
+        let Some(ticks) = self.shutdown_ticks else { return Ok(()) };
+        let timeouts =
+            if self.node.is_transferring_leadership() { SHUTDOWN_TRANSFER_TIMEOUTS } else { 1 };
+        let has_given_up = ticks >= timeouts * self.election_ticks;
         if !self.log.is_closed() && (alone || has_given_up || self.node.role() != Role::Leader) {
             self.log.submit(LogRequest::Close)?;
         }

@@ -22,8 +22,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// The echo of a report is up to two intervals old even on a healthy link.
 const CONTACT_TIMEOUT: Duration =
     UNAVAILABLE_AFTER.saturating_add(REPORT_INTERVAL.saturating_mul(2));
-/// How long a peer's report that it serves clients is believed. The belief must end before the peer
-/// can have closed its connections for lack of contact.
+/// How long after the last contact in both directions a peer is assumed to serve clients. This must
+/// end before the peer can have closed its connections for lack of contact.
 const SERVING_TIMEOUT: Duration = UNAVAILABLE_AFTER;
 /// A peer that has missed two reports may have closed connections that it could not report.
 const REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_mul(3);
@@ -246,8 +246,9 @@ impl ProgressTracker {
 
     /// Returns whether this node's disk is slow, or one of those that it needs for a majority.
     fn needs_slow_disk(&self, own_id: u64, is_quorum: &dyn Fn(&[u64]) -> bool) -> bool {
-        let of_peers = self.write_time_of_peers(&|ids| is_quorum(&[ids, &[own_id]].concat()));
-        of_peers.max(self.slowest_write.0) >= STALLED_AFTER
+        let of_peers = || self.write_time_of_peers(&|ids| is_quorum(&[ids, &[own_id]].concat()));
+        self.slowest_write.0 >= STALLED_AFTER
+            || !is_quorum(&[own_id]) && of_peers() >= STALLED_AFTER
     }
 
     /// Returns the time that the fastest majority of other nodes needs for a write.

@@ -27,7 +27,7 @@ pub struct Progress {
     pub unavailability: Option<Unavailability>,
     /// Whether a write to this node's log has been pending for at least a tick.
     pub awaits_disk: bool,
-    /// Whether that write has taken much longer than the writes of the other nodes.
+    /// Whether the oldest pending write has taken much longer than the writes of the other nodes.
     pub peers_have_faster_disks: bool,
     /// Whether a recent write took a second or more, on this node or on a peer that it needs for a
     /// majority.

@@ -10,7 +10,7 @@ use steadfast_replication::ports::Disk as _;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 use steadfast_replication::{driver, storage};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::harness::{
     MemoryNet, NODE_IDS, ObservedEvents, RunningNode, config, run, start, start_three, wait_for,
@@ -256,6 +256,29 @@ fn stopping_leader_transfers_leadership_on_slow_disks() {
         leader.stop().await;
         leader_of(&nodes).await;
         assert!(stopped_at.elapsed().as_secs() < 60, "the followers have waited for their timeout");
+    });
+}
+
+/// A leader with a full disk keeps starting transfers, but no successor can store its last entry.
+#[test]
+fn leader_stops_although_all_disks_are_full() {
+    run(async {
+        let (net, mut nodes) = (MemoryNet::new(), Vec::new());
+        let disks = NODE_IDS.map(|_| MemoryDisk::default());
+        for (id, disk) in NODE_IDS.into_iter().zip(disks.clone()) {
+            let started = RunningNode::start(&net, config(id, &NODE_IDS), disk).await;
+            nodes.push(started.expect("open should succeed"));
+        }
+        wait_for("all gateways are registered", || nodes.iter().all(RunningNode::is_registered))
+            .await;
+        disks.iter().for_each(|disk| disk.set_capacity(Some(0)));
+        let mut leader = nodes.remove(leader_of(&nodes).await);
+        while !leader.status.disk_full() || leader.has_applied_all() {
+            leader.submit(PROPOSAL_BYTES_MAX);
+            sleep(Duration::from_millis(100)).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+        timeout(Duration::from_secs(8), leader.stop()).await.expect("the leader should stop");
     });
 }
 

@@ -128,11 +128,9 @@ async def _send_transaction(channel: Channel, pipeline: Any, commands: Sequence[
                 if replies is not None and len(replies) < len(queued):
                     raise ReplyLostError("the transaction has run, but the replies of its node and connection commands were lost")
             except ReplyLostError:
-                if pipeline.watching or not request.is_idempotent:
-                    for command in queued:
-                        channel.keep_setting(command)
-                    raise
-                replies = await channel.run(request, session)
+                for command in queued:
+                    channel.keep_setting(command)
+                raise
     except QueueError as rejected:
         position = positions[rejected.position]
         pipeline.annotate_exception(rejected.error, position + 1, commands[position][0])

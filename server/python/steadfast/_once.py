@@ -161,7 +161,10 @@ class Channel(ABC):
         if socket_of(self._connection) is None:
             await self._release_connection(disconnect=False)  # redis-py would reconnect without the state
         replaced_settings = _settings.set_by(request.command)
-        prefix = session.next_prefix() if request.is_repeatable and not replaced_settings and not self.plain_redis else ()
+        # With ONCE, a transaction that only reads would have to wait for the disk.
+        is_read_transaction = request.queued is not None and request.is_idempotent
+        uses_once = request.is_repeatable and not (replaced_settings or is_read_transaction or self.plain_redis)
+        prefix = session.next_prefix() if uses_once else ()
         self._recorded_since, self.has_retried = now(), False
         is_unknown = must_settle = has_lost_pinned = False
         failure: Exception | None = None

@@ -268,7 +268,7 @@ pub(super) const CLIENTS: &[Directive] = &[
                 c.failover_timeout = parse_duration(text)
                     .filter(|timeout| (200..=3000).contains(&timeout.as_millis()))
                     .ok_or(ValueError::Invalid(
-                        "argument must be from 200ms to 3s, as a whole number such as 1500ms",
+                        "argument must be a whole number with a unit, from 200ms to 3s",
                     ))?;
                 Ok(())
             },

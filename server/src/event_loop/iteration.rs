@@ -12,9 +12,9 @@ use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
 
-/// How long a node of a cluster keeps replicating after it has begun to shut down. If all nodes stop
-/// together, each needs the others to commit its last requests. Its jobs also return only after the
-/// other nodes have reported their own workers as gone.
+/// How long a node of a cluster keeps replicating after it has begun to shut down. If all nodes
+/// stop together, each needs the others to commit its last requests. These include the return of
+/// its jobs, which waits for the other nodes to report their own workers as gone.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(300);
 
 impl EventLoop {
@@ -224,10 +224,8 @@ impl EventLoop {
         if !self.front.lifecycle.may_close_log(|| self.front.env.now()) {
             return;
         }
-        if self.replica.status().leader_id() != 0 {
-            self.replica.return_jobs(&self.front.env, Duration::MAX);
-        }
-        if !self.replica.has_pending_requests()
+        self.replica.return_jobs(&self.front.env, Duration::MAX);
+        if !self.replica.has_requests_to_finish()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)
             && !self.replica.awaits_last_snapshot(&self.front)
         {

@@ -1,6 +1,7 @@
 //! Transactions: MULTI queues commands in the session, WATCH collects preconditions, and EXEC
 //! proposes both as one request. The node-local commands of a transaction run after the state
-//! machine has applied the other commands (`client/exec_plan.rs`).
+//! machine has applied the other commands (`client/exec_plan.rs`). A single node
+//! answers a transaction that only reads without the log.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ use crate::replica::sandbox::contain_read;
 use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, RunningCommand};
 
-/// A transaction that reads for longer than this starts again in the log, which limits its work.
+/// A transaction that reads for longer is abandoned and run through the log, which limits its work.
 const UNLOGGED_EXEC_MAX: Duration = Duration::from_millis(20);
 
 impl EventLoop {
@@ -94,9 +95,11 @@ impl EventLoop {
             // for example, the disk has filled up since the command was queued
             return send_reply(client, call, &Reply::Error(error));
         }
+        let lookups = self.machine().lookups();
         if watched.is_empty() && self.exec_reads(client, call, &multi.calls) {
             return;
         }
+        self.machine().reset_lookups(lookups);
         let (plan, replacements) = if multi.local_bytes > 0 {
             self.plan_exec(client, &multi.calls)
         } else {

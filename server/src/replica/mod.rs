@@ -248,7 +248,7 @@ impl Replica {
     /// Asks the Raft driver to close the log. The driver reports back once it has stopped.
     pub(crate) fn close_log(&mut self, lifecycle: &mut Lifecycle) {
         assert!(
-            !self.proposals.has_outstanding_replies(),
+            self.proposals.owners().all(|to| blocked::is_cleanup(to.ticket)),
             "the log stays open until all writes are answered"
         );
         lifecycle.begin_closing_log();

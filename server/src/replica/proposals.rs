@@ -323,12 +323,6 @@ impl<O> Proposals<O> {
         }
     }
 
-    /// Stops waiting for the numbered requests whose owners match. The batches stay in flight.
-    pub(super) fn forget_numbered_owners(&mut self, matches: impl Fn(&O) -> bool) {
-        let owners = self.numbered.iter_mut().flat_map(|batch| &mut batch.owners);
-        owners.for_each(|owner| drop(owner.take_if(|it| matches(it))));
-    }
-
     /// Injected bug: reuses the sequence numbers of timed-out batches for other requests.
     fn reuse_timed_out_numbers(&mut self) {
         while self.numbered.back().is_some_and(|batch| batch.owners.iter().all(Option::is_none)) {

@@ -38,9 +38,9 @@ enum Availability {
     #[default]
     Available,
     Unavailable,
-    /// The node serves, but the state may still have waiters of connections that closed while it was
-    /// unavailable or had no leader. `last_sequence` is the last proposal from that time, and
-    /// `first_client` is the ID of the first connection after it.
+    /// The node serves, but the state may still have waiters of connections that closed while it
+    /// was unavailable or had no leader. `last_sequence` is the last proposal from that time,
+    /// and `first_client` is the ID of the first connection after it.
     Recovering {
         last_sequence: u64,
         first_client: u64,
@@ -59,17 +59,14 @@ pub(super) struct StallTracker {
     stalled_for: Duration,
     /// Whether the current wait is for a slow disk.
     needs_slow_disk: bool,
-    /// The last wait for slow disks, and when it is forgotten.
+    /// The longest recent wait for slow disks, and when it is forgotten.
     slow_sync: Option<(Duration, Duration)>,
     availability: Availability,
 }
 
 impl StallTracker {
     /// Resets the timers. Also used when the node makes progress without applying an entry.
-    pub(super) fn record_progress(&mut self) {
-        if self.needs_slow_disk && SLOW_SYNC.contains(&self.waited) {
-            self.slow_sync = Some((self.waited, self.checked_at + SLOW_SYNC_REMEMBERED_FOR));
-        }
+    pub(super) const fn record_progress(&mut self) {
         (self.waited, self.stalled_for) = (Duration::ZERO, Duration::ZERO);
     }
 
@@ -78,7 +75,12 @@ impl StallTracker {
         let waited =
             now.saturating_sub(std::mem::replace(&mut self.checked_at, now)).min(CHECK_GAP_MAX);
         self.slow_sync.take_if(|(_, until)| now >= *until);
-        if std::mem::replace(&mut self.applied_index, applied) != applied || is_idle {
+        let has_applied = std::mem::replace(&mut self.applied_index, applied) != applied;
+        if has_applied && self.needs_slow_disk && SLOW_SYNC.contains(&self.waited) {
+            let longest = self.slow_sync.map_or(self.waited, |(took, _)| took.max(self.waited));
+            self.slow_sync = Some((longest, now + SLOW_SYNC_REMEMBERED_FOR));
+        }
+        if has_applied || is_idle {
             self.record_progress();
         } else {
             self.waited += waited;
@@ -191,22 +193,22 @@ impl Replica {
     /// Runs no further command on any open connection, and closes each one when its requests in
     /// flight have ended. Blocked commands are cancelled through the log.
     pub(crate) fn close_all_clients(&mut self, front: &Frontend) {
-        // A shutdown does not wait for an election just to cancel blocked commands.
-        let cleans_up = !front.lifecycle.is_closing() || self.status().leader_id() != 0;
         for client in front.clients.iter() {
             client.replies.borrow_mut().mute_and_close();
-            if cleans_up {
-                self.clean_up_client(&front.env, client);
-            }
+            self.clean_up_client(&front.env, client);
         }
+    }
+
+    /// Returns true if a shutdown must keep the log open for a request. It waits for no election just
+    /// to apply cleanup requests, because the end of this node's session has the same effect.
+    pub(crate) fn has_requests_to_finish(&self) -> bool {
+        let has_leader = self.status().leader_id() != 0;
+        !self.reads.is_empty()
+            || self.proposals.owners().any(|to| has_leader || !is_cleanup(to.ticket))
     }
 
     /// Gives up on the writes that have left this node, as far as that is safe.
     fn expire_sent_writes(&mut self, front: &mut Frontend, now: Duration, committed: u64) {
-        if front.lifecycle.is_closing() {
-            // The next start, or the expiry of this node's session, has the same effect.
-            self.proposals.forget_numbered_owners(|to| is_cleanup(to.ticket));
-        }
         self.proposals.expire_numbered(now, committed, |to| {
             if is_cleanup(to.ticket) {
                 return;
@@ -271,7 +273,7 @@ mod tests {
     #[test]
     fn slow_syncs_become_expected_but_a_hung_disk_does_not() {
         let mut tracker = StallTracker::default();
-        let waits = [5, 5, 0, 6, 20, 70, 4].map(|seconds| sync(&mut tracker, seconds));
+        let waits = [5, 2, 0, 6, 20, 70, 4].map(|seconds| sync(&mut tracker, seconds));
         assert_eq!(waits, [5, 0, 0, 0, 8, 70, 4]);
     }
 }

@@ -113,8 +113,8 @@ impl Activity {
         self.finish(client, &finished, now, env.config().output_limits);
     }
 
-    /// Measures a read that had to wait. Returns `None` for a node-local command such as WATCH, which
-    /// was already recorded when it arrived.
+    /// Measures a read that had to wait. Returns `None` for a node-local command such as WATCH,
+    /// which was already recorded when it arrived.
     pub(crate) fn measure_late_read(
         &self,
         env: &Env,

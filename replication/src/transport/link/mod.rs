@@ -48,9 +48,11 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The interval at which the driver learns that a frame is still arriving.
 const PARTIAL_FRAME_INTERVAL: Duration = Duration::from_millis(50);
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
-/// A stream that has carried nothing for this long gets a ping. Other data also causes a pong, at
-/// most this often. A link is closed after `IDLE_TIMEOUT` without incoming data.
+/// A stream that has carried nothing for this long gets a ping.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
+/// Other data also causes a pong, at most this often.
+const PONG_INTERVAL: Duration = Duration::from_millis(200);
+/// A link is closed after this long without incoming data.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_millis(800);
@@ -383,7 +385,7 @@ async fn receive(
         // sends no pings, and on a slow link a single frame can take longer than the idle timeout.
         let is_ping = body.as_ref().is_some_and(Bytes::is_empty);
         if is_ping || Instant::now() >= next_pong {
-            next_pong = Instant::now() + PING_INTERVAL;
+            next_pong = Instant::now() + PONG_INTERVAL;
             frame::write(&mut stream, &shared.clock_reading(), IDLE_TIMEOUT).await?;
         }
         partial_since = shared.report_partial_frame(peer, body.is_none(), partial_since).await?;
@@ -535,7 +537,7 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
     let error = loop {
         out.clear();
         tokio::select! {
-            biased; // the order does not matter
+            biased; // frames last, so that constant traffic cannot hide a silent peer
             _ = ticker.tick() => frame::encode(&mut out, &[]),
             // The peer is gone or silent, so further writes would be lost silently.
             _ = &mut pong_reader => break io::ErrorKind::UnexpectedEof.into(),

@@ -92,7 +92,10 @@ fn transaction_that_only_reads_has_a_work_limit() {
     let Some(Reply::Array(replies)) = call(&mut client, &commands).pop() else {
         panic!("EXEC should return an array");
     };
-    assert_eq!(replies[0], Reply::Int(4));
+    let hits = replies.iter().filter(|it| **it == Reply::Int(4)).count();
+    let counted: usize =
+        node.info("keyspace_hits").and_then(|it| it.parse().ok()).expect("a count");
+    assert!((hits.max(1)..=hits + 1).contains(&counted), "{hits} reads counted as {counted}");
     assert!(matches!(replies.last(), Some(Reply::Error(_))), "{:?}", replies.last());
 }
 

@@ -372,7 +372,7 @@ impl LogWriter {
             }
             if needs_sync || self.store.config.fsync == Fsync::Always {
                 self.store.sync().await?;
-                // A seal right after a slow sync would delay the client's next write by another.
+                // A seal right after a slow sync would delay the client's next write.
                 self.last_write = Instant::now();
             }
             (self.hard_state, self.must_sync) = (None, false);
