@@ -10,11 +10,11 @@ use crate::plan::PlanHeader;
 
 /// The completed snapshots, plus one that is being written.
 const SNAPSHOTS_MAX: usize = 3;
-/// The maximum log size, in multiples of the snapshot threshold. A leader keeps four times the
-/// threshold for connected followers. The other three multiples cover the entries written before
-/// the next snapshot starts, those written while it is being saved, and those kept for the previous
-/// snapshot.
-const SPANS_MAX: u64 = 7;
+/// The log that a leader keeps for connected followers, in multiples of `snapshot_log_bytes`.
+const TAIL_SPANS_MAX: u64 = 4;
+/// The rest of the log, in multiples of the node's snapshot threshold: the entries written before the
+/// next snapshot starts, those written while it is being saved, and those kept for the previous one.
+const SPANS_MAX: u64 = 3;
 /// The allowance for partly used segments: the active one, the spare one and the oldest one.
 const SEGMENTS_MAX: u64 = 3;
 
@@ -23,7 +23,11 @@ pub fn check(header: &PlanHeader, node: u64, files: &[(String, u64)]) -> Option<
     let of = |kind: &'static str| files.iter().filter(move |(name, _)| name.starts_with(kind));
     let snapshots = of("snapshot-").count();
     let log_bytes: u64 = of("log-").map(|(_, bytes)| bytes).sum();
-    let log_max = header.snapshot_log_bytes * SPANS_MAX + header.segment_bytes * SEGMENTS_MAX;
+    // Each member's threshold is an eighth higher than that of the member before it.
+    let threshold = header.snapshot_log_bytes * (7 + node) / 8;
+    let log_max = header.snapshot_log_bytes * TAIL_SPANS_MAX
+        + threshold * SPANS_MAX
+        + header.segment_bytes * SEGMENTS_MAX;
     // a single value may exceed the limit
     let has_large_values = header.mix.large_values || header.mix.big_percent > 0;
     // A file that is being deleted no longer belongs to the history.
