@@ -364,6 +364,7 @@ impl EventLoop {
         };
         (!matches!(spec.handler, Handler::Script { .. }) || spec.keys.extract(argv).all(may_get))
             && self.machine().is_release((client, call.db), spec, argv)
+            && !is_injected(Canary::DeletesNeedDiskSpace)
     }
 
     /// Returns the inner command if this is a valid call of FENCED.

@@ -260,6 +260,10 @@ impl EventLoop {
             self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                 entry::push_command(batch, client.id, latest, *db, argv);
             });
+            // The requests of one proposal would still be applied together.
+            if self.replica.may_send_proposals(&self.front) {
+                self.replica.send_proposals(&self.front.env);
+            }
         }
     }
 

@@ -32,6 +32,8 @@ pub struct Corruption {
     is_chosen: bool,
     /// When the node first applied the altered entry.
     pub applied_at: Option<Duration>,
+    /// When the node first reported afterwards that it has diverged, and in which incarnation.
+    pub detected: Option<(Duration, u64)>,
     /// When the node first loaded a later snapshot that does not contain this corruption.
     pub replaced_at: Option<Duration>,
 }
@@ -66,6 +68,7 @@ impl Corruptions {
             index,
             is_chosen: false,
             applied_at: None,
+            detected: None,
             replaced_at: None,
         });
     }
@@ -98,6 +101,13 @@ impl Corruptions {
             ));
         }
         altered
+    }
+
+    /// Records that `node` reports that it has diverged.
+    pub fn record_detection(&mut self, node: u64, incarnation: u64, now: Duration) {
+        for it in self.all.iter_mut().filter(|it| it.node == node && it.applied_at.is_some()) {
+            it.detected.get_or_insert((now, incarnation));
+        }
     }
 
     /// Records that `node` has loaded a snapshot at `index` with these fake gateways.

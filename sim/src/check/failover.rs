@@ -6,7 +6,6 @@
 //!   That leader must first log that its predecessor is unreachable (`sessions`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use steadfast_core::entry::{Op, decode_entry};
@@ -27,20 +26,19 @@ const AFTER_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Compares the leases that the nodes publish with the elections.
 #[derive(Debug, Default)]
 pub struct LeaseChecker {
-    statuses: BTreeMap<u64, Weak<Status>>,
     violation: Option<Violation>,
 }
 
 impl LeaseChecker {
-    /// Observes the status of a node's new process.
-    pub fn watch(&mut self, node: u64, status: &Arc<Status>) {
-        self.statuses.insert(node, Arc::downgrade(status));
-    }
-
     /// Checks a running node whose monotonic clock reads `clock`. `leader` is the newest leader, as
     /// (term, node).
-    pub fn sample(&mut self, node: u64, clock: Duration, (term, leader): (u64, u64)) {
-        let Some(status) = self.statuses.get(&node).and_then(Weak::upgrade) else { return };
+    pub fn sample(
+        &mut self,
+        node: u64,
+        status: &Status,
+        clock: Duration,
+        (term, leader): (u64, u64),
+    ) {
         let left = status.lease_until().saturating_sub(clock);
         if status.term() < term && !left.is_zero() && self.violation.is_none() {
             let text = format!(

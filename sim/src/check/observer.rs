@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use steadfast_core::entry::cancel::{Cancellations, cancelled_from};
@@ -69,6 +69,8 @@ pub struct Observations {
     pub served_index: u64,
     /// The nodes' leases.
     pub leases: LeaseChecker,
+    /// The status that each node's latest process publishes.
+    pub statuses: BTreeMap<u64, Weak<Status>>,
 }
 
 impl Observations {
@@ -252,7 +254,7 @@ impl Observer for NodeObserver {
 
     fn driver_starting(&self, status: &Arc<Status>) {
         let _untracked = heap::untracked();
-        self.observations.borrow_mut().leases.watch(self.node, status);
+        self.observations.borrow_mut().statuses.insert(self.node, Arc::downgrade(status));
     }
 
     fn incarnation_raised(&self, incarnation: u64) {

@@ -22,5 +22,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         builder.add_after(full, 0, silence, fault);
         at += builder.rng.between(900, 1600);
     }
+    // A target that is only delayed would still take over when it gets this message.
+    let when = Trigger::Message { kind: "MsgTimeoutNow".to_owned(), nth: 1 };
+    builder.add(when, 900, Fault::Kill { node: Target::Follower });
     builder.build()
 }

@@ -3,7 +3,10 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Weak;
 use std::time::Duration;
+
+use steadfast_replication::types::StateHealth;
 
 use super::World;
 use crate::base::Violation;
@@ -50,7 +53,7 @@ impl World<'_> {
             self.throttle();
             self.supervise(now);
             self.sample_clocks(now);
-            self.sample_leases(now);
+            self.sample_statuses(now);
             let panicked = panics::take_recorded().into_iter();
             self.violations.extend(panicked.map(|text| Violation::new("no-panic", text)));
             if self.has_violation(shared) {
@@ -87,16 +90,23 @@ impl World<'_> {
         self.clock_history.record(now, &clocks_ms, is_healthy);
     }
 
-    /// Checks the leases of the running nodes. A violation does not stop the run, so that the other
-    /// checkers can report its effects.
-    fn sample_leases(&self, now: Duration) {
+    /// Checks the leases of the running nodes, and records when one reports that it has diverged. A
+    /// violation does not stop the run, so that the other checkers can report its effects.
+    fn sample_statuses(&self, now: Duration) {
         let persistence = self.persistence.lock().expect("the mutex is not poisoned");
         let Some(leader) = persistence.leaders.last() else { return };
-        let leases = &mut self.recorder.observations.borrow_mut().leases;
+        let observations = &mut *self.recorder.observations.borrow_mut();
         // A node with a restored disk may not know yet that it is no longer the only voter.
         let is_restored = |id| self.damaged.get(&id).is_some_and(|damage| damage.restored);
         for node in self.nodes.iter().filter(|it| it.down_until.is_none() && !is_restored(it.id)) {
-            leases.sample(node.id, node.clock.monotonic_at(now), *leader);
+            let Some(status) = observations.statuses.get(&node.id).and_then(Weak::upgrade) else {
+                continue;
+            };
+            observations.leases.sample(node.id, &status, node.clock.monotonic_at(now), *leader);
+            if status.state_health() == StateHealth::Diverged {
+                let incarnation = observations.incarnation_of(node.id);
+                observations.corruptions.record_detection(node.id, incarnation, now);
+            }
         }
     }
 
