@@ -119,8 +119,8 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
         }
         None if waited >= UNAVAILABLE_AFTER && has_started => (
             "no-progress",
-            "requests are waiting, but the cluster commits nothing. Check the disks of all nodes \
-             and the network",
+            "requests are waiting, but the cluster commits none of them. Check the disks of all \
+             nodes and the network",
         ),
         None if waited >= START_PAUSE_MAX => (
             "no-progress",

@@ -57,6 +57,9 @@ pub(super) struct StallTracker {
     /// The part of `waited` that counts towards `request-timeout`. Waiting for the local disk does
     /// not count unless other disks are faster.
     stalled_for: Duration,
+    /// The last applied sequence number of this node, and how long the next one has been overdue.
+    /// A node can keep receiving entries while its own proposals are lost.
+    own_wait: (u64, Duration),
     /// Whether the current wait is for a slow disk.
     needs_slow_disk: bool,
     /// The longest recent wait for slow disks, and when it is forgotten.
@@ -92,9 +95,17 @@ impl StallTracker {
         waited
     }
 
+    /// Adds `waited` to the wait for the proposal after `applied_sequence`.
+    fn check_own_proposals(&mut self, applied_sequence: u64, waited: Duration) {
+        let (sequence, before) = self.own_wait;
+        let total = if sequence == applied_sequence { before + waited } else { Duration::ZERO };
+        self.own_wait = (applied_sequence, total);
+    }
+
     fn unexpected_wait(&self) -> Duration {
         let slow_sync = self.slow_sync.filter(|_| self.availability != Availability::Unavailable);
-        self.waited.saturating_sub(slow_sync.map_or(Duration::ZERO, |(took, _)| 2 * took))
+        let allowance = slow_sync.map_or(Duration::ZERO, |(took, _)| 2 * took);
+        self.waited.max(self.own_wait.1).saturating_sub(allowance)
     }
 }
 
@@ -110,8 +121,8 @@ impl Replica {
         self.progress.stalled_for >= env.config().request_timeout()
     }
 
-    /// Returns how long requests, or a node that is starting, have waited for an entry to be applied.
-    /// Two syncs of a disk that has proven to be slow do not count.
+    /// Returns how long requests, or a node that is starting, have waited for an entry to be applied,
+    /// or for one of this node's proposals. Two syncs of a disk that has proven slow do not count.
     pub(crate) fn time_without_progress(&self) -> Duration {
         self.progress.unexpected_wait()
     }
@@ -128,6 +139,12 @@ impl Replica {
             self.proposals.is_empty() && self.reads.is_empty() && front.lifecycle.has_started();
         let (progress, applied) = (self.status().progress(), self.machine.applied_index());
         let waited = self.progress.check(now, applied, is_idle, &progress);
+        // A backlog or a slow disk explains the wait.
+        let is_overdue = self.proposals.proposals_inflight() > 0
+            && applied >= self.status().commit_index()
+            && !progress.needs_slow_disk;
+        let overdue = if is_overdue { waited } else { Duration::ZERO };
+        self.progress.check_own_proposals(self.applied_sequence(), overdue);
         if is_injected(Canary::ConnectionsStayOpen) {
             return waited;
         }
@@ -268,6 +285,16 @@ mod tests {
             tracker.check(tracker.checked_at + Duration::from_millis(100), applied, false, &node);
         }
         tracker.unexpected_wait().as_secs()
+    }
+
+    #[test]
+    fn entries_of_other_nodes_do_not_end_the_wait_for_a_proposal() {
+        let mut tracker = StallTracker::default();
+        for (applied_sequence, seconds) in [(0, 2), (0, 4), (1, 0), (1, 2)] {
+            tracker.record_progress();
+            tracker.check_own_proposals(applied_sequence, Duration::from_secs(2));
+            assert_eq!(tracker.unexpected_wait().as_secs(), seconds);
+        }
     }
 
     #[test]

@@ -105,8 +105,13 @@ impl World<'_> {
         }
         let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
         let is_abandoned = |index: usize| ids.get(index).is_some_and(|id| abandoned.contains(id));
+        let leader = self.leader();
         self.active_faults.iter_mut().for_each(|active| {
-            let is_permanent = is_abandoned(active.node) && !resets_streams(&active.effect);
+            // A slow leader is not replaced, and the clients could not finish before the deadline.
+            let slows_leader =
+                matches!(active.effect, FaultEffect::Delay(..)) && Some(active.node) == leader;
+            let is_permanent =
+                is_abandoned(active.node) && !resets_streams(&active.effect) && !slows_leader;
             active.until = if is_permanent { FOREVER } else { Duration::ZERO };
         });
         self.end_expired_faults(Duration::ZERO);
