@@ -229,8 +229,7 @@ pub const ALL: &[CanarySpec] = &[
         "a proposal rejected during a leadership transfer is treated as logged",
         &["availability"],
     )
-    .found_in("full-disk", 600)
-    .alone(),
+    .found_in("full-disk", 100),
     CanarySpec::new(
         "old-term-counted",
         InjectedBug::Product(Canary::OldTermCounted),
