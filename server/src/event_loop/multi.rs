@@ -105,10 +105,9 @@ impl EventLoop {
         } else {
             Default::default()
         };
-        let mut replacements = replacements.iter();
+        let (mut replacements, mut refused) = (replacements.iter(), plan.refused().into_iter());
         let (mut db, mut flags) = (call.db, Flags::empty());
         let databases = self.machine().settings().databases();
-        let mut refused = plan.refused().into_iter();
         let calls = multi.calls.commands().filter(|_| refused.next() != Some(true));
         let calls = calls.filter_map(|argv| match find(&argv) {
             Ok(ResolvedCommand::Local(_)) => {

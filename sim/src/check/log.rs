@@ -445,12 +445,11 @@ impl ReadChecker<'_> {
             return Ok(None);
         }
         let no_op = operation.as_no_op();
-        let reads: Vec<_> = match &no_op {
-            Some((call, reply)) => vec![(fields::to_item_command(call), reply)],
-            None => {
-                let results = operation.request.results(reply);
-                results.map(|(call, reply)| (fields::to_item_command(call), reply)).collect()
-            }
+        let reads: Vec<_> = if let Some((call, reply)) = &no_op {
+            vec![(fields::to_item_command(call), reply)]
+        } else {
+            let results = operation.request.results(reply);
+            results.map(|(call, reply)| (fields::to_item_command(call), reply)).collect()
         };
         let keys: &Vec<_> = &reads.iter().flat_map(|(call, _)| call[1..].to_vec()).collect();
         let mut changes = self.model.changes(keys, floor, ceiling);

@@ -88,7 +88,7 @@ fn transaction_that_only_reads_has_a_work_limit() {
     let node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     assert_eq!(query(&mut client, "SETRANGE bits 8000000 x"), "8000001");
-    let commands = [&["MULTI"][..], &["BITCOUNT bits"; 3000], &["EXEC"]].concat();
+    let commands = [vec!["MULTI"], vec!["BITCOUNT bits"; 3000], vec!["EXEC"]].concat();
     let Some(Reply::Array(replies)) = call(&mut client, &commands).pop() else {
         panic!("EXEC should return an array");
     };
