@@ -13,12 +13,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "real"))
 
 from harness import processes
-from harness.cgroups import CpuCgroup
+from harness.cgroups import CpuCgroup, MemoryCgroup
 from harness.nodes import Cluster, Node, RedisServer
 from harness.processes import answers, free_port, wait_until
 from harness.resp import Client
 
-__all__ = ["Client", "Cluster", "CpuCgroup", "Node", "RedisServer", "answers", "free_port", "wait_until"]
+__all__ = ["Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "answers", "free_port", "wait_until"]
 
 # Comparisons pin the servers to one core and the load generator to another.
 SERVER_CORE, LOAD_CORE = 0, 1

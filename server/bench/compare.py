@@ -7,6 +7,8 @@ Suites, with the sizes that result from the default --keys:
     types        more commands for each data type, configured like `memory` (the peer must support HEXPIRE)
     everysec     common commands; both servers sync their log every second
     always       common commands; both servers sync their log before each reply
+    cache        a full cache that evicts, a rate limiter's transaction and large values; both servers sync every second
+    defaults     SET when only the image is changed: Steadfast syncs before each reply, the peer every second
     footprint    resident bytes per key or element, for data sets of up to a million
     recovery     time from the start until DBSIZE reports a million keys, from the log and from a snapshot
     equal        latency of both servers under the same open-loop load
@@ -105,6 +107,15 @@ TYPE_COMMANDS = {
     "GEOSEARCH": "GEOSEARCH places FROMLONLAT 5 5 BYRADIUS 10 km ASC COUNT 10",
 }
 SHAPES = ((50, 1), (200, 1), (50, 16))
+# The command, the value size, the number of keys, the shape, and the units per round as a multiple of --units. Without a number of
+# keys, every key is new, and a round replaces the whole cache, so that it includes a snapshot.
+CACHE_WORKLOADS = {
+    "evicting": (FILL, 200, None, (50, 16), 8),
+    "transaction": ("MULTI ; INCR limit:__unit__ ; EXPIRE limit:__unit__ 60 ; EXEC", 64, 100_000, (50, 1), 1),
+    "GET-6kB": (GET, 6000, 10_000, (50, 1), 1),
+    "GET-100kB": (GET, 100_000, 1000, (10, 1), 0.2),
+    "SET-100kB": (SET, 100_000, 1000, (10, 1), 0.03),
+}
 # The command that creates one key or element, and how often to run it, as a multiple of --keys.
 DATA_SETS = {
     "string of 16 + 32 bytes": ("SET key:__unit__ __data__", 10),
@@ -239,6 +250,39 @@ def commands(options, processes, fsync=None, names=None):
         row("limit", (null, pair.peer), name, shape)
 
 
+def cache(options, processes):
+    pair = start_pair(options, processes, "everysec")
+    print(f"{'':14} {'clients':>7}  {'CPU us':34} per second")
+    for title, (command, value_bytes, keys, (connections, pipeline), share) in CACHE_WORKLOADS.items():
+        if options.workloads and title not in options.workloads:
+            continue
+        flags, units, runs = ["--connections", connections, "--pipeline", pipeline], int(share * options.units), itertools.count()
+        for server in pair:
+            client = Client(server.port)
+            client.call("FLUSHALL")
+            client.call("CONFIG", "SET", "maxmemory", "0" if keys else "168mb", "maxmemory-policy", "allkeys-lru")
+            fill(options, server, keys or 1_000_000, value_bytes=value_bytes)
+            wait_for_snapshot(server)
+
+        def measure(server):
+            if keys:
+                return load(options, server, command, units, *flags, keys=keys, value_bytes=value_bytes)
+            new_keys = command.replace("key:", f"{next(runs):03}:")
+            return load(options, server, new_keys, units, "--fill", *flags, keys=units, value_bytes=value_bytes)
+
+        results = alternate(options.rounds, pair, measure)
+        print(f"{title:14} {connections:4}x{pipeline:<2}  {summary(results, 'cpu'):34} {summary(results, 'rate', 0)}", flush=True)
+
+
+def defaults(options, processes):
+    pair = start_pair(options, processes, "everysec")
+    assert Client(pair.steadfast.port).call("CONFIG", "SET", "appendfsync", "always") == "+OK"
+    print(f"disk sync: {sync_milliseconds(processes.directory):.3f} ms (median)")
+    for connections, units in ((1, options.units // 20), (50, options.units)):
+        results = alternate(options.rounds, pair, lambda server: load(options, server, SET, units, "--connections", connections))
+        print(f"SET {connections:2}x1, per second: {summary(results, 'rate', 0)}", flush=True)
+
+
 def sample_shares(recording, sort_key):
     """Returns the percentage of perf samples per `dso` or per `symbol`."""
     argv = ["perf", "report", "--input", recording, "--stdio", "--sort", sort_key]
@@ -366,6 +410,8 @@ SUITES = {
     "types": partial(commands, names=TYPE_COMMANDS),
     "everysec": partial(commands, fsync="everysec"),
     "always": partial(commands, fsync="always"),
+    "cache": cache,
+    "defaults": defaults,
     "footprint": footprint,
     "recovery": recovery,
     "equal": equal,
@@ -385,6 +431,7 @@ def main():
     common.add_count(parser, "--connections", 10_000, "connections in the suite of that name")
     parser.add_argument("--commands", nargs="+", choices=list(COMMANDS | TYPE_COMMANDS), default=list(COMMANDS), metavar="NAME",
                         help="workloads for memory, everysec, always and profile: %(choices)s")
+    parser.add_argument("--workloads", nargs="+", choices=list(CACHE_WORKLOADS), metavar="NAME", help="rows of cache: %(choices)s")
     parser.add_argument("--shapes", nargs="+", type=lambda shape: tuple(map(int, shape.split("x"))), default=SHAPES,
                         metavar="CLIENTSxPIPELINE", help="default: 50x1 200x1 50x16")
     options = parser.parse_args()

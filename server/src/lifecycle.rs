@@ -77,6 +77,8 @@ pub(crate) struct Lifecycle {
     importer: Option<u64>,
     is_shutdown_requested: bool,
     shutdown: Shutdown,
+    /// When the shutdown began.
+    closing_since: Duration,
     /// The earliest time at which a shutdown closes the log.
     drains_until: Duration,
     result: Option<Result<(), FatalError>>,
@@ -133,7 +135,8 @@ impl Lifecycle {
         self.is_shutdown_requested
     }
 
-    /// Returns whether connections are being closed, because the node is shutting down or has failed.
+    /// Returns whether connections are being closed, because the node is shutting down or has
+    /// failed.
     pub(crate) fn is_closing(&self) -> bool {
         self.shutdown != Shutdown::None
     }
@@ -148,11 +151,17 @@ impl Lifecycle {
         self.is_draining() && now() >= self.drains_until
     }
 
-    /// Begins a shutdown that keeps the log open at least until `drains_until`.
-    pub(crate) fn begin_closing(&mut self, drains_until: Duration) {
+    /// Begins a shutdown that keeps the log open for at least `grace`.
+    pub(crate) fn begin_closing(&mut self, now: Duration, grace: Duration) {
         if !self.is_closing() {
-            (self.shutdown, self.drains_until) = (Shutdown::Draining, drains_until);
+            (self.shutdown, self.closing_since, self.drains_until) =
+                (Shutdown::Draining, now, now + grace);
         }
+    }
+
+    /// Returns when the shutdown began. That is 0 if the node has failed.
+    pub(crate) const fn closing_since(&self) -> Duration {
+        self.closing_since
     }
 
     pub(crate) fn begin_closing_log(&mut self) {
@@ -168,7 +177,7 @@ impl Lifecycle {
     pub(crate) fn stop(&mut self, result: Result<(), FatalError>) {
         assert!(!self.has_stopped(), "the first reason to stop is kept");
         if result.is_err() {
-            self.begin_closing(Duration::ZERO);
+            self.begin_closing(Duration::ZERO, Duration::ZERO);
         }
         self.result = Some(result);
         self.stopped.notify_one();

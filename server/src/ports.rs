@@ -30,6 +30,17 @@ pub trait Process {
         Duration::ZERO
     }
 
+    /// Returns whether the allocator has a file to use when memory is exhausted.
+    fn can_spill(&self) -> bool {
+        false
+    }
+
+    /// Returns the bytes that the allocator has placed in a file for lack of memory, and their
+    /// peak.
+    fn spilled_bytes(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
     /// Makes the allocator return unused memory to the OS.
     fn release_memory(&self) {}
 
@@ -57,8 +68,8 @@ pub trait Process {
         None
     }
 
-    /// If a TLS certificate in use has expired or will soon, returns the name of the setting for its
-    /// file, and its expiry time as text.
+    /// If a TLS certificate in use has expired or will soon, returns the name of the setting for
+    /// its file, and its expiry time as text.
     fn expiring_certificate(&self) -> Option<(&'static str, String)> {
         None
     }
@@ -179,8 +190,8 @@ pub trait Listeners: Clone + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Binds a Unix socket at the given path. The socket has the given permissions before it
-    /// accepts clients; 0 uses the umask. Dropping the listener removes the socket. The peer address
-    /// of an accepted connection is meaningless.
+    /// accepts clients; 0 uses the umask. Dropping the listener removes the socket. The peer
+    /// address of an accepted connection is meaningless.
     fn bind_unix(
         &self,
         _path: &str,

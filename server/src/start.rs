@@ -13,7 +13,7 @@ use steadfast_replication::ports::Disk;
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::apply_tracker::ApplyTracker;
-use crate::config::{Config, LoadedConfig, LogFormat};
+use crate::config::{Config, LoadedConfig, LogFormat, MemoryPlan};
 use crate::http;
 use crate::import::{self, InitialImport};
 use crate::os::{
@@ -64,7 +64,8 @@ fn hide_arguments(config: &Config) {
 
 /// Makes `allocator` spill to a file in `dir` near the memory limit. Logs a warning if it cannot.
 pub fn limit_allocator(allocator: &SpillingAllocator, config: &Config, dir: &Path) {
-    if let Err(error) = allocator.set_limit(config.memory_bytes(), dir) {
+    let threshold = config.memory_plan().map_or(0, MemoryPlan::spill_threshold);
+    if let Err(error) = allocator.set_limit(threshold, dir) {
         tracing::warn!(
             "cannot set up a temporary file in {} for spilling excess memory: {error}. The node \
              runs without it, and may exceed its memory limit when its heap is fragmented",

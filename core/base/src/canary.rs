@@ -397,7 +397,8 @@ pub enum Canary {
     IndexMissesExpiry,
     /// The search indexes are not updated after a rollback.
     IndexMissesRollback,
-    /// After a snapshot is loaded, a key that a backfill has indexed only in part counts as complete.
+    /// After a snapshot is loaded, a key that a backfill has indexed only in part counts as
+    /// complete.
     BackfillForgetsUnfinishedKey,
 
     // ---- connections ----
@@ -456,6 +457,8 @@ pub enum Canary {
     GrowthUncharged,
     /// Each replica uses its own memory limit to decide whether a request fits.
     ReplicaDependentBudget,
+    /// A node that is too small for the data lowers the limit of the whole cluster.
+    SmallNodeShrinksCluster,
     /// The keys of a backup are restored without their expiry times.
     RestoreDropsExpiry,
     /// Undoing a flush overwrites the keys that were written after the flush.

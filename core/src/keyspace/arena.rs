@@ -2,9 +2,9 @@
 //! storage", 2014). Items are appended to fixed-size segments, which avoids both per-item
 //! allocations and fragmentation.
 //!
-//! A released item leaves dead bytes behind. A segment without live items is freed. When a quarter
-//! of all bytes are dead, the owner compacts one segment by moving its live items. The arena does
-//! not interpret the bytes.
+//! A released item leaves dead bytes behind, which the next item of the same length reuses. A
+//! segment without live items is freed. When too many bytes are dead, the owner compacts one
+//! segment by moving its live items. The arena does not interpret the bytes.
 
 use alloc::vec::Vec;
 use core::cell::OnceCell;
@@ -15,6 +15,10 @@ const SEGMENT_BITS: u32 = 13;
 /// Larger items get their own segment, because they would waste too much space at the end of a
 /// shared one.
 const SHARED_ITEM_BYTES_MAX: usize = SEGMENT_BYTES / 8;
+/// At most `1 / GARBAGE_DIVISOR` of the bytes in an arena are dead, apart from about one segment.
+pub const GARBAGE_DIVISOR: usize = 16;
+/// The maximum number of released items whose space is remembered for reuse.
+const GAPS_MAX: usize = 1024;
 
 /// Stores byte strings in shared segments, and addresses them by segment number and offset.
 #[derive(Debug)]
@@ -28,6 +32,9 @@ pub(crate) struct Arena {
     used: usize,
     /// Bytes of released items.
     dead: usize,
+    /// Released items in shared segments, sorted by length. Without them, a cache that evicts one
+    /// key for each new one would have to move several live items per write.
+    gaps: Vec<Gap>,
     /// The segment at which the next search for a compaction candidate starts.
     compaction_cursor: usize,
     /// A reusable buffer for encoding items, which saves an allocation per write.
@@ -40,6 +47,14 @@ struct Segment {
     dead: usize,
     /// The hash of the key, if the segment holds one large item.
     key_hash: OnceCell<u64>,
+}
+
+/// The space of a released item.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    length: u16,
+    offset: u16,
+    number: u32,
 }
 
 /// A segment that was taken out of the arena for compaction.
@@ -83,6 +98,7 @@ impl Arena {
         head: usize::MAX,
         used: 0,
         dead: 0,
+        gaps: Vec::new(),
         compaction_cursor: 0,
         buffer: Vec::new(),
     };
@@ -107,8 +123,8 @@ impl Arena {
         segment.and_then(|segment| segment.bytes.get(offset..)).unwrap_or_default()
     }
 
-    /// Returns `hash(key)` for the key of the item at `address`. A long key is hashed only once, because
-    /// changes to other keys of its slot need its hash and are not charged for its length.
+    /// Returns `hash(key)` for the key of the item at `address`. A long key is hashed only once,
+    /// because changes to other keys of its slot need its hash and are not charged for its length.
     #[inline]
     pub(crate) fn key_hash(&self, address: u64, key: &[u8], hash: impl Fn(&[u8]) -> u64) -> u64 {
         if key.len() <= SHARED_ITEM_BYTES_MAX {
@@ -124,6 +140,10 @@ impl Arena {
 
     /// Stores `bytes` and returns their address.
     pub(crate) fn put(&mut self, bytes: &[u8]) -> u64 {
+        if let Some(address) = self.take_gap(bytes.len()) {
+            self.overwrite(address, bytes);
+            return address;
+        }
         self.used += bytes.len();
         if bytes.len() > SHARED_ITEM_BYTES_MAX {
             let number = self.new_segment(bytes.len());
@@ -140,6 +160,29 @@ impl Arena {
         let offset = head.len();
         head.extend_from_slice(bytes);
         address(self.head, offset)
+    }
+
+    /// Returns the position in `gaps` after the last gap of at most `length` bytes.
+    fn gaps_up_to(&self, length: usize) -> usize {
+        self.gaps.partition_point(|gap| usize::from(gap.length) <= length)
+    }
+
+    /// Returns the address of a gap of exactly `length` bytes, and counts the bytes as live. A
+    /// longer gap would not do, because compaction finds each item from the length of the previous
+    /// one.
+    fn take_gap(&mut self, length: usize) -> Option<u64> {
+        let last = self.gaps_up_to(length).checked_sub(1)?;
+        if usize::from(self.gaps[last].length) != length {
+            return None;
+        }
+        let Gap { number, offset, .. } = self.gaps.remove(last);
+        self.segments[number as usize].dead -= length;
+        self.dead -= length;
+        Some(address(number as usize, usize::from(offset)))
+    }
+
+    fn forget_gaps(&mut self, number: usize) {
+        self.gaps.retain(|gap| gap.number as usize != number);
     }
 
     fn new_segment(&mut self, bytes: usize) -> usize {
@@ -167,11 +210,16 @@ impl Arena {
     /// Marks `length` bytes at `address` as dead, and frees the segment if it has no live bytes
     /// left.
     pub(crate) fn release(&mut self, address: u64, length: usize) {
-        let (number, _) = number_and_offset(address);
+        let (number, offset) = number_and_offset(address);
         let segment = &mut self.segments[number];
         segment.dead += length;
         self.dead += length;
         if segment.dead < segment.bytes.len() {
+            if self.gaps.len() < GAPS_MAX {
+                let gap =
+                    Gap { length: length as u16, offset: offset as u16, number: number as u32 };
+                self.gaps.insert(self.gaps_up_to(length), gap);
+            }
             return;
         }
         assert!(segment.dead == segment.bytes.len(), "an item must not be freed twice");
@@ -184,19 +232,24 @@ impl Arena {
             segment.bytes = Vec::new();
             self.free.push(number as u32);
         }
+        if length <= SHARED_ITEM_BYTES_MAX {
+            self.forget_gaps(number);
+        }
     }
 
     /// Detaches a segment for compaction if enough bytes are dead. The caller must move the live
     /// items and then finish or abort the compaction.
     #[inline]
     pub(crate) fn begin_compaction(&mut self) -> Option<DetachedSegment> {
-        if self.dead < SEGMENT_BYTES || self.dead * 4 < self.used {
+        if self.dead < SEGMENT_BYTES || self.dead * GARBAGE_DIVISOR < self.used {
             return None;
         }
         let count = self.segments.len();
         let should_compact = |number: &usize| {
             let segment = &self.segments[*number];
-            *number != self.head && segment.dead > 0 && segment.dead * 4 >= segment.bytes.len()
+            *number != self.head
+                && segment.dead > 0
+                && segment.dead * GARBAGE_DIVISOR >= segment.bytes.len()
         };
         let number = (0..count)
             .map(|ahead| (self.compaction_cursor + ahead) % count)
@@ -205,6 +258,7 @@ impl Arena {
         let Segment { bytes, dead, .. } = core::mem::take(&mut self.segments[number]);
         self.used -= bytes.len();
         self.dead -= dead;
+        self.forget_gaps(number);
         Some(DetachedSegment { number, dead, bytes })
     }
 
@@ -245,6 +299,20 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
+    fn replacing_items_with_equal_lengths_needs_no_compaction() {
+        let (mut arena, mut rng) = (Arena::default(), Rng::seeded(3));
+        let item = |round: usize| vec![round as u8; 200 + round % 3];
+        let mut live: Vec<_> = (0..3000).map(|round| (arena.put(&item(round)), round)).collect();
+        for round in 3000..30_000 {
+            let (address, old) = live.swap_remove(rng.below(live.len() as u64) as usize);
+            assert!(arena.at(address).starts_with(&item(old)));
+            arena.release(address, item(old).len());
+            live.push((arena.put(&item(round)), round));
+            assert!(arena.begin_compaction().is_none(), "{:?}", arena.byte_counts());
+        }
+    }
+
+    #[test]
     fn compaction_preserves_live_data_and_bounds_waste() {
         let (mut arena, mut rng) = (Arena::default(), Rng::seeded(2));
         let mut model: Vec<(u64, Vec<u8>)> = Vec::new();
@@ -281,10 +349,10 @@ mod tests {
                 assert!(model.iter().all(|(address, bytes)| arena.at(*address).starts_with(bytes)));
                 let (used, dead) = arena.byte_counts();
                 assert_eq!(used - dead, model.iter().map(|(_, bytes)| bytes.len()).sum::<usize>());
-                assert!(dead <= 2 * SEGMENT_BYTES + used / 4, "{dead} of {used}");
+                assert!(dead <= 2 * SEGMENT_BYTES + used / GARBAGE_DIVISOR, "{dead} of {used}");
             }
         }
-        assert!(compactions > 50);
+        assert!(compactions > 10, "{compactions}");
         model.iter().for_each(|(address, bytes)| arena.release(*address, bytes.len()));
         assert_eq!(arena.byte_counts(), (0, 0));
     }

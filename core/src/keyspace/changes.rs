@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::changed_keys::KeyChange;
-use super::database::MemoryUsage;
+use super::database::{ItemClass, MemoryUsage};
 use super::expiry_index::{ExpiryEntry, ExpiryIndex};
 use super::slot::{Removal, SlotMut};
 use super::{Database, Keyspace, Location};
@@ -24,6 +24,7 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 struct Contribution {
     digest: u128,
     used_bytes: u64,
+    class: ItemClass,
     hashed_bytes: usize,
 }
 
@@ -36,8 +37,14 @@ impl Contribution {
         Self {
             digest: key_term(scratch, *item).wrapping_add(chunk_terms(item.key, value, from, to)),
             used_bytes: item.used_bytes(),
+            class: ItemClass::of(&item.record),
             hashed_bytes: value.len().min(to).saturating_sub(from),
         }
+    }
+
+    #[inline]
+    fn account(&self, usages: [&mut MemoryUsage; 2], is_added: bool) {
+        MemoryUsage::account_item(usages, self.class, self.used_bytes, is_added);
     }
 }
 
@@ -191,8 +198,8 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        database.usage.resize_item(before.used_bytes, after.used_bytes);
-        self.usage.resize_item(before.used_bytes, after.used_bytes);
+        before.account([&mut database.usage, &mut self.usage], false);
+        after.account([&mut database.usage, &mut self.usage], true);
         database.deadlines.update_fields(&old, &new);
         self.finish_change(location, after.digest.wrapping_sub(before.digest));
         self.note_change(location, KeyChange::Value);
@@ -310,8 +317,8 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        database.usage.resize_item(before.used_bytes, after.used_bytes);
-        self.usage.resize_item(before.used_bytes, after.used_bytes);
+        before.account([&mut database.usage, &mut self.usage], false);
+        after.account([&mut database.usage, &mut self.usage], true);
         if old.record.expires_at != record.expires_at {
             let hash = hash_of(self.hash_key, old.key);
             let is_shared = slot.shares_expiry_entry(self.hash_key, hash, location.position);
@@ -334,8 +341,7 @@ impl Keyspace {
         let slot = database.slots.at(location.slot);
         let item = slot.item(location.position);
         let contribution = Contribution::of(&mut self.scratch, &item, range);
-        database.usage.resize_item(contribution.used_bytes, 0);
-        self.usage.resize_item(contribution.used_bytes, 0);
+        contribution.account([&mut database.usage, &mut self.usage], false);
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, false);
         let at = item.record.expires_at;
         if at != NEVER {
@@ -360,8 +366,7 @@ impl Keyspace {
         let item = database.slots.at(location.slot).item(location.position);
         let contribution = Contribution::of(&mut self.scratch, &item, range);
         work.add_bytes(contribution.hashed_bytes);
-        database.usage.resize_item(0, contribution.used_bytes);
-        self.usage.resize_item(0, contribution.used_bytes);
+        contribution.account([&mut database.usage, &mut self.usage], true);
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, true);
         let at = item.record.expires_at;
         if at != NEVER {

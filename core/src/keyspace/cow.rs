@@ -117,7 +117,7 @@ impl FrozenDatabase {
             let mut item = item.to_item();
             // otherwise every later change would copy part of the indexes
             item.record.value.drop_indexes();
-            self.bytes += item.as_ref().used_bytes();
+            self.bytes += retained_bytes(&item);
             saved.items.insert(position, Box::new(item));
         }
     }
@@ -135,14 +135,13 @@ impl FrozenDatabase {
             let Some(saved) = entry(&mut self.groups, number).and_then(Option::take) else {
                 continue;
             };
-            self.bytes -=
-                saved.items.values().map(|item| Item::as_ref(item).used_bytes()).sum::<u64>();
+            self.bytes -= saved.items.values().map(|item| retained_bytes(item)).sum::<u64>();
             saved.defer_free(free_queue);
         }
         if let Some(Some(saved)) = entry(&mut self.groups, slot) {
             while let Some(kept) = saved.items.first_entry().filter(|kept| *kept.key() < item) {
                 let kept = *kept.remove();
-                self.bytes -= kept.as_ref().used_bytes();
+                self.bytes -= retained_bytes(&kept);
                 kept.record.value.defer_free(free_queue);
             }
             if let Some(kept) = saved.items.get_mut(&item) {
@@ -170,6 +169,10 @@ impl FrozenDatabase {
     fn saved(&self, number: usize) -> Option<&FrozenSlot> {
         self.groups.get(number / GROUP_SLOTS)?.get(number % GROUP_SLOTS)?.as_deref()
     }
+}
+
+fn retained_bytes(copy: &Item) -> u64 {
+    COPY_OVERHEAD_BYTES as u64 + copy.as_ref().used_bytes()
 }
 
 /// Returns the entry of a slot, if its group is allocated.

@@ -9,36 +9,83 @@ use super::expiry_index::ExpiryIndex;
 use super::locks::{LockLike, LockUsage};
 use super::slot_groups::Slots;
 use crate::base::key_hash::SLOTS;
+use crate::base::stamp::NEVER;
 use crate::types::FreeQueue;
 use crate::types::digest::deletion_term;
-use crate::types::value::ItemRef;
+use crate::types::value::{ItemRef, RecordRef};
 
 /// The estimated memory usage of one database, or of all databases together.
 #[derive(Debug, Default)]
 pub(super) struct MemoryUsage {
     /// Keys and values.
     pub(super) item_bytes: u64,
+    /// The part of `item_bytes` that belongs to each [`ItemClass`].
+    class_bytes: [u64; 3],
     /// The memory charged for slot tables (`slot_tables.rs`).
     pub(super) table_bytes: u64,
     pub(super) locks: LockUsage,
 }
 
-impl MemoryUsage {
-    /// Accounts for an item whose size changes from `before` to `after` bytes. Pass 0 for an item
-    /// that does not exist.
+/// The kinds of keys that eviction policies tell apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ItemClass {
+    /// A key with a TTL.
+    Volatile,
+    /// A list, sorted set or stream without a TTL.
+    PersistentQueue,
+    /// Any other key without a TTL.
+    Persistent,
+}
+
+impl ItemClass {
     #[inline]
-    pub(super) fn resize_item(&mut self, before: u64, after: u64) {
-        let others = self.item_bytes.checked_sub(before);
-        self.item_bytes = others.expect("the memory estimate includes every item") + after;
+    pub(super) fn of(record: &RecordRef<'_>) -> Self {
+        if record.expires_at != NEVER {
+            Self::Volatile
+        } else if record.value.type_name().is_queue() {
+            Self::PersistentQueue
+        } else {
+            Self::Persistent
+        }
+    }
+}
+
+impl MemoryUsage {
+    pub(super) const fn bytes_of(&self, class: ItemClass) -> u64 {
+        self.class_bytes[class as usize]
+    }
+
+    /// Adds the bytes of an item, or subtracts them. `usages` holds the database's usage and the
+    /// total usage, and both are updated.
+    #[inline]
+    pub(super) fn account_item(
+        usages: [&mut Self; 2],
+        class: ItemClass,
+        bytes: u64,
+        is_added: bool,
+    ) {
+        usages.into_iter().for_each(|usage| usage.account(class as usize, bytes, is_added));
+    }
+
+    #[inline]
+    fn account(&mut self, class: usize, bytes: u64, is_added: bool) {
+        let of_class = &mut self.class_bytes[class];
+        if is_added {
+            (*of_class, self.item_bytes) = (*of_class + bytes, self.item_bytes + bytes);
+        } else {
+            *of_class = of_class.checked_sub(bytes).expect("the estimate includes every item");
+            self.item_bytes -= bytes;
+        }
     }
 
     /// Adds or subtracts a whole database.
     pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
+        for (class, bytes) in database.class_bytes.into_iter().enumerate() {
+            self.account(class, bytes, is_added);
+        }
         if is_added {
-            self.resize_item(0, database.item_bytes);
             self.table_bytes += database.table_bytes;
         } else {
-            self.resize_item(database.item_bytes, 0);
             self.table_bytes -= database.table_bytes;
         }
         self.locks.count_all(&database.locks, is_added);

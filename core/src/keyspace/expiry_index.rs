@@ -12,6 +12,7 @@ use crate::types::value::ItemRef;
 /// A key's deadline. The slot and the hash identify the key, so the index does not need a copy of
 /// it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(C, packed(2))] // a tree of ascending deadlines is half empty, so padding would cost twice
 pub(crate) struct ExpiryEntry {
     pub(crate) at: u64,
     pub(crate) slot: u16,

@@ -30,7 +30,8 @@ pub(crate) mod tombstones;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
-pub(crate) use database::Database;
+pub use arena::GARBAGE_DIVISOR;
+pub(crate) use database::{Database, ItemClass};
 pub(crate) use databases::{Databases, is_charged};
 
 use changed_keys::ChangedKeys;
@@ -98,6 +99,11 @@ impl Keyspace {
     /// Estimated bytes of all keys and values.
     pub(crate) const fn used_bytes(&self) -> u64 {
         self.usage.item_bytes
+    }
+
+    /// Returns the part of [`Self::used_bytes`] that belongs to the keys of one class.
+    pub(crate) const fn bytes_of(&self, class: ItemClass) -> u64 {
+        self.usage.bytes_of(class)
     }
 
     /// Returns the memory charged for the slot tables of the databases beyond the first 16.
@@ -225,6 +231,15 @@ impl Keyspace {
     #[inline]
     pub(crate) fn lru_word(&self, location: Location) -> Option<&Cell<u32>> {
         self.databases[location.db].slots.at(location.slot).lru_word(location.position)
+    }
+
+    /// Returns the LRU words of the key at `first` and of the later keys in its slot. A word that
+    /// was never set is 0.
+    #[inline]
+    pub(crate) fn lru_words_from(&self, first: Location) -> impl Iterator<Item = u32> {
+        let slot = self.databases[first.db].slots.at(first.slot);
+        (first.position..slot.len())
+            .map(move |position| slot.lru_word(position).map_or(0, Cell::get))
     }
 
     pub(crate) fn set_lru_word(&mut self, location: Location, word: u32) {

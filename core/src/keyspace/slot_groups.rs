@@ -79,8 +79,7 @@ impl Slots {
     }
 
     /// Compacts one segment of a slot's arena if enough of the arena is dead space. This takes at
-    /// most tens of microseconds, which is a fraction of the time spent on the writes that created
-    /// the dead space.
+    /// most tens of microseconds.
     #[inline]
     pub(crate) fn compact(&mut self, number: u16, hash_key: [u64; 2]) {
         let group = self.groups.get_mut(usize::from(number) / GROUP_SLOTS).and_then(Option::as_mut);
@@ -94,18 +93,17 @@ impl Slots {
     fn move_live_items(group: &mut SlotGroup, segment: DetachedSegment, hash_key: [u64; 2]) {
         // The scan must decode dead items too, in order to find the next item. A corrupt dead item
         // could make it miss live items, so verify the live total first.
-        let is_live = |(offset, _, key): &(usize, usize, &[u8])| {
-            let slot = group.at(slot_of(key));
-            slot.has_item_at(hash_of(hash_key, key), segment.address(*offset))
+        let find = |(offset, size, key): (usize, usize, &[u8])| {
+            let (slot, hash) = (slot_of(key), hash_of(hash_key, key));
+            let position = group.at(slot).position_at(hash, segment.address(offset))?;
+            Some((slot, position, offset..offset + size))
         };
-        let live: usize = items(&segment.bytes).filter(is_live).map(|(_, size, _)| size).sum();
-        if live != segment.live_bytes() {
+        let live: Vec<_> = items(&segment.bytes).filter_map(find).collect();
+        if live.iter().map(|(.., range)| range.len()).sum::<usize>() != segment.live_bytes() {
             return group.arena.abort_compaction(segment);
         }
-        for (offset, size, key) in items(&segment.bytes) {
-            let item = &segment.bytes[offset..offset + size];
-            let mut slot = group.at_mut(slot_of(key));
-            slot.relocate(hash_of(hash_key, key), segment.address(offset), item);
+        for (slot, position, range) in live {
+            group.at_mut(slot).relocate(position, &segment.bytes[range]);
         }
         group.arena.finish_compaction(segment);
     }
@@ -153,6 +151,7 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
     use crate::base::stamp::NEVER;
+    use crate::keyspace::GARBAGE_DIVISOR;
     use crate::types::value::{Record, Value};
 
     const HASH_KEY: [u64; 2] = [5, 6];
@@ -229,7 +228,7 @@ mod tests {
                 }
                 for group in slots.groups.iter().flatten() {
                     let (used, dead) = group.arena.byte_counts();
-                    assert!(dead <= 20_000 + used / 4, "{dead} of {used}");
+                    assert!(dead <= 20_000 + used / GARBAGE_DIVISOR, "{dead} of {used}");
                 }
             }
         }

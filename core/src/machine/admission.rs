@@ -17,8 +17,12 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
+use crate::commands::lookup;
 use crate::entry::RequestBody;
+use crate::spec::Flags;
+use crate::state::gateways::PART_COPIES;
 use crate::state::{MemoryLimits, Savepoint};
+use crate::txn::temporary_bytes_min;
 
 const TOO_MUCH_INDEXING: ReplyError = ReplyError::from_static(
     "ERR updating the search indexes exceeds the limit of about two seconds of work; the request was \
@@ -90,6 +94,21 @@ pub(super) enum AbortReason {
     InstructionLimit,
 }
 
+/// Returns whether the command with this name only deletes keys, and may therefore use
+/// [`crate::state::memory::deletion_bytes_max`].
+pub fn only_deletes(name: &[u8]) -> bool {
+    lookup(name).is_some_and(|spec| spec.flags.contains(Flags::ONLY_DELETES))
+}
+
+/// Returns the least memory that a write of `request_bytes` needs in order to run, if it has the
+/// given command name and an argument of `argument_bytes`. Returns `None` if the command is unknown
+/// or only reads.
+pub fn request_bytes_min(name: &[u8], request_bytes: usize, argument_bytes: usize) -> Option<u64> {
+    let spec = lookup(name).filter(|spec| spec.handler.is_write())?;
+    let temporary = temporary_bytes_min(spec, argument_bytes);
+    Some((PART_COPIES + 1) * request_bytes as u64 + temporary as u64)
+}
+
 /// One attempt to run a request.
 struct Attempt {
     limits: MemoryLimits,
@@ -151,7 +170,7 @@ impl StateMachine {
     ) -> Result<T> {
         let mut evicted = 0;
         loop {
-            let attempt = self.begin_attempt();
+            let attempt = self.begin_attempt(body);
             let outcome = request(self, sink);
             let stored = self.state.stored_bytes();
             let fits = !self.state.budget().is_exceeded() && stored <= attempt.limits.stored_max;
@@ -167,9 +186,15 @@ impl StateMachine {
     }
 
     #[inline]
-    fn begin_attempt(&mut self) -> Attempt {
+    fn begin_attempt(&mut self, body: Option<&RequestBody<'_>>) -> Attempt {
         self.state.assert_committed();
         let mut limits = self.state.limits();
+        if self.state.gateways.partial_bytes() > 0
+            && let Some(RequestBody::Command(call)) = body
+            && call.arguments().next().is_some_and(only_deletes)
+        {
+            limits.total_max = limits.total_max.saturating_add(self.state.deletion_bytes_max());
+        }
         if is_injected(Canary::ReplicaDependentBudget) {
             limits.total_max = self.local_limits.total_max;
             limits.stored_max = limits.total_max;
@@ -190,10 +215,9 @@ impl StateMachine {
     /// Returns the maximum combined size of the state and a request. Above this size, replica-local
     /// memory must be released.
     fn local_limit(&mut self, stored: u64) -> u64 {
+        let snapshot = self.frozen_bytes() + self.state.keyspace.snapshot_copy_budget();
         let local = &mut self.local_limits;
         local.stored_min = local.stored_min.min(stored);
-        let snapshot =
-            self.state.keyspace.frozen_bytes() + self.state.keyspace.snapshot_copy_budget();
         let parts = self.state.gateways.partial_bytes();
         let without_snapshot = local.total_max.saturating_sub(snapshot);
         let limit = without_snapshot.max(local.stored_min + SNAPSHOT_TOLERANCE_BYTES);
@@ -217,8 +241,7 @@ impl StateMachine {
     pub(super) fn renew_snapshot_allowance(&mut self) {
         let stored = self.state.stored_bytes();
         self.local_limits.stored_min = stored;
-        let free =
-            self.local_limits.total_max.saturating_sub(stored + self.state.keyspace.frozen_bytes());
+        let free = self.local_limits.total_max.saturating_sub(stored + self.frozen_bytes());
         self.state.set_snapshot_copy_budget((free / 2).max(SNAPSHOT_COPIES_BYTES_MIN));
     }
 
@@ -263,8 +286,10 @@ impl StateMachine {
         let target = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
         let body = body.filter(|_| self.can_evict_in_time(evicted.saturating_add(shortfall)));
         let start = self.state.work().mark();
-        let freed =
-            body.map_or(0, |body| self.evict_for_request(shortfall, target, Some(body), sink));
+        let freed = body.map_or(0, |body| {
+            let bytes = super::eviction::argument_bytes(body);
+            self.evict_for_request(bytes, shortfall, target, Some(body), sink)
+        });
         // Once an eviction has used up its work, the request gets no further one.
         *evicted =
             if self.state.work().is_below(start, EXCESS_MAX) { *evicted + freed } else { u64::MAX };

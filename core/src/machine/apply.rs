@@ -5,7 +5,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::RequestContext;
-use super::admission::REQUEST_TOO_LARGE;
+use super::admission::{REQUEST_TOO_LARGE, only_deletes};
 use super::{Outcome, RequestStatus, Sink, StateMachine};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -41,8 +41,16 @@ impl StateMachine {
         let is_local = sink.is_local_gateway(proposal.node, proposal.incarnation);
         let has_parts = proposal.part != BatchPart::Whole || !gateway.joined.is_empty();
         let is_kept = proposal.part != BatchPart::Whole && gateway.dropped.is_none();
-        let fits = !is_kept || self.reserve_for_part(proposal.bytes.len(), rng, sandbox, sink);
-        let batch = match self.state.gateways_mut().join(proposal, fits) {
+        let start = if gateway.joined.is_empty() { proposal.bytes } else { &gateway.joined };
+        let is_deletion = is_kept && entry::command_name(start).is_some_and(only_deletes);
+        let (earlier, bytes) = (gateway.joined.len() as u64, proposal.bytes.len() as u64);
+        let fits = !is_kept
+            || if is_deletion {
+                self.reserve_for_deletion(bytes, sink)
+            } else {
+                self.reserve_for_part(earlier, bytes, rng, sandbox, sink)
+            };
+        let batch = match self.state.gateways_mut().join(proposal, fits, is_deletion) {
             Ok(batch) => batch,
             Err(dropped) => {
                 let outcome = match dropped {
@@ -89,23 +97,36 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Returns whether another part of a large request fits in memory, evicting keys first if
-    /// necessary.
+    /// Returns whether another `bytes` of a large request fit in memory, after its `earlier` bytes.
+    /// Evicts keys first if necessary.
     fn reserve_for_part(
         &mut self,
-        bytes: usize,
+        earlier: u64,
+        bytes: u64,
         rng: &mut Rng,
         sandbox: &mut dyn Sandbox,
         sink: &mut dyn Sink,
     ) -> bool {
-        let needed = PART_COPIES * bytes as u64;
+        let (needed, received) = (PART_COPIES * bytes, earlier + bytes);
         let shortfall = self.state.multipart_shortfall(needed);
         if shortfall > 0 {
-            self.evict_for_request(shortfall, shortfall, None, sink);
+            // A request usually stores another copy of itself. Evicting for that copy a part at a
+            // time keeps the eviction of the last step short.
+            let target = self.state.multipart_shortfall(needed + received);
+            self.evict_for_request(received, shortfall, target, None, sink);
             self.serve_and_deliver(rng, sandbox, sink); // evicting a key unblocks some waiters
         }
         self.release_local_memory_for(needed, sink);
         self.state.multipart_shortfall(needed) == 0
+    }
+
+    /// Returns whether another `bytes` of a command that only deletes keys fit in memory.
+    fn reserve_for_deletion(&mut self, bytes: u64, sink: &mut dyn Sink) -> bool {
+        let needed = PART_COPIES * bytes;
+        self.release_local_memory_for(needed, sink);
+        let shortfall =
+            self.state.multipart_shortfall(self.state.gateways.deletion_bytes() + needed);
+        shortfall <= self.state.deletion_bytes_max()
     }
 
     /// Runs the requests of a batch in order.

@@ -57,7 +57,7 @@ impl StateMachine {
         let limits = self.state.limits();
         let shortfall = self.state.budget().needed().unwrap_or(0).saturating_sub(limits.total_max);
         let target = shortfall.max((limits.total_max - limits.stored) / 2);
-        let freed = self.evict_for_request(shortfall, target, None, sink);
+        let freed = self.evict_for_request(0, shortfall, target, None, sink);
         let shortage = paused.shortage.filter(|_| freed < target);
         self.state.set_backfill(name, Backfill { shortage, ..paused });
     }

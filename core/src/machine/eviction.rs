@@ -10,11 +10,13 @@ use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::UnixMillis;
 use crate::commands::resolve;
 use crate::entry::{Call, RequestBody};
+use crate::keyspace::prefetch::PrefetchIntent;
 use crate::keyspace::{Database, Location};
 use crate::spec::Flags;
 use crate::state::eviction::{EvictionOrder, Protection, USED, Victim, VictimSearch};
@@ -27,6 +29,8 @@ const EVICTED_KEYS_MAX: u64 = 250_000;
 /// A multipart request may evict one extra key for each multiple of this many bytes that it has
 /// buffered.
 const REQUEST_BYTES_PER_EVICTED_KEY: u64 = 512;
+/// The most memory that a large request is expected to need, as a multiple of its size.
+const REQUEST_COPIES_MAX: u64 = 8;
 /// How many leading arguments may be inspected before a request is charged for its memory. Keys
 /// among these arguments are never evicted to make room for the same request.
 const LEADING_ARGUMENTS: usize = 1024;
@@ -126,15 +130,19 @@ impl StateMachine {
     }
 
     /// Applies `EVICT`. An empty list means that the leader found nothing to evict. Writes above
-    /// the limit are then rejected until the data shrinks. If the work of one command does not suffice
-    /// for all keys, the leader has to propose the rest again.
+    /// the limit are then rejected until the data shrinks. If the work of one command does not
+    /// suffice for all keys, the leader has to propose the rest again.
     pub(super) fn evict(&mut self, db: usize, pairs: &[&[u8]], sink: &dyn Sink) -> Reply<'static> {
         let now = self.state.stamp.time.0;
         let (pairs, _) = pairs.as_chunks::<2>();
         let (mut evicted, start) = (0, self.state.work().mark());
-        for [key, revision] in pairs {
+        for (index, [key, revision]) in pairs.iter().enumerate() {
             if !self.state.work().is_below(start, EXCESS_MAX) {
                 break;
+            }
+            if index % PREFETCHED_KEYS_MAX == 0 {
+                let next = pairs[index..].iter().map(|[key, _]| (db, *key));
+                self.state.keyspace.prefetch(PrefetchIntent::Write, next);
             }
             let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
             if let Some(location) = self.state.confirm_victim(db, key, revision, now) {
@@ -149,14 +157,31 @@ impl StateMachine {
         Reply::Int(evicted as i64)
     }
 
-    /// Returns the maximum number of bytes that may be evicted for one request. Eviction never
-    /// takes the data below half of the capacity. Otherwise a request that turns out to be too
-    /// large could empty the cache.
+    /// Returns the maximum number of bytes that may be evicted for a request or reply of unknown
+    /// size. Such eviction never takes the data below half of the capacity. Otherwise a request
+    /// that turns out to be too large could empty the cache.
     pub fn evictable_bytes(&self) -> u64 {
-        let Some(capacity) = self.state.gateways.min_capacity().filter(|_| self.evicts()) else {
+        self.evictable_for(0)
+    }
+
+    /// Like [`Self::evictable_bytes`], but goes below half of the capacity as far as a request that
+    /// needs `needed` bytes requires.
+    fn evictable_for(&self, needed: u64) -> u64 {
+        let (Some(capacity), Some(total)) =
+            (self.state.gateways.min_capacity(), self.state.total_bytes_max())
+        else {
             return 0;
         };
-        self.stored_bytes().saturating_sub(capacity / 2).min(self.state.charged_bytes())
+        let kept = (capacity / 2).min(total.saturating_sub(needed));
+        self.stored_bytes().saturating_sub(kept).min(self.state.candidate_bytes())
+    }
+
+    /// Returns the most memory that a request can get if all keys that the policy allows are
+    /// evicted. Returns 0 if there is no such key or no limit.
+    pub fn request_bytes_after_eviction(&self) -> u64 {
+        let candidates = self.state.candidate_bytes();
+        let total = self.state.total_bytes_max().filter(|_| candidates > 0);
+        total.map_or(0, |total| total.saturating_sub(self.stored_bytes() - candidates))
     }
 
     /// Estimated bytes of the whole state: keys and values, slot tables, scripts, functions, users,
@@ -168,7 +193,7 @@ impl StateMachine {
     /// Applies `MAKEROOM`.
     pub(super) fn apply_make_room(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Reply<'static> {
         let bytes = parse_int(bytes).map_or(0, i64::unsigned_abs);
-        self.evict_for_request(0, bytes, None, sink);
+        self.evict_bytes(bytes.min(self.evictable_for(u64::MAX)), None, sink);
         Reply::Ok
     }
 
@@ -184,27 +209,40 @@ impl StateMachine {
         bytes <= self.evicted_keys_max().saturating_mul(average)
     }
 
-    /// Evicts about `target` bytes for a request that needs `shortfall` more bytes, and returns the
-    /// number of bytes freed. Evicts nothing if the shortfall exceeds the evictable bytes.
+    /// Evicts about `target` bytes for a request of `request_bytes` that needs `shortfall` more
+    /// bytes, and returns the number of bytes freed. Evicts nothing if the shortfall exceeds the
+    /// evictable bytes.
     pub(super) fn evict_for_request(
         &mut self,
+        request_bytes: u64,
         shortfall: u64,
         target: u64,
         body: Option<&RequestBody<'_>>,
         sink: &mut dyn Sink,
     ) -> u64 {
-        let (evictable, mut freed) = (self.evictable_bytes(), 0);
-        let mut keys_left = self.evicted_keys_max();
+        let evictable = self.evictable_for(request_bytes * REQUEST_COPIES_MAX);
         if shortfall > evictable {
             return 0;
         }
+        self.evict_bytes(target.min(evictable), body, sink)
+    }
+
+    /// Evicts about `target` bytes, except for the keys in `body`. Returns the number of bytes
+    /// freed.
+    fn evict_bytes(
+        &mut self,
+        target: u64,
+        body: Option<&RequestBody<'_>>,
+        sink: &mut dyn Sink,
+    ) -> u64 {
+        let (mut keys_left, mut freed) = (self.evicted_keys_max(), 0);
         let calls = body.into_iter().flat_map(calls_of);
         let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
         let (mut rng, mut misses) = (Rng::seeded(self.state.stamp.seed ^ self.state.revision), 0);
         let mut protection_max = Protection::Evictable;
         let (start, work_max) =
             (self.state.work().mark(), keys_left / EVICTED_KEYS_MAX * EXCESS_MAX);
-        while freed < target.min(evictable)
+        while freed < target
             && misses < MISSES_MAX
             && keys_left > 0
             && self.state.work().is_below(start, work_max)
@@ -273,7 +311,7 @@ impl StateMachine {
     /// Applies `REMOVED`.
     pub(super) fn clear_capacity(&mut self, node: &[u8]) -> Reply<'static> {
         if let Some(node) = parse_int(node) {
-            self.state.gateways_mut().set_capacity(node.unsigned_abs(), 0);
+            self.state.gateways_mut().clear_capacity(node.unsigned_abs());
         }
         Reply::Ok
     }
@@ -282,6 +320,18 @@ impl StateMachine {
     /// none.
     pub fn capacity_of(&self, node: u64) -> u64 {
         self.state.gateways.get(node).map_or(0, |gateway| gateway.capacity_bytes)
+    }
+
+    /// Returns whether a node was too small for the data when it announced its capacity. Its
+    /// capacity does not limit the cluster, and it must not serve clients.
+    pub fn is_too_small(&self, node: u64) -> bool {
+        self.state.gateways.get(node).is_some_and(|gateway| gateway.is_too_small)
+    }
+
+    /// Returns the capacity in bytes that a node needs in order to serve clients, in a cluster with
+    /// these voters.
+    pub fn required_capacity(&self, voters: &[u64]) -> u64 {
+        self.state.gateways.required_capacity(self.stored_bytes(), voters)
     }
 
     /// Returns an error if memory is full and the request may allocate. A transaction is rejected
@@ -305,6 +355,11 @@ impl StateMachine {
             RequestBody::Unblock { .. } => None,
         }
     }
+}
+
+/// Returns the total size of a request's arguments.
+pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
+    calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
 }
 
 fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {

@@ -57,7 +57,8 @@ impl StateMachine {
         self.state.local.stats.lookups()
     }
 
-    /// Forgets the lookups since [`Self::lookups`] returned `before`, because they will be repeated.
+    /// Forgets the lookups since [`Self::lookups`] returned `before`, because they will be
+    /// repeated.
     pub fn reset_lookups(&self, before: LookupCounts) {
         self.state.local.stats.reset_lookups(before);
     }
@@ -178,8 +179,8 @@ impl StateMachine {
     }
 
     /// Returns the earliest deadline of any key, hash field, blocked request, pending job or `ONCE`
-    /// session, or the current log time if a backfill can continue. The leader proposes a tick at that
-    /// time.
+    /// session, or the current log time if a backfill can continue. The leader proposes a tick at
+    /// that time.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let key_deadlines =
             self.state.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
@@ -269,7 +270,9 @@ impl StateMachine {
     /// Estimates the memory, in bytes, that is retained only because a snapshot in progress has not
     /// written the data yet.
     pub fn frozen_bytes(&self) -> u64 {
-        self.state.keyspace.frozen_bytes()
+        let rows =
+            self.snapshot_encoder.as_ref().map_or(0, |it| it.retained_row_bytes(&self.state));
+        self.state.keyspace.frozen_bytes() + rows
     }
 
     /// A deterministic estimate of the memory used by keys, values and search indexes, in bytes.

@@ -38,8 +38,8 @@ pub(super) struct Deferred {
     unblocked: BTreeMap<u64, UnblockMode>,
     /// The gateway's new client address.
     announced: Option<String>,
-    /// Bytes of data that the gateway's node can hold.
-    capacity_bytes: Option<u64>,
+    /// Bytes of data that the gateway's node can hold, and the ids of the voters.
+    capacity: Option<(u64, Vec<u64>)>,
     /// The configuration that the gateway's node was started with.
     start_config: Option<Box<StartConfig>>,
     /// Users whose connections the other gateways must close.
@@ -52,7 +52,7 @@ impl Deferred {
     pub(super) fn is_empty(&self) -> bool {
         self.unblocked.is_empty()
             && self.announced.is_none()
-            && self.capacity_bytes.is_none()
+            && self.capacity.is_none()
             && self.start_config.is_none()
             && self.disconnected.is_empty()
             && !self.purges
@@ -187,15 +187,17 @@ impl StateMachine {
         if let Some(address) = find_value(ADDRESS_PARAMETER) {
             self.deferred.announced = Some(String::from_utf8_lossy(address).into_owned());
         }
-        if let Some(bytes) = find_value(CAPACITY_PARAMETER).and_then(parse_int) {
-            self.deferred.capacity_bytes = Some(bytes.unsigned_abs());
+        if let Some(value) = find_value(CAPACITY_PARAMETER) {
+            let mut numbers =
+                value.split(|byte| *byte == b' ').map_while(parse_int).map(i64::unsigned_abs);
+            self.deferred.capacity = numbers.next().map(|bytes| (bytes, numbers.collect()));
         }
     }
 
     /// Runs the deferred effects of a committed request from `source`.
     #[cold]
     pub(super) fn run_deferred(&mut self, source: RequestSource, sink: &mut dyn Sink) {
-        let Deferred { unblocked, announced, capacity_bytes, start_config, disconnected, purges } =
+        let Deferred { unblocked, announced, capacity, start_config, disconnected, purges } =
             core::mem::take(&mut self.deferred);
         if purges {
             self.state.purge_replies();
@@ -211,8 +213,9 @@ impl StateMachine {
         if let Some(address) = announced {
             self.state.gateways_mut().announce(source.node, address);
         }
-        if let Some(bytes) = capacity_bytes {
-            self.state.gateways_mut().set_capacity(source.node, bytes);
+        if let Some((bytes, voters)) = capacity {
+            let stored = self.stored_bytes();
+            self.state.gateways_mut().set_capacity(source.node, bytes, stored, &voters);
         }
     }
 }

@@ -36,6 +36,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
+pub use admission::{only_deletes, request_bytes_min};
 pub use reports::ExecutedCommand;
 
 use admission::{LocalLimits, READ_TOO_LARGE};
@@ -122,8 +123,8 @@ pub trait Sink {
     /// its own messages therefore sees the reply first.
     fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {}
     /// Reports each published message before it is delivered, even if it has no subscribers (see
-    /// [`StateMachine::set_message_observation`]). `None` stands for messages that exceed the memory
-    /// limit of this report.
+    /// [`StateMachine::set_message_observation`]). `None` stands for messages that exceed the
+    /// memory limit of this report.
     fn message_published(&mut self, _message: Option<&PublishedMessage>, _state: &Replicated) {}
     /// Reports the keys that a request read and changed. Called before the request's reply and
     /// messages. The client id is `None` unless the client is local.

@@ -5,7 +5,8 @@
 use alloc::vec::Vec;
 
 use super::rdb_type;
-use super::write::{put_length, put_string};
+use super::write::{put_length, put_string, put_value};
+use crate::base::stamp::Now;
 use crate::types::value::{Value, tag};
 
 /// Returns the RDB header (type and length) for a value with the snapshot tag `tag`. `length` is
@@ -23,6 +24,21 @@ pub(crate) fn header(tag: u8, length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::from([rdb_type]);
     put_length(&mut out, length as u64);
     Some(out)
+}
+
+/// Encodes the type and the contents of a value that is not split.
+pub(crate) fn whole(value: &Value, now: Now) -> Vec<u8> {
+    const HEADER_BYTES_MAX: usize = 10;
+    let mut out = Vec::with_capacity(HEADER_BYTES_MAX + value.as_string().map_or(0, <[u8]>::len));
+    put_value(&mut out, value, now);
+    out
+}
+
+/// Encodes one element of a list.
+pub(crate) fn element(bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_string(&mut out, bytes);
+    out
 }
 
 /// Appends the elements of `part`, the next chunk of a value that was started with [`header`].

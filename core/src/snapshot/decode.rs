@@ -6,9 +6,10 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::jobs::{QueueJobs, UnwrittenJobs};
-use super::value::ValueDecoder;
+use super::value::{INVALID_VALUE, ValueDecoder};
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
 use crate::base::budget::Budget;
@@ -24,13 +25,14 @@ use crate::script::functions::Library;
 use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
+use crate::state::tables::jobs::PendingJob;
 use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
 use crate::state::{Replicated, State};
 use crate::txn::Handler;
-use crate::types::ListEnd;
 use crate::types::collection::Layout;
-use crate::types::value::{Item, Record, TtlClass, TypeName, Value, tag};
+use crate::types::value::{Record, TtlClass, TypeName, Value, tag};
+use crate::types::{List, ListEnd};
 
 /// A cursor over a section's body.
 struct SectionReader<'a>(&'a [u8]);
@@ -42,8 +44,11 @@ impl<'a> SectionReader<'a> {
         Ok(bytes)
     }
 
+    #[inline]
     fn number(&mut self, bytes: usize) -> Result<u128, SnapshotError> {
-        Ok(self.read_bytes(bytes)?.iter().rev().fold(0, |sum, byte| (sum << 8) | u128::from(*byte)))
+        let mut number = [0; 16];
+        number[..bytes].copy_from_slice(self.read_bytes(bytes)?);
+        Ok(u128::from_le_bytes(number))
     }
 
     fn u64(&mut self) -> Result<u64, SnapshotError> {
@@ -89,8 +94,8 @@ pub struct SnapshotDecoder {
     partial: Option<PartialItem>,
     /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
     dumped: Option<Vec<DumpedKey>>,
-    /// In dump mode, the pending jobs. They are collected when the first key arrives.
-    jobs: Option<UnwrittenJobs>,
+    /// In dump mode, the pending jobs.
+    jobs: UnwrittenJobs,
 }
 
 /// A key from a snapshot, with its value in DUMP format.
@@ -112,7 +117,7 @@ pub struct DumpedKey {
 /// returned in parts.
 #[derive(Debug)]
 pub enum DumpedPart {
-    /// The whole value, in the format that RESTORE accepts.
+    /// The RDB type and the whole value, as in a DUMP payload without its footer.
     Whole,
     /// The RDB type and the beginning of the value.
     First,
@@ -122,6 +127,18 @@ pub enum DumpedPart {
     Block,
     /// A value that must be assembled from the preceding blocks. The payload is empty.
     Deferred(Box<DeferredValue>),
+    /// A pending job, which the caller must append to the earlier ones. The key is left empty.
+    Job,
+    /// The next bytes of the current value are these ranges of the concatenated `Job` payloads. The
+    /// key and the payload are empty.
+    Jobs(Vec<Range<u64>>),
+}
+
+impl DumpedKey {
+    /// Returns a part that has no key.
+    const fn continuation(payload: Vec<u8>, part: DumpedPart) -> Self {
+        Self { db: 0, key: Vec::new(), expires_at: None, payload, part }
+    }
 }
 
 /// The part of the snapshot that the decoder expects next.
@@ -139,7 +156,8 @@ enum DecodeStage {
 impl Default for SnapshotDecoder {
     fn default() -> Self {
         let (state, buffer) = (Replicated::default(), Vec::new());
-        Self { state, buffer, stage: DecodeStage::Header, partial: None, dumped: None, jobs: None }
+        let (stage, jobs) = (DecodeStage::Header, UnwrittenJobs::default());
+        Self { state, buffer, stage, partial: None, dumped: None, jobs }
     }
 }
 
@@ -156,9 +174,16 @@ impl SnapshotDecoder {
         self.dumped.as_mut().map_or_else(Vec::new, core::mem::take)
     }
 
-    /// Returns the state decoded so far. Settings and users precede all keys.
+    /// Returns the state decoded so far. Settings, users, libraries and definitions precede all
+    /// keys. In dump mode, it has nothing else.
     pub const fn state(&self) -> &Replicated {
         &self.state
+    }
+
+    /// Returns the bytes held for an incomplete section, and for the part of a value that has been
+    /// decoded but not stored or dumped.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffer.len() + self.partial.as_ref().map_or(0, |item| item.value.buffered_bytes())
     }
 
     /// Returns whether the whole snapshot has been decoded.
@@ -249,6 +274,9 @@ impl SnapshotDecoder {
                 items.dump_remaining_jobs();
                 self.stage = DecodeStage::End;
             }
+            20 => row_section(&mut items, &mut body)?,
+            // gateways, scripts, subscriptions, waiters and start records
+            2 | 3 | 8 | 10 | 13 | 16 | 19 if items.dumped.is_some() => {}
             kind => small_section(items.state, kind, &mut body)?,
         }
         Ok(())
@@ -288,7 +316,6 @@ fn small_section(
                 return Err(OUT_OF_ORDER);
             }
         }
-        20 => row_section(state, body)?,
         _ => return Err(SnapshotError::Damaged("unknown section kind")),
     }
     Ok(())
@@ -369,6 +396,8 @@ fn gateway_section(
     let dropped = DropReason::from_flags(flags as u8);
     let gateway = Gateway {
         capacity_bytes,
+        is_too_small: flags & 8 != 0,
+        is_deleting: flags & 16 != 0,
         joined,
         dropped,
         unreachable_since,
@@ -408,12 +437,31 @@ fn waiter_section(
     }
 }
 
-fn row_section(state: &mut Replicated, body: &mut SectionReader<'_>) -> Result<(), SnapshotError> {
+fn row_section(
+    items: &mut ItemSink<'_>,
+    body: &mut SectionReader<'_>,
+) -> Result<(), SnapshotError> {
     let table = TableId::ALL.get(body.number(1)? as usize).copied();
     let table = table.ok_or(SnapshotError::Damaged("unknown system table"))?;
     let (deadline, length) = (body.u64()?, body.number(4)? as usize);
     let key = body.read_bytes(length)?;
     let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
+    let ItemSink { state, dumped, jobs } = items;
+    match (table, dumped) {
+        (_, None) | (TableId::QueueRules | TableId::Feeds | TableId::Indexes, _) => {}
+        (TableId::PendingJobs, Some(dumped)) => {
+            let job = PendingJob::decode(&row).ok_or(SnapshotError::Damaged("invalid job"))?;
+            dumped.push(DumpedKey::continuation(jobs.add(&job), DumpedPart::Job));
+            return Ok(());
+        }
+        (
+            TableId::Sessions
+            | TableId::BlockedSessions
+            | TableId::Deliveries
+            | TableId::SuspendedClients,
+            Some(_),
+        ) => return Ok(()),
+    }
     if table == TableId::Indexes {
         state
             .restore_index(key, &row, &Budget::unlimited())
@@ -470,7 +518,7 @@ fn subscription_section(
 struct ItemSink<'a> {
     state: &'a mut Replicated,
     dumped: Option<&'a mut Vec<DumpedKey>>,
-    jobs: &'a mut Option<UnwrittenJobs>,
+    jobs: &'a mut UnwrittenJobs,
 }
 
 impl ItemSink<'_> {
@@ -485,44 +533,55 @@ impl ItemSink<'_> {
         if self.dumped.is_none() || expires_at <= self.state.stamp.time.0 {
             return None;
         }
-        let jobs = self.jobs.get_or_insert_with(|| UnwrittenJobs::of(self.state));
-        jobs.take(db, key, type_name == TypeName::List)
+        self.jobs.take(db, key, type_name == TypeName::List)
     }
 
     /// In dump mode, dumps the queues that consist of pending jobs only.
     fn dump_remaining_jobs(&mut self) {
-        if self.dumped.is_some() {
-            let jobs = self.jobs.take().unwrap_or_else(|| UnwrittenJobs::of(self.state));
-            for (db, key, list) in jobs.into_lists() {
-                self.put(db, 0, key, Record::new(Value::List(list), NEVER, 0));
-            }
+        while let Some(((db, key), jobs)) = self.jobs.take_first() {
+            self.dump_queue((db, key, NEVER), &List::default(), jobs);
         }
     }
 
+    /// Dumps a whole list, with its pending jobs at both ends.
+    fn dump_queue(
+        &mut self,
+        (db, key, at): (usize, Vec<u8>, u64),
+        list: &List,
+        mut jobs: QueueJobs,
+    ) {
+        let header = rdb::parts::header(tag::LIST_LARGE, list.len() + jobs.len());
+        let (payload, expires_at) = (header.expect("a list has a header"), self.wall_time(at));
+        let elements = list.iter_from(0).flat_map(rdb::parts::element).collect();
+        self.dumped.as_mut().expect("only a dump has jobs").extend([
+            DumpedKey { db, key, expires_at, payload, part: DumpedPart::First },
+            DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Left))),
+            DumpedKey::continuation(elements, DumpedPart::Next),
+            DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Right))),
+        ]);
+    }
+
+    /// Converts a deadline to Unix time in milliseconds.
+    fn wall_time(&self, at: u64) -> Option<u64> {
+        (at != NEVER).then(|| self.state.last_stamp().now().wall_offset.to_wall(UnixMillis(at)))
+    }
+
     /// Stores or dumps a key. Returns false if the key is a duplicate or in the wrong slot.
-    fn put(&mut self, db: usize, slot: u16, key: Vec<u8>, record: Record) -> bool {
+    fn put(&mut self, db: usize, slot: u16, key: &[u8], record: Record) -> bool {
+        let expires_at = self.wall_time(record.expires_at);
         let Some(dumped) = &mut self.dumped else {
             // the key counts as last used at the snapshot's time
             let lru_word = self.state.initial_lru().initial_word();
-            let is_new = self.state.keyspace.restore_item(db, slot, &key, record, lru_word);
+            let is_new = self.state.keyspace.restore_item(db, slot, key, record, lru_word);
             if self.state.keyspace.has_changed_keys() {
                 self.state.index_restored_keys(&Budget::unlimited());
             }
             return is_new;
         };
         let now = self.state.last_stamp().now();
-        let item = Item { key: key.into(), record };
-        if item.as_ref().record.is_live(now.time.0) {
-            let expires_at = Some(item.record.expires_at).filter(|at| *at != NEVER);
-            let expires_at = expires_at.map(|at| now.wall_offset.to_wall(UnixMillis(at)));
-            let payload = rdb::dump(&item.record.value, now);
-            dumped.push(DumpedKey {
-                db,
-                key: item.key.into(),
-                expires_at,
-                payload,
-                part: DumpedPart::Whole,
-            });
+        if record.as_ref().is_live(now.time.0) {
+            let (key, payload) = (key.to_vec(), rdb::parts::whole(&record.value, now));
+            dumped.push(DumpedKey { db, key, expires_at, payload, part: DumpedPart::Whole });
         }
         true
     }
@@ -550,6 +609,7 @@ impl PartialItem {
     /// Dumps the decoded part of a value that spans several sections. Returns false if the value is
     /// not dumped in parts.
     fn dump_part(&mut self, items: &mut ItemSink<'_>) -> bool {
+        let expires_at = items.wall_time(self.record.expires_at);
         let Some(dumped) = &mut items.dumped else { return false };
         let (now, is_complete) = (items.state.last_stamp().now(), self.value.is_complete());
         if is_complete && !self.has_dumped_part {
@@ -557,20 +617,14 @@ impl PartialItem {
         }
         let mut parts = Vec::new();
         if let Some(header) = rdb::parts::header(self.tag, self.length + self.jobs.len()) {
-            let is_first = !self.has_dumped_part;
-            let (mut payload, part) =
-                if is_first { (header, DumpedPart::First) } else { (Vec::new(), DumpedPart::Next) };
-            let put_jobs = |payload: &mut Vec<u8>, end| {
-                rdb::parts::put_elements(payload, &Value::List(self.jobs.at(end)));
-            };
-            if is_first {
-                put_jobs(&mut payload, ListEnd::Left);
+            let mut jobs_at = |end| (Vec::new(), DumpedPart::Jobs(self.jobs.at(end)));
+            if !self.has_dumped_part {
+                parts.extend([(header, DumpedPart::First), jobs_at(ListEnd::Left)]);
             }
+            let mut payload = Vec::new();
             self.value.drain(self.tag, &mut payload);
-            if is_complete {
-                put_jobs(&mut payload, ListEnd::Right);
-            }
-            parts.push((payload, part));
+            parts.push((payload, DumpedPart::Next));
+            parts.extend(is_complete.then(|| jobs_at(ListEnd::Right)));
         } else if let Some(deferred) = self.value.defer(now) {
             let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_complete));
             parts.extend(blocks.map(|block| (block, DumpedPart::Block)));
@@ -583,8 +637,6 @@ impl PartialItem {
             return false;
         }
         self.has_dumped_part = true;
-        let expires_at = Some(self.record.expires_at).filter(|at| *at != NEVER);
-        let expires_at = expires_at.map(|at| now.wall_offset.to_wall(UnixMillis(at)));
         for (payload, part) in parts.into_iter().filter(|_| self.record.expires_at > now.time.0) {
             let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
             let key = if has_key { self.key.clone() } else { Vec::new() };
@@ -603,10 +655,13 @@ impl PartialItem {
             return Ok(None);
         }
         self.record.value = self.value.finish()?;
-        if let Value::List(list) = &mut self.record.value {
-            self.jobs.return_to(list);
+        if let Value::List(list) = &self.record.value
+            && self.jobs.len() > 0
+        {
+            items.dump_queue((self.db, self.key, self.record.expires_at), list, self.jobs);
+            return Ok(None);
         }
-        let restored = items.put(self.db, self.slot, self.key, self.record);
+        let restored = items.put(self.db, self.slot, &self.key, self.record);
         if restored { Ok(None) } else { Err(MISPLACED) }
     }
 }
@@ -640,23 +695,31 @@ fn slot_section(
             Layout::Bytes | Layout::Tree => 0,
             Layout::NumberedTree | Layout::TwoTrees => body.u64()? as i64,
         };
-        let mut value = ValueDecoder::new((type_name, encoding), length, first)?;
-        let key = body.read_bytes(key)?.to_vec();
-        body.0 = value.feed(body.0)?;
-        let placeholder = Value::string(b"");
+        let key = body.read_bytes(key)?;
         let record =
-            Record { value: placeholder, expires_at, modified_revision, fencing_token, lock_ttl };
-        let jobs = items.take_jobs(db, &key, expires_at, type_name).unwrap_or_default();
+            |value| Record { value, expires_at, modified_revision, fencing_token, lock_ttl };
+        let jobs = items.take_jobs(db, key, expires_at, type_name);
+        if encoding.layout == Layout::Bytes && length <= body.0.len() && jobs.is_none() {
+            // Most values are small, and need no buffer.
+            let value =
+                type_name.decode_bytes(kind, body.read_bytes(length)?).ok_or(INVALID_VALUE)?;
+            if !items.put(db, slot, key, record(value)) {
+                return Err(MISPLACED);
+            }
+            continue;
+        }
+        let mut value = ValueDecoder::new((type_name, encoding), length, first)?;
+        body.0 = value.feed(body.0)?;
         let item = PartialItem {
             db,
             slot,
-            key,
-            record,
+            key: key.to_vec(),
+            record: record(Value::default()),
             value,
             tag: kind,
             length,
             has_dumped_part: false,
-            jobs,
+            jobs: jobs.unwrap_or_default(),
         };
         let partial = item.try_finish(items)?;
         if partial.is_some() {

@@ -25,6 +25,9 @@ use crate::types::value_reader::{ReadPosition, read_chunk};
 /// The number of slots that can be visited for the cost of writing one byte.
 const SLOTS_PER_BYTE: usize = 4;
 
+/// How many items ahead the encoder prefetches. The items of a slot are scattered over its arena.
+const PREFETCHED_ITEMS: usize = 4;
+
 /// The maximum number of subscribers in one section.
 const SUBSCRIBERS_MAX: usize = 8192;
 
@@ -37,6 +40,9 @@ pub(crate) struct SnapshotEncoder {
     scripts: vec::IntoIter<(u8, Arc<[u8]>)>,
     subscriptions: vec::IntoIter<SubscriptionChunk>,
     rows: vec::IntoIter<(TableId, Arc<[u8]>, Row)>,
+    /// The size of the values in `rows`, and `SystemTables::removed_bytes` when they were
+    /// collected.
+    row_bytes: (u64, u64),
     cursor: Cursor,
     digest: u128,
     /// The databases that have not been fully written yet, along with their digests at the start of
@@ -101,11 +107,14 @@ impl SnapshotEncoder {
         let is_lost = |db: usize| is_injected(Canary::SnapshotLacksHighDatabases) && db > 15;
         let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
         let rows = state.tables.rows().filter(|_| !is_injected(Canary::SnapshotLacksTables));
+        let rows: Vec<_> = rows.collect();
+        let row_bytes = rows.iter().map(|(.., row)| row.value.len() as u64).sum();
         Self {
             preamble: encode_preamble(state),
             scripts: scripts.into_iter(),
             subscriptions: state.subscriptions.chunks(SUBSCRIBERS_MAX).into_iter(),
-            rows: rows.collect::<Vec<_>>().into_iter(),
+            rows: rows.into_iter(),
+            row_bytes: (row_bytes, state.tables.removed_bytes()),
             cursor: Cursor::default(),
             digest: state.digest(),
             pending: databases.map(|(db, database)| (db, database.digest())).collect(),
@@ -113,6 +122,12 @@ impl SnapshotEncoder {
             scratch: Vec::new(),
             is_finished: false,
         }
+    }
+
+    /// Returns an upper bound on the bytes of the rows that only this snapshot still holds.
+    pub(crate) fn retained_row_bytes(&self, state: &Replicated) -> u64 {
+        let (unwritten, removed_before) = self.row_bytes;
+        unwritten.min(state.tables.removed_bytes() - removed_before)
     }
 
     /// Encodes about `budget` more bytes of the frozen state. Also returns whether the snapshot is
@@ -157,6 +172,7 @@ impl SnapshotEncoder {
         while out.len() < budget
             && let Some((table, key, row)) = self.rows.next()
         {
+            self.row_bytes.0 -= row.value.len() as u64;
             section(&mut out, 20, |body| put_row(body, table, &key, &row));
         }
         let mut visited_slots = 0;
@@ -215,6 +231,10 @@ impl SnapshotEncoder {
                 }
                 while item < count && progress.is_start() && (item == first || body.len() < budget)
                 {
+                    view.database
+                        .slots()
+                        .at(slot as u16)
+                        .prefetch_position(item + PREFETCHED_ITEMS);
                     let next = view.item(slot, item)?;
                     put_item_header(body, next);
                     let part = read_chunk(next, progress, budget, scratch, Some(body));

@@ -1,78 +1,71 @@
 //! Puts pending jobs back into their queues while a snapshot is converted to an RDB file. The
 //! workers that hold the jobs will not be connected to the server that loads the file.
+//!
+//! The jobs precede all keys in a snapshot, and may be as large as the whole state. The decoder's
+//! caller therefore stores them, and this module remembers only their positions.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
+use core::ops::Range;
 
-use crate::state::Replicated;
-use crate::types::{List, ListEnd};
+use crate::rdb;
+use crate::state::tables::jobs::PendingJob;
+use crate::types::ListEnd;
 
-/// The pending jobs of one queue, newest first.
+/// The pending jobs of one queue, as `(id, end of the queue, position in the caller's storage)`.
 #[derive(Debug, Default)]
-pub(super) struct QueueJobs {
-    jobs: Vec<(ListEnd, Vec<u8>)>,
-    /// The id of the oldest job.
-    id: u64,
-}
+pub(super) struct QueueJobs(Vec<(u64, ListEnd, Range<u64>)>);
 
 impl QueueJobs {
     pub(super) const fn len(&self) -> usize {
-        self.jobs.len()
+        self.0.len()
     }
 
-    /// Pushes each job onto the end of `list` that it was popped from.
-    pub(super) fn return_to(&self, list: &mut List) {
-        self.jobs.iter().for_each(|(end, element)| list.push(*end, element));
-    }
-
-    /// Returns the jobs that belong at one end of the queue, as a list.
-    pub(super) fn at(&self, end: ListEnd) -> List {
-        let mut list = List::default();
-        let jobs = self.jobs.iter().filter(|(job_end, _)| *job_end == end);
-        jobs.for_each(|(_, element)| list.push(end, element));
-        list
+    /// Returns the positions of the jobs that were popped from one end of the queue, in list order.
+    /// The oldest job is the outermost.
+    pub(super) fn at(&mut self, end: ListEnd) -> Vec<Range<u64>> {
+        self.0.sort_unstable_by_key(|(id, ..)| if end == ListEnd::Left { *id } else { !*id });
+        let jobs = self.0.iter().filter(|(_, job_end, _)| *job_end == end);
+        jobs.map(|(.., position)| position.clone()).collect()
     }
 }
 
-/// The pending jobs that have not been written yet, by database and key.
+/// The pending jobs that have not been written yet.
 #[derive(Debug, Default)]
-pub(super) struct UnwrittenJobs(BTreeMap<(usize, Vec<u8>), QueueJobs>);
+pub(super) struct UnwrittenJobs {
+    queues: BTreeMap<(usize, Vec<u8>), QueueJobs>,
+    stored_bytes: u64,
+}
 
 impl UnwrittenJobs {
-    pub(super) fn of(state: &Replicated) -> Self {
-        let mut jobs: Vec<_> = state.pending_jobs().collect();
-        jobs.sort_unstable_by_key(|job| Reverse(job.id));
-        let mut queues = Self::default();
-        for job in jobs {
-            let queue = queues.0.entry((job.db, job.key.to_vec())).or_default();
-            queue.jobs.push((job.end, job.element.to_vec()));
-            queue.id = job.id;
-        }
-        queues
+    /// Adds a job. Returns its element in RDB encoding, which the caller must append to its
+    /// storage.
+    pub(super) fn add(&mut self, job: &PendingJob<'_>) -> Vec<u8> {
+        let (element, start) = (rdb::parts::element(job.element), self.stored_bytes);
+        self.stored_bytes += element.len() as u64;
+        let queue = self.queues.entry((job.db, job.key.to_vec())).or_default();
+        queue.0.push((job.id, job.end, start..self.stored_bytes));
+        element
     }
 
-    /// Takes the jobs of a key that is about to be written. If the key is no longer a list, its jobs
-    /// stay here, and are written later under the name `key:pending:ID`.
+    /// Takes the jobs of a key that is about to be written. If the key is no longer a list, its
+    /// jobs stay here, and are written later under the name `key:pending:ID`.
     pub(super) fn take(&mut self, db: usize, key: &[u8], is_list: bool) -> Option<QueueJobs> {
-        if self.0.is_empty() {
+        if self.queues.is_empty() {
             return None;
         }
-        let queue = self.0.remove(&(db, key.to_vec()))?;
+        let queue = self.queues.remove(&(db, key.to_vec()))?;
         if is_list {
             return Some(queue);
         }
-        self.0.insert((db, [key, format!(":pending:{}", queue.id).as_bytes()].concat()), queue);
+        let oldest = queue.0.iter().map(|(id, ..)| *id).min()?;
+        self.queues.insert((db, [key, format!(":pending:{oldest}").as_bytes()].concat()), queue);
         None
     }
 
-    /// Returns a list for each queue that consists of pending jobs only, with its database and key.
-    pub(super) fn into_lists(self) -> impl Iterator<Item = (usize, Vec<u8>, List)> {
-        self.0.into_iter().map(|((db, key), queue)| {
-            let mut list = List::default();
-            queue.return_to(&mut list);
-            (db, key, list)
-        })
+    /// Takes a queue that consists of pending jobs only, with its database and key.
+    pub(super) fn take_first(&mut self) -> Option<((usize, Vec<u8>), QueueJobs)> {
+        self.queues.pop_first()
     }
 }

@@ -33,7 +33,8 @@ pub(super) enum ValueDecoder {
     },
 }
 
-const INVALID_VALUE: SnapshotError = SnapshotError::Damaged("a value is invalid for its type");
+pub(super) const INVALID_VALUE: SnapshotError =
+    SnapshotError::Damaged("a value is invalid for its type");
 
 impl ValueDecoder {
     /// Starts reading a value of `length` bytes or entries. The meaning of `first` depends on the
@@ -77,6 +78,14 @@ impl ValueDecoder {
                 }
                 Ok(rest)
             }
+        }
+    }
+
+    /// Returns the bytes of a byte string or entry that is incomplete.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        match self {
+            Self::Bytes { bytes, .. } => bytes.len(),
+            Self::Entries { partial, value, .. } => partial.len() + value.used_bytes(),
         }
     }
 

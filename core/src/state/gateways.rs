@@ -24,6 +24,10 @@ const JOINED_BYTES_MAX: usize = 1 << 30;
 /// snapshot.
 pub(crate) const PART_COPIES: u64 = 2;
 
+/// A node may lack `1 / CAPACITY_TOLERANCE_DIVISOR` of the capacity that the data needs. A cache is
+/// always full, and the memory of equal machines differs slightly.
+const CAPACITY_TOLERANCE_DIVISOR: u64 = 32;
+
 /// A gateway's incarnation and its last applied proposal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GatewayState {
@@ -72,10 +76,14 @@ pub(crate) struct Gateway {
     pub(crate) announced: String,
     /// The data capacity in bytes that the node last announced, or 0 if it never did.
     pub(crate) capacity_bytes: u64,
+    /// Set if the data did not fit into `capacity_bytes`, which then does not limit the cluster.
+    pub(crate) is_too_small: bool,
     /// The configuration that the node last started with (`machine/start_config.rs`), or empty if
     /// it was not reported.
     pub(crate) start_record: Vec<u8>,
     pub(crate) joined: Vec<u8>,
+    /// Set if `joined` is the start of a command that only deletes keys.
+    pub(crate) is_deleting: bool,
     /// Set if parts of the current batch were dropped, in which case the whole batch is skipped.
     pub(crate) dropped: Option<DropReason>,
     /// When the node became unreachable from the leader. Its waiters are skipped while this is set.
@@ -89,8 +97,10 @@ impl Gateway {
             state,
             announced,
             capacity_bytes: 0,
+            is_too_small: false,
             start_record,
             joined,
+            is_deleting: false,
             dropped: None,
             unreachable_since: None,
         }
@@ -132,14 +142,18 @@ impl Gateway {
         Ok(Cow::Owned(joined))
     }
 
-    /// Encodes the drop reason and the reachability as bits, for the digest and snapshots.
+    /// Encodes the drop reason, the reachability and the other flags as bits, for the digest and
+    /// snapshots.
     pub(crate) fn flags(&self) -> u8 {
         let dropped = match self.dropped {
             None => 0,
             Some(DropReason::Expired) => 1,
             Some(DropReason::TooLarge) => 0b100,
         };
-        dropped | u8::from(self.unreachable_since.is_some()) << 1
+        dropped
+            | u8::from(self.unreachable_since.is_some()) << 1
+            | u8::from(self.is_too_small) << 3
+            | u8::from(self.is_deleting) << 4
     }
 
     /// Discards the partially received batch.
@@ -147,7 +161,7 @@ impl Gateway {
         if !self.joined.is_empty() {
             self.dropped = Some(DropReason::Expired);
         }
-        self.joined = Vec::new();
+        (self.joined, self.is_deleting) = (Vec::new(), false);
     }
 }
 
@@ -157,6 +171,7 @@ pub(crate) struct Gateways {
     all: BTreeMap<u64, Gateway>,
     min_capacity: Option<u64>,
     partial_bytes: u64,
+    deletion_bytes: u64,
 }
 
 impl Gateways {
@@ -173,7 +188,8 @@ impl Gateways {
         self.iter().filter(|(_, it)| it.unreachable_since.is_some()).map(|(node, _)| node)
     }
 
-    /// Returns the smallest data capacity in bytes that any node has announced.
+    /// Returns the smallest data capacity in bytes that any node has announced, except for the
+    /// nodes that are too small.
     pub(crate) const fn min_capacity(&self) -> Option<u64> {
         self.min_capacity
     }
@@ -181,6 +197,12 @@ impl Gateways {
     /// Returns the bytes charged for multi-part requests.
     pub(crate) const fn partial_bytes(&self) -> u64 {
         self.partial_bytes
+    }
+
+    /// Returns the share of [`Self::partial_bytes`] that belongs to incomplete deletions. Their
+    /// memory is not taken from other requests.
+    pub(crate) const fn deletion_bytes(&self) -> u64 {
+        self.deletion_bytes
     }
 
     /// Returns whether `incarnation` is the registered incarnation and its proposal `sequence` has
@@ -205,6 +227,7 @@ impl Gateways {
             Gateway::new(GatewayState { incarnation, last_applied: 0 }, announced.into());
         if let Some(old) = self.all.remove(&node) {
             (gateway.capacity_bytes, gateway.start_record) = (old.capacity_bytes, old.start_record);
+            gateway.is_too_small = old.is_too_small;
         }
         self.insert(node, gateway);
         true
@@ -242,12 +265,13 @@ impl Gateways {
         &mut self,
         proposal: &Proposal<'p>,
         fits: bool,
+        is_deletion: bool,
     ) -> Result<Cow<'p, [u8]>, DropReason> {
         let gateway = self.current(proposal.node, proposal.incarnation);
         let gateway = gateway.filter(|gateway| gateway.state.last_applied >= proposal.sequence);
-        let batch = gateway
-            .expect("a proposal runs only after `advance` has counted it")
-            .join(proposal, fits);
+        let gateway = gateway.expect("a proposal runs only after `advance` has counted it");
+        let batch = gateway.join(proposal, fits);
+        gateway.is_deleting = is_deletion && !gateway.joined.is_empty();
         match &batch {
             Ok(Cow::Borrowed(_)) => {}
             Ok(Cow::Owned(joined)) => {
@@ -259,12 +283,15 @@ impl Gateways {
         batch
     }
 
-    /// Recomputes [`Self::min_capacity`] and [`Self::partial_bytes`].
+    /// Recomputes [`Self::min_capacity`] and the bytes of multi-part requests.
     pub(crate) fn update_totals(&mut self) {
-        let capacities = self.all.values().map(|gateway| gateway.capacity_bytes);
+        let serving = self.all.values().filter(|gateway| !gateway.is_too_small);
+        let capacities = serving.map(|gateway| gateway.capacity_bytes);
         self.min_capacity = capacities.filter(|bytes| *bytes > 0).min();
         let parts = self.all.values().map(|gateway| gateway.joined.len() as u64);
         self.partial_bytes = PART_COPIES * parts.sum::<u64>();
+        let deleting = self.all.values().filter(|gateway| gateway.is_deleting);
+        self.deletion_bytes = PART_COPIES * deleting.map(|it| it.joined.len() as u64).sum::<u64>();
     }
 
     /// Discards the partially received request of an incarnation whose session has expired. Returns
@@ -295,11 +322,36 @@ impl Gateways {
         self.all.get_mut(&node).expect("only a registered node makes requests").announced = address;
     }
 
-    /// Sets a node's data capacity in bytes, or 0 for unknown. Does nothing if the node never
+    /// Returns the capacity that a node needs in order to serve: enough for the `stored` bytes or
+    /// for the current limit. It is never more than half of the `voters` have, so the cluster
+    /// shrinks if a majority has shrunk.
+    pub(crate) fn required_capacity(&self, stored: u64, voters: &[u64]) -> u64 {
+        let announced = |id: &u64| self.get(*id).map(|it| it.capacity_bytes).filter(|it| *it > 0);
+        let mut capacities: Vec<_> =
+            voters.iter().map(|id| announced(id).unwrap_or(u64::MAX)).collect();
+        capacities.sort_unstable();
+        let median = capacities.get(capacities.len() / 2).copied().unwrap_or(0);
+        let required = stored.min(self.min_capacity.unwrap_or(u64::MAX)).min(median);
+        required - required / CAPACITY_TOLERANCE_DIVISOR
+    }
+
+    /// Sets a node's data capacity in bytes, or 0 for no limit. If that is less than
+    /// [`Self::required_capacity`], marks the node as too small. Does nothing if the node never
     /// registered.
-    pub(crate) fn set_capacity(&mut self, node: u64, bytes: u64) {
+    pub(crate) fn set_capacity(&mut self, node: u64, bytes: u64, stored: u64, voters: &[u64]) {
+        let Some(gateway) = self.all.get_mut(&node) else { return };
+        gateway.capacity_bytes = bytes;
+        gateway.is_too_small = bytes > 0 && !is_injected(Canary::SmallNodeShrinksCluster);
+        // This node may complete a majority of small nodes, which admits the earlier ones too.
+        let required = self.required_capacity(stored, voters);
+        self.all.values_mut().for_each(|it| it.is_too_small &= it.capacity_bytes < required);
+        self.update_totals();
+    }
+
+    /// Forgets the capacity of a node that has left the cluster.
+    pub(crate) fn clear_capacity(&mut self, node: u64) {
         if let Some(gateway) = self.all.get_mut(&node) {
-            gateway.capacity_bytes = bytes;
+            (gateway.capacity_bytes, gateway.is_too_small) = (0, false);
             self.update_totals();
         }
     }

@@ -3,9 +3,11 @@
 //! The limits depend only on replicated state: the data capacity that the smallest node has
 //! announced, and the estimate of the stored data. Above the capacity there is headroom for one
 //! request. Data may grow into half of the headroom, so that the other half is always available to
-//! a request that deletes data.
+//! a request that deletes data. A command that only deletes keys may use more than that, so that
+//! even a very long list of keys fits into a full node.
 
 use super::{Replicated, State};
+pub use crate::keyspace::GARBAGE_DIVISOR;
 
 /// The headroom is `capacity / HEADROOM_DIVISOR`. This gives 24 MiB on a single node with 256 MiB
 /// of memory.
@@ -26,14 +28,20 @@ pub(crate) struct MemoryLimits {
     pub(crate) total_max: u64,
 }
 
-const fn headroom(capacity: u64) -> u64 {
+/// Returns the bytes that a request may use on top of `capacity` bytes of data.
+pub const fn headroom(capacity: u64) -> u64 {
     let share = capacity / HEADROOM_DIVISOR;
     if share > HEADROOM_BYTES_MIN { share } else { HEADROOM_BYTES_MIN }
 }
 
+/// Returns the bytes that a large `DEL` or `UNLINK` may use on top of the headroom.
+pub const fn deletion_bytes_max(capacity: u64) -> u64 {
+    capacity / 2
+}
+
 impl Replicated {
-    /// Returns the estimated bytes of everything except keys and indexes: scripts, functions, settings, users,
-    /// subscriptions, blocked requests and system tables.
+    /// Returns the estimated bytes of everything except keys and indexes: scripts, functions,
+    /// settings, users, subscriptions, blocked requests and system tables.
     #[inline]
     pub(crate) fn metadata_bytes(&self) -> u64 {
         let code = self.scripts.size().1 + self.libraries.size().2 + self.settings.used_bytes();
@@ -58,7 +66,7 @@ impl Replicated {
 
     /// Estimated bytes of the whole state.
     #[inline]
-    pub(crate) fn stored_bytes(&self) -> u64 {
+    pub fn stored_bytes(&self) -> u64 {
         self.charged_bytes() + self.metadata_bytes()
     }
 
@@ -71,7 +79,7 @@ impl Replicated {
             return MemoryLimits { stored, stored_max: u64::MAX, total_max: u64::MAX };
         };
         let headroom = headroom(capacity);
-        let total = (capacity + headroom).saturating_sub(self.gateways.partial_bytes());
+        let total = (capacity + headroom).saturating_sub(self.charged_part_bytes());
         MemoryLimits {
             stored,
             stored_max: total.min(capacity + headroom / 2).max(stored),
@@ -87,6 +95,16 @@ impl Replicated {
         share.unwrap_or(u64::MAX).min(NOTIFICATION_BYTES_MAX) as usize
     }
 
+    /// Returns the most that the state and one request may use together, if there is a limit.
+    pub(crate) fn total_bytes_max(&self) -> Option<u64> {
+        self.gateways.min_capacity().map(|capacity| capacity + headroom(capacity))
+    }
+
+    /// Returns [`deletion_bytes_max`] for the cluster's capacity.
+    pub(crate) fn deletion_bytes_max(&self) -> u64 {
+        self.gateways.min_capacity().map_or(0, deletion_bytes_max)
+    }
+
     /// Returns the number of bytes by which multi-part requests would exceed the limit if they grew
     /// by `extra` bytes, or 0 if they would fit.
     pub(crate) fn multipart_shortfall(&self, extra: u64) -> u64 {
@@ -94,13 +112,18 @@ impl Replicated {
         let headroom = headroom(capacity);
         // A quarter of the headroom is always reserved for running a request.
         let available = (capacity + headroom).saturating_sub(self.stored_bytes()).max(headroom / 2);
-        (self.gateways.partial_bytes() + extra).saturating_sub(available - headroom / 4)
+        (self.charged_part_bytes() + extra).saturating_sub(available - headroom / 4)
+    }
+
+    /// Returns the memory that multi-part requests take from other requests.
+    const fn charged_part_bytes(&self) -> u64 {
+        self.gateways.partial_bytes() - self.gateways.deletion_bytes()
     }
 }
 
 impl State {
-    /// Counts work between requests that copies `bytes` of one stored item. The size of the item must
-    /// include `reserved_in_advance(bytes)`, so that the copies fit.
+    /// Counts work between requests that copies `bytes` of one stored item. The size of the item
+    /// must include `reserved_in_advance(bytes)`, so that the copies fit.
     pub(crate) fn charge_due_item(&mut self, bytes: usize) {
         self.pending.due_bytes = self.pending.due_bytes.max(bytes);
         self.work().insert(1);

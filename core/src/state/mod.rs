@@ -26,7 +26,7 @@ pub mod gateways;
 mod keys;
 pub mod local;
 mod log;
-mod memory;
+pub mod memory;
 pub(crate) mod notify;
 pub mod pubsub;
 mod ready;

@@ -1,6 +1,6 @@
 //! Charges commands for the memory and the work that their arguments need, and for the tree nodes
-//! that their changes copy. These charges are made before the handler runs. A handler needs no charge
-//! of its own to copy each argument once, to parse it, or to look it up.
+//! that their changes copy. These charges are made before the handler runs. A handler needs no
+//! charge of its own to copy each argument once, to parse it, or to look it up.
 
 use alloc::rc::Rc;
 
@@ -59,6 +59,11 @@ fn measure(argv: &[&[u8]]) -> (usize, usize) {
 pub(crate) fn temporary_bytes(argv: &[&[u8]]) -> usize {
     let (bytes, one_at_a_time) = measure(argv);
     bytes.max(one_at_a_time)
+}
+
+/// Returns the temporary memory that a command needs for a value of `length` bytes.
+pub(crate) const fn temporary_bytes_min(spec: &CommandSpec<Handler>, length: usize) -> usize {
+    if stores_strings(spec) { 0 } else { ARGUMENT_COPIES * length }
 }
 
 /// Returns whether a command copies its values straight into the state, without parsing them.
@@ -169,9 +174,9 @@ impl Txn<'_> {
         }
     }
 
-    /// Charges a call of a script for its arguments. A script can repeat one long string, so the size
-    /// of the request bounds neither their size nor the work of parsing them. `spec` is `None` if the
-    /// command is not in the table.
+    /// Charges a call of a script for its arguments. A script can repeat one long string, so the
+    /// size of the request bounds neither their size nor the work of parsing them. `spec` is `None`
+    /// if the command is not in the table.
     ///
     /// # Errors
     /// The budget has no room for a copy of all arguments.

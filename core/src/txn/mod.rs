@@ -24,7 +24,7 @@ mod strings;
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
 
-pub(crate) use charges::temporary_bytes;
+pub(crate) use charges::{temporary_bytes, temporary_bytes_min};
 pub use database_stats::DatabaseStats;
 pub(crate) use handler::CallableCommands;
 pub use handler::{

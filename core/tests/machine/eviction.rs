@@ -18,6 +18,10 @@ pub fn configured_world(settings: &str) -> World {
     world
 }
 
+pub fn evict_call(victims: &[Victim]) -> Vec<Vec<u8>> {
+    eviction::evict_argv(victims).into_iter().map(<[u8]>::to_vec).collect()
+}
+
 pub fn choose_victims(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
     world.machine.choose_victims(bytes, count, UnixMillis(world.now), seed)
 }
@@ -35,7 +39,7 @@ pub fn evict_to_limit(world: &mut World) -> Vec<String> {
         }
         for victim in &victims {
             evicted.push(String::from_utf8_lossy(&victim.key).into_owned());
-            world.run(victim.db, &[eviction::evict_argv(std::slice::from_ref(victim))]);
+            world.run(victim.db, &[evict_call(std::slice::from_ref(victim))]);
         }
     }
     evicted
@@ -63,7 +67,7 @@ fn replicas_evict_the_logged_victims() {
             let victims =
                 if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
             for victim in victims {
-                let argv = eviction::evict_argv(std::slice::from_ref(&victim));
+                let argv = evict_call(std::slice::from_ref(&victim));
                 leader.run(victim.db, std::slice::from_ref(&argv));
                 other.run(victim.db, &[argv]);
             }
@@ -144,7 +148,7 @@ fn reads_on_other_nodes_count() {
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
             let victims =
                 if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
-            calls.push((0, eviction::evict_argv(&victims)));
+            calls.push((0, evict_call(&victims)));
             for key in 0..20 {
                 if other.read(&format!("GET key:{key}")) == "Nil" {
                     calls.push((0, split_args(&format!("SET key:{key} {key:0>60}"))));
@@ -183,13 +187,13 @@ fn modified_victim_is_not_evicted() {
     assert_eq!(victims.len(), 2);
     world.query("CONFIG SET maxmemory 100000");
     world.query("SET a 2");
-    let call = eviction::evict_argv(&victims);
+    let call = evict_call(&victims);
     assert_eq!(world.run(0, std::slice::from_ref(&call)).replies(), [":1"]);
     assert_eq!((world.query("GET a"), world.query("GET b")), ("2".to_owned(), "Nil".to_owned()));
     world.query("CONFIG SET maxmemory 1");
     let victims = choose_victims(&world, 1000, 9, 1);
     world.query("CONFIG SET maxmemory-policy noeviction");
-    assert_eq!(world.run(0, &[eviction::evict_argv(&victims)]).replies(), [":0"]);
+    assert_eq!(world.run(0, &[evict_call(&victims)]).replies(), [":0"]);
 }
 
 /// When memory is full, commands that may allocate are rejected, as are transactions that contain
@@ -233,9 +237,9 @@ fn writes_are_rejected_when_no_victim_remains() {
     let push = format!("RPUSH list {:0>2000}", 1);
     assert_eq!((world.query(&push), world.query("SET text 1")), (":1".to_owned(), "Ok".to_owned()));
     let victims = choose_victims(&world, 5000, 9, 1);
-    assert_eq!(world.run(0, &[eviction::evict_argv(&victims)]).replies(), [":1"]);
+    assert_eq!(world.run(0, &[evict_call(&victims)]).replies(), [":1"]);
     assert!(choose_victims(&world, 5000, 9, 1).is_empty() && !world.machine.is_full());
-    world.run(0, &[eviction::evict_argv(&[])]);
+    world.run(0, &[evict_call(&[])]);
     assert_eq!(world.query("SET text 1"), OOM_ERROR);
     assert!(world.restored(100).machine.is_full());
     world.query("LPOP list");
@@ -248,7 +252,7 @@ fn a_change_of_settings_ends_exhaustion() {
     let mut world =
         configured_world("maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys big");
     assert_eq!(world.query(&format!("SET big {:0>2000}", 1)), "Ok");
-    world.run(0, &[eviction::evict_argv(&[])]);
+    world.run(0, &[evict_call(&[])]);
     assert_eq!(world.query("SET text 1"), OOM_ERROR);
     assert_eq!(world.query("CONFIG SET evict-protect-keys other"), "Ok");
     assert_eq!(world.query("SET text 1"), "Ok");

@@ -2,10 +2,9 @@
 //! queues without a TTL, and keys that match `evict-protect-keys`.
 
 use steadfast_core::entry::{encode_bootstrap, encode_register};
-use steadfast_core::state::eviction;
 use steadfast_core::state::settings::Settings;
 
-use crate::eviction::{choose_victims, configured_world, evict_to_limit};
+use crate::eviction::{choose_victims, configured_world, evict_call, evict_to_limit};
 use crate::world::{Argv, NODE, World, split_args};
 
 const POLICIES: [&str; 7] = [
@@ -138,7 +137,7 @@ fn a_victim_that_has_become_protected_stays() {
     flood(&mut world, 200, "SET lock:# token NX EX 60");
     let victims = choose_victims(&world, u64::MAX, 1000, 1);
     assert!(victims.len() > 180);
-    world.run(0, &[eviction::evict_argv(&victims)]);
+    world.run(0, &[evict_call(&victims)]);
     let left = world.machine.lock_like_bytes();
     assert!((LIMIT / 20 - 100..=LIMIT / 20).contains(&left), "{left}");
 }
@@ -159,7 +158,7 @@ fn writes_are_refused_only_for_locks_and_queues() {
     }
     assert_eq!(evict_to_limit(&mut world), ["queue:7", "page"]);
     assert!(!world.machine.is_full_of_protected_keys());
-    world.run(0, &[eviction::evict_argv(&[])]);
+    world.run(0, &[evict_call(&[])]);
     assert!(world.query("SET key 1").starts_with("-OOM"));
     assert_eq!(world.machine.statistics().rejected_protected, 1);
     assert_eq!(world.read("GET lock"), "token");
@@ -171,7 +170,7 @@ fn writes_are_refused_only_for_locks_and_queues() {
 fn writes_are_accepted_while_eviction_catches_up() {
     let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");
     world.query(&format!("RPUSH queue {:0>2000}", 1));
-    world.run(0, &[eviction::evict_argv(&[])]);
+    world.run(0, &[evict_call(&[])]);
     assert!(world.machine.is_full() && !world.machine.awaits_eviction());
     world.query("DEL queue");
     world.query("SETRANGE large 20000000 x");
@@ -191,7 +190,7 @@ fn stream_with_blocked_reader_is_evicted_last() {
     assert_eq!(world.read("EXISTS jobs"), ":1");
     world.query("CONFIG SET maxmemory 1000");
     while let [victim] = &choose_victims(&world, 1, 1, world.sequence)[..] {
-        let served = world.run(0, &[eviction::evict_argv(std::slice::from_ref(victim))]).served;
+        let served = world.run(0, &[evict_call(std::slice::from_ref(victim))]).served;
         assert_eq!(served.len(), usize::from(victim.key == b"jobs"));
         assert_eq!(victim.key == b"jobs", world.machine.key_count(0) == 0);
     }

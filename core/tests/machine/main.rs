@@ -6,6 +6,7 @@
 mod acl;
 mod allocations;
 mod budgets;
+mod capacity;
 mod charges;
 mod checker;
 mod command_stream;

@@ -405,7 +405,8 @@ proptest! {
             prop_assert_eq!(keys.iter().filter(|key| key.db == db).count(), all.len());
         }
         for key in keys {
-            prop_assert_eq!(read(key.db, &[b"DUMP", &key.key]), Reply::Bulk(key.payload.into()));
+            let Reply::Bulk(dump) = read(key.db, &[b"DUMP", &key.key]) else { panic!("the key should exist") };
+            prop_assert_eq!(&dump[..dump.len() - steadfast_core::rdb::FOOTER_BYTES], &key.payload[..]);
             let expire_time = key.expires_at.map_or(-1, |at| at as i64);
             prop_assert_eq!(read(key.db, &[b"PEXPIRETIME", &key.key]), Reply::Int(expire_time));
         }

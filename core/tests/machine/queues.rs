@@ -1,10 +1,10 @@
-//! `QUEUE`: what happens to pending jobs when clients and nodes fail, in a rollback and in a backup.
-//! The commands themselves are tested in `scripts/list/queue.golden`.
+//! `QUEUE`: what happens to pending jobs when clients and nodes fail, in a rollback and in a
+//! backup. The commands themselves are tested in `scripts/list/queue.golden`.
 
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::commands::TABLE;
 use steadfast_core::entry::{encode_register, encode_retire};
-use steadfast_core::rdb::{FOOTER_BYTES, crc64};
+use steadfast_core::rdb::crc64;
 use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
 use steadfast_core::state::pubsub::Subscriber;
 
@@ -100,14 +100,16 @@ fn recovery_into_a_new_cluster_returns_all_jobs() {
 fn restored_backup(source: &World) -> World {
     let (mut decoder, mut keys) = (SnapshotDecoder::for_dump(), Vec::<(_, Vec<u8>)>::new());
     decoder.feed(&source.snapshot()).expect("the snapshot is valid");
-    for mut dumped in decoder.dumped() {
+    let mut stored_jobs = Vec::new();
+    for dumped in decoder.dumped() {
+        let mut extend = |bytes| keys.last_mut().expect("a part continues a key").1.extend(bytes);
         match dumped.part {
-            DumpedPart::Whole => {
-                dumped.payload.truncate(dumped.payload.len() - FOOTER_BYTES);
-                keys.push((dumped.key, dumped.payload));
-            }
-            DumpedPart::First => keys.push((dumped.key, dumped.payload)),
-            _ => keys.last_mut().expect("a part continues a key").1.extend(dumped.payload),
+            DumpedPart::Job => stored_jobs.extend(dumped.payload),
+            DumpedPart::Jobs(jobs) => jobs
+                .into_iter()
+                .for_each(|job| extend(stored_jobs[job.start as usize..job.end as usize].to_vec())),
+            DumpedPart::Whole | DumpedPart::First => keys.push((dumped.key, dumped.payload)),
+            _ => extend(dumped.payload),
         }
     }
     let mut target = World::new();
@@ -144,6 +146,24 @@ fn a_backup_has_the_pending_jobs_in_their_queues() {
     assert_eq!(backup.read(&format!("LRANGE {renamed} 0 -1")), "[job]");
     let ends = ["LLEN q:large", "LPOP q:large", "RPOP q:large"].map(split_args);
     assert_eq!(backup.run(0, &ends).replies(), [":602", "left", "right"]);
+}
+
+#[test]
+fn a_backup_does_not_hold_the_pending_jobs_in_memory() {
+    let mut cluster = TwoGateways::new();
+    cluster.query("QUEUE SET q");
+    for client in 1..=40 {
+        cluster.query(&format!("LPUSH q {}", "x".repeat(100_000)));
+        cluster.send(local(client), "BRPOP q 0");
+    }
+    let (snapshot, mut decoder) = (cluster.world.snapshot(), SnapshotDecoder::for_dump());
+    let ((), peak) = crate::allocations::peak_of(|| {
+        for chunk in snapshot.chunks(64 << 10) {
+            decoder.feed(chunk).expect("the snapshot is valid");
+            drop(decoder.dumped());
+        }
+    });
+    assert!(decoder.is_complete() && peak < snapshot.len() as u64 / 4, "{peak}");
 }
 
 #[test]

@@ -108,6 +108,7 @@ fn large_values_are_exported_in_wall_time() {
                     bytes.extend(dumped.payload);
                 }
                 DumpedPart::Next => bytes.extend(dumped.payload),
+                DumpedPart::Job | DumpedPart::Jobs(_) => {}
                 DumpedPart::Block => blocks.push(dumped.payload),
                 DumpedPart::Deferred(mut value) => {
                     deadlines.push(dumped.expires_at);

@@ -48,11 +48,12 @@ tls:
 
 # One volume per node. These values cannot be changed after the installation.
 persistence:
-  size: 8Gi
+  # Allow 14 times the data limit.
+  size: 10Gi
   # Empty for the default storage class.
   storageClass: ""
 
-# A node derives its data limit from the memory limit: 1Gi leaves about 600 MB for data. A CPU limit would delay heartbeats.
+# A node derives its data limit from the memory limit: 1Gi leaves about 726 MB for data. A CPU limit would delay heartbeats.
 resources:
   requests:
     cpu: 250m

@@ -149,6 +149,8 @@ pub enum MembershipChange {
         member: Member,
         /// The node's target role.
         goal: LearnerGoal,
+        /// How many bytes of data the node must be able to hold.
+        required_bytes: u64,
     },
     /// Promotes a learner to a voter.
     Promote {

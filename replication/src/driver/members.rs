@@ -25,6 +25,7 @@ pub(super) struct PendingMember {
     ticket: u64,
     member: Member,
     goal: LearnerGoal,
+    required_bytes: u64,
     ticks_left: u32,
 }
 
@@ -143,6 +144,18 @@ impl RunningDriver {
             }
         }
         Ok(())
+    }
+
+    /// Rejects the request to add `peer` if the data does not fit into its `capacity` bytes.
+    pub(super) fn check_new_member(&mut self, peer: u64, capacity: u64) {
+        let is_too_small = |new: &mut PendingMember| {
+            new.member.id == peer && (1..new.required_bytes).contains(&capacity)
+        };
+        if let Some(new) = self.member_state.pending.take_if(is_too_small) {
+            let error = ChangeError::TooSmall { id: peer, capacity, required: new.required_bytes };
+            self.reject_change(new.ticket, &error);
+            self.update_links();
+        }
     }
 
     /// Returns whether the node may see a peer's rejoin request. A reply promises that this node
@@ -397,10 +410,12 @@ impl RunningDriver {
             MembershipChange::Promote { id } => MemberChange::Promote { id },
             MembershipChange::Remove { id } => MemberChange::Remove { id },
             // Do not dial a former member. `Node` rejects the change with the proper error.
-            MembershipChange::Add { member, goal } if self.member_list.is_removed(member.id) => {
+            MembershipChange::Add { member, goal, .. }
+                if self.member_list.is_removed(member.id) =>
+            {
                 MemberChange::Add { id: member.id, info: MemberEntry::new(member, 0, goal) }
             }
-            MembershipChange::Add { member, goal } => {
+            MembershipChange::Add { member, goal, required_bytes } => {
                 if let Some(earlier) = self.member_state.pending.take() {
                     self.reject_change(earlier.ticket, &ChangeError::Superseded);
                 }
@@ -408,6 +423,7 @@ impl RunningDriver {
                     ticket,
                     member,
                     goal,
+                    required_bytes,
                     ticks_left: PENDING_MEMBER_TIMEOUT_TICKS,
                 });
                 return self.update_links();

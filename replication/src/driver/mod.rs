@@ -67,8 +67,8 @@ use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 /// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
 /// retried at a shorter interval, even if a peer is unresponsive.
 const PEER_REPORT_TTL: Duration = Duration::from_secs(2);
-/// How long a shutdown waits for a leadership transfer in progress, in election timeouts. This allows
-/// for slow disks, and ends well before `docker stop` kills the process.
+/// How long a shutdown waits for a leadership transfer in progress, in election timeouts. This
+/// allows for slow disks, and ends well before `docker stop` kills the process.
 const SHUTDOWN_TRANSFER_TIMEOUTS: usize = 8;
 const PEER_EVENTS_MAX: usize = 1024;
 /// Maximum inputs per iteration, so that outputs are not delayed indefinitely.
@@ -114,6 +114,9 @@ pub struct ReplicationConfig {
     /// lagging followers. Older entries are read from disk. With `snapshot_log_grows`, a separate
     /// limit applies.
     pub held_bytes: u64,
+    /// How many bytes of data this node can hold; 0 for no limit. A leader compares it with the
+    /// data before it adds this node.
+    pub capacity_bytes: u64,
     /// The tick interval.
     pub tick: Duration,
     /// Ticks in the election timeout, see `NodeConfig`.
@@ -333,6 +336,7 @@ impl Driver {
             voters: Vec::new(), // filled in later from the log
             level: self.config.level,
             level_reached: 0,
+            capacity_bytes: self.config.capacity_bytes,
         }
     }
 
@@ -442,7 +446,8 @@ impl RunningDriver {
                 }
             }
             PeerEvent::PartialFrame { from } => self.step(Input::PartialFrame { from }),
-            PeerEvent::Handshake { peer, incarnation, level } => {
+            PeerEvent::Handshake { peer, incarnation, level, capacity_bytes } => {
+                self.check_new_member(peer, capacity_bytes);
                 self.step(Input::PeerLevel { peer, incarnation, level });
             }
             PeerEvent::EmptyDisk { peer, storage_id } => {

@@ -52,6 +52,19 @@ pub enum ChangeError {
          with the same release as the other nodes"
     )]
     OlderRelease(u64),
+    /// The data does not fit into the node's memory.
+    #[error(
+        "node {id} has memory for {capacity} bytes of data, but the cluster needs {required}: give \
+         the node more memory, or lower `maxmemory` first"
+    )]
+    TooSmall {
+        /// The node's id.
+        id: u64,
+        /// How many bytes of data the node can hold.
+        capacity: u64,
+        /// How many it would have to hold.
+        required: u64,
+    },
     /// The list of members and former members is full.
     #[error("the limit on current and former members has been reached")]
     TooManyIds,

@@ -265,7 +265,9 @@ impl Node {
         let (mut changes, mut removed, mut replaces_leader) = (Vec::new(), Vec::new(), false);
         for (id, info) in member_list.iter() {
             let is_learner = learners.contains(&id);
-            let waits = info.goal == LearnerGoal::Learner || !caught_up.contains(&id);
+            let waits = info.goal == LearnerGoal::Learner
+                || !caught_up.contains(&id)
+                || self.progress.is_peer_out_of_service(id);
             if is_learner && waits {
                 continue;
             }

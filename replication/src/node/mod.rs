@@ -141,6 +141,8 @@ pub struct Node {
     /// Bytes of log written since the last snapshot, and how many of those bytes the snapshot in
     /// progress will cover.
     log_bytes: u64,
+    /// The tick of the last append.
+    appended_at: u64,
     log_bytes_covered: u64,
     proposals: u64,
     changes: ChangeTracker,
@@ -242,6 +244,7 @@ impl Node {
             purge_index: 0,
             snapshot_retry_at: 0,
             log_bytes,
+            appended_at: 0,
             log_bytes_covered: 0,
             proposals: 0,
             changes: ChangeTracker::default(),

@@ -120,6 +120,11 @@ impl ProgressTracker {
         })
     }
 
+    /// Returns whether a peer's latest report says that it does not serve clients.
+    pub(super) fn is_peer_out_of_service(&self, peer: u64) -> bool {
+        self.contacts().any(|(id, it)| id == peer && !it.report.serves_clients)
+    }
+
     pub(super) fn is_peer_unavailable(&self, peer: u64) -> bool {
         self.contacts().any(|(id, it)| id == peer && it.report.is_unavailable)
     }

@@ -14,6 +14,13 @@ use super::{Node, NodeError, UnpersistedReady, is_leader_message};
 use crate::types::{CommittedEntry, HardState, stamp_of};
 use crate::wire::{self, RaftMessage};
 
+/// The disk space of an append besides its entries. With small writes, it is a large part of the
+/// log.
+const RECORD_BYTES: u64 = 64;
+/// The log writer seals a log that has been idle for about `IDLE_TICKS`, which fills up a sector.
+const SEAL_BYTES: u64 = 384;
+const IDLE_TICKS: u64 = 4;
+
 impl Node {
     /// Processes one Raft ready.
     pub(super) fn ready(&mut self, now: Duration) {
@@ -83,8 +90,8 @@ impl Node {
     }
 
     /// Returns whether a message promises nothing about the disk. A heartbeat response only says
-    /// that this node has not voted in a later term. If it waited for the disk, a brief stall on the
-    /// followers would make the leader step down. It waits only for the node's very first term,
+    /// that this node has not voted in a later term. If it waited for the disk, a brief stall on
+    /// the followers would make the leader step down. It waits only for the node's very first term,
     /// without which the node would restart with no vote hold.
     fn can_send_before_sync(&self, message: &eraftpb::Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeatResponse
@@ -107,6 +114,11 @@ impl Node {
                 self.outputs.push_back(Output::CommitHint { number, hard_state });
                 return false;
             }
+        }
+        if !entries.is_empty() {
+            let was_idle =
+                self.ticks >= std::mem::replace(&mut self.appended_at, self.ticks) + IDLE_TICKS;
+            self.log_bytes += RECORD_BYTES + if was_idle { SEAL_BYTES } else { 0 };
         }
         for entry in entries {
             self.log_bytes += entry.data.len() as u64 + 32;

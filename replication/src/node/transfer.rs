@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// Returns the best active voter to transfer leadership to: the one with the highest
-    /// `preference`, with ties broken by the longest log.
+    /// `preference`. Among equals, it prefers one that serves clients, and then the longest log.
     pub(super) fn successor<T: Ord>(&self, preference: impl Fn(u64) -> T) -> Option<u64> {
         let (own_id, tracker) = (self.config.node_id, self.raw.raft.prs());
         let can_lead = |id| {
@@ -80,7 +80,8 @@ impl Node {
             can_lead(**id) && (progress.recent_active || self.has_responded_recently(**id))
         });
         let best = peers.max_by_key(|(id, progress)| {
-            (preference(**id), progress.recent_active, progress.matched, u64::MAX - **id)
+            let is_serving = !self.progress.is_peer_out_of_service(**id);
+            (preference(**id), is_serving, progress.recent_active, progress.matched, !**id)
         });
         best.map(|(id, _)| *id)
     }

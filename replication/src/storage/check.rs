@@ -1,6 +1,7 @@
 //! Verifies a data directory without modifying it. Reports the contents of each file, and the state
 //! that a node would recover.
 
+use super::dir::obsolete::is_placeholder;
 use super::dir::{read_prefix, unused};
 use super::recovery_scan::{self, RecoveryScan};
 use super::wal::log_end::{self, LogEnd};
@@ -32,7 +33,10 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         loaded_meta.as_ref().ok().and_then(Option::as_ref).map(|(meta, _)| meta.storage_id);
     let mut files = Vec::new();
     for name in &names {
-        let description = if let Some(segment) = segment_of(name) {
+        let description = if is_placeholder(disk, name) {
+            Ok("no data; the node removed this segment while the directory was being read"
+                .to_owned())
+        } else if let Some(segment) = segment_of(name) {
             describe_segment(disk, name, segment)
         } else if let Some(index) = snapshot::index_of(name) {
             describe_snapshot(disk, storage_id, index)

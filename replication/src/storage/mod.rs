@@ -109,6 +109,9 @@ pub struct LogConfig {
     pub scrub_interval: Duration,
     /// The limits of the retained history, until `LogRequest::TrimHistory` changes them.
     pub history: HistoryLimits,
+    /// The space for the history together with the obsolete files that a backup may still read,
+    /// unless the limit of the history is higher.
+    pub backup_bytes: u64,
 }
 
 impl Default for LogConfig {
@@ -123,6 +126,7 @@ impl Default for LogConfig {
             keep_snapshot_in_memory: true,
             scrub_interval: Duration::from_secs(600),
             history: HistoryLimits::default(),
+            backup_bytes: 128 << 20,
         }
     }
 }

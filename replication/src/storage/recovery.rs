@@ -26,13 +26,14 @@ use super::backup::file_set::{self, FileSet};
 use super::backup::isolation::IsolatedDisk;
 use super::backup::{self, Origin, partial_log};
 use super::dir::meta::{NodeMeta, RejoinState};
+use super::dir::obsolete::is_placeholder;
 use super::dir::quarantine::{is_quarantined, quarantine};
 use super::dir::{remove_if_exists, reserve, unused};
 use super::recovery_scan::{RecoveryScan, scan_segments, snapshot_indexes};
 use super::wal::log_end::{self, LogEnd};
 use super::wal::reader::{EntryInfo, LogSpan, SpanReader};
 use super::wal::record::HEADER_BYTES;
-use super::wal::segment::{ActiveSegment, LogStore, SPARE_NAME, segment_name};
+use super::wal::segment::{ActiveSegment, LogStore, SPARE_NAME, segment_name, segment_of};
 use super::{DamagePolicy, IoContext, LogConfig, StoreError, remove_history, snapshot};
 use crate::ports::{Disk, LocalBoxFuture};
 use crate::types::{HardState, LogEntry, SnapshotMeta};
@@ -171,6 +172,8 @@ fn read_directory(
     } else {
         FileSet { current: names.to_vec(), replaced: Vec::new() }
     };
+    let (placeholders, names): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| is_placeholder(disk, name));
     let scans = scan_segments(disk, meta, &names, is_copy)?;
     let (snapshot, mut retained) = choose_snapshot(
         disk,
@@ -183,12 +186,7 @@ fn read_directory(
     let index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
     let term = snapshot.as_ref().map_or(0, |(meta, _)| meta.term);
     let mut scan = partial_log::select_scan(scans, (index, term));
-    let reached = index.max(scan.last_index);
-    if let Some(beyond) = snapshot_indexes(&names).find(|index| is_copy && *index > reached) {
-        let reason =
-            format!("the snapshot is unusable, and without it the copy ends at entry {reached}");
-        return Err(StoreError::damaged(disk.describe(&snapshot::name(beyond)), 0, reason));
-    }
+    check_nothing_follows(disk, &scan, index, &placeholders, if is_copy { &names } else { &[] })?;
     let unconfirmed =
         scan.unconfirmed_groups.iter().find(|(group, _)| *group > scan.confirmed_group);
     let unconfirmed_offset = unconfirmed.map_or(scan.end, |(_, offset)| *offset);
@@ -231,6 +229,32 @@ fn read_directory(
     Ok(RecoveryPlan { recovered, scan, replaced, retained, new_base, unconfirmed_offset, origin })
 }
 
+/// Fails if a placeholder, or a snapshot among `copied`, shows that the log went on after `scan`
+/// and the snapshot at `index`.
+fn check_nothing_follows(
+    disk: &dyn Disk,
+    scan: &RecoveryScan,
+    index: u64,
+    placeholders: &[String],
+    copied: &[String],
+) -> Result<(), StoreError> {
+    let reached = index.max(scan.last_index);
+    if let Some(beyond) = snapshot_indexes(copied).find(|index| *index > reached) {
+        let reason =
+            format!("the snapshot is unusable, and without it the copy ends at entry {reached}");
+        return Err(StoreError::damaged(disk.describe(&snapshot::name(beyond)), 0, reason));
+    }
+    let last_segment = scan.segments.last().map(|info| info.segment);
+    if let Some(name) = placeholders.iter().find(|name| segment_of(name) > last_segment) {
+        let reason = format!(
+            "the segment has no data, so the entries after {reached} are missing. If this is a copy, \
+             the node removed the segment before it was copied: make a new copy"
+        );
+        return Err(StoreError::damaged(disk.describe(name), 0, reason));
+    }
+    Ok(())
+}
+
 /// Removes obsolete files and prepares the log for writing.
 async fn apply_plan(
     disk: IsolatedDisk,
@@ -264,8 +288,9 @@ async fn apply_plan(
             || *name == SPARE_NAME
             || is_caught_up && is_quarantined(name)
             || file_set::is_replaced(name)
+            || origin == Origin::Copy && is_placeholder(&*store.disk, name)
     };
-    let leftovers = names.iter().filter(leftover).cloned();
+    let leftovers: Vec<_> = names.iter().filter(leftover).cloned().collect();
     if names.iter().any(|name| name.as_bytes().ends_with(b".part")) {
         coverage::reached(Mark::PartialFileRemoved);
     }

@@ -46,6 +46,9 @@ pub struct Hello {
     /// The highest semantics level that the sender supports.
     #[prost(uint32, tag = "9")]
     pub level: u32,
+    /// How many bytes of data the sender can hold; 0 for no limit.
+    #[prost(uint64, tag = "10")]
+    pub capacity_bytes: u64,
     /// The sender's `--cluster` list, only during bootstrap.
     #[prost(message, optional, tag = "20")]
     pub initial_list: Option<InitialList>,
@@ -146,6 +149,8 @@ pub struct NodeIdentity {
     pub level: u32,
     /// The log's current semantics level. Peers that do not support it are rejected.
     pub level_reached: u32,
+    /// How many bytes of data this node can hold; 0 for no limit.
+    pub capacity_bytes: u64,
 }
 
 /// The reason for rejecting the hello of an authenticated peer. The message is logged and sent back
@@ -214,6 +219,7 @@ impl NodeIdentity {
                 .as_ref()
                 .map_or_else(Bytes::new, |_| self.member_list.encode().into()),
             level: self.level,
+            capacity_bytes: self.capacity_bytes,
             initial_list: None,
         }
     }
@@ -448,6 +454,7 @@ mod tests {
             voters: Vec::new(),
             level: 1,
             level_reached: 1,
+            capacity_bytes: 0,
         }
     }
 

@@ -177,7 +177,8 @@ impl MemoryNet {
         self.network.lock().expect("network lock should not be poisoned")
     }
 
-    /// Makes lookups take `delay` and return 10.0.0.x for each x in `hosts`, or fail if it is empty.
+    /// Makes lookups take `delay` and return 10.0.0.x for each x in `hosts`, or fail if it is
+    /// empty.
     pub fn set_lookups(&self, delay: Duration, hosts: &[u8]) {
         self.state().name_server = NameServer { delay, hosts: hosts.to_vec() };
     }
@@ -538,6 +539,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         secret: secret(),
         announced: String::new(),
         log: LogConfig {
+            backup_bytes: u64::MAX,
             segment_bytes: 64 << 10,
             fsync: Fsync::Always,
             reserve_bytes: 0,
@@ -553,6 +555,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         snapshot_log_grows: false,
         tail_bytes: 4096,
         held_bytes: u64::MAX,
+        capacity_bytes: 0,
         listen_time: Duration::from_secs(2),
         tick: Duration::from_millis(50),
         election_ticks: 14,

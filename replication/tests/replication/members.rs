@@ -47,7 +47,7 @@ pub(crate) fn add(leader: &RunningNode, new: u64, goal: LearnerGoal) {
     let member = member_for(new);
     leader.send(DriverRequest::Change {
         ticket: new,
-        change: MembershipChange::Add { member, goal },
+        change: MembershipChange::Add { member, goal, required_bytes: 0 },
     });
 }
 

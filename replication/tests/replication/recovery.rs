@@ -131,7 +131,13 @@ fn truncated_file_is_rejected() {
             for cut in 0..bytes.len() {
                 let mut files = files.clone();
                 files.insert(name.clone(), bytes[..cut].to_vec());
+                // A placeholder counts as missing, which is an error only if it is needed.
+                let is_placeholder = cut <= 8 && name.starts_with("log-");
                 match damage_at(recover_from_bytes(files)) {
+                    Err(_) if is_placeholder => {}
+                    Ok(recovered) if is_placeholder => {
+                        harness.check(&recovered, harness.states.len() - 1);
+                    }
                     Err((file, offset)) => {
                         assert_eq!(file, format!("memory/{name}"));
                         assert!(offset <= cut as u64);

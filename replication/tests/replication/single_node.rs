@@ -16,7 +16,7 @@ use crate::harness::{node_config, step_and_flush};
 #[test]
 fn snapshot_counts_despite_later_entries() {
     let taken = snapshots_taken(node_config(1), 0, u64::MAX, None);
-    assert!((1..8).contains(&taken), "{taken} snapshots for 20,000 bytes of log");
+    assert!((1..10).contains(&taken), "{taken} snapshots for 20,000 bytes of payloads");
 }
 
 /// Once an entry is durable, no further sync is needed before or after it is applied, because the

@@ -49,6 +49,7 @@ fn identity(node_id: u64) -> NodeIdentity {
         voters,
         level,
         level_reached,
+        capacity_bytes: 0,
     }
 }
 

@@ -2,6 +2,7 @@
 //! the client reads it.
 
 use std::io;
+use std::path::Path;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -39,20 +40,20 @@ pub(crate) struct Dump {
     converter: SnapshotConverter,
     /// Snapshot bytes that were received but not yet converted.
     unread: Bytes,
-    /// The bytes of the snapshot that were read since the last complete key.
-    pending_bytes: usize,
     /// Marks the end of the file, because its length is not known in advance.
     end_mark: String,
 }
 
 impl Dump {
+    /// Temporary files are created in `dir`. Without it, their contents are charged to the client.
     pub(crate) fn new(
         chunks: mpsc::Receiver<Bytes>,
         reads: RdbCompatibility,
         end_mark: String,
+        dir: Option<&Path>,
     ) -> Self {
-        let converter = SnapshotConverter::new(RdbFileKind::Backup, reads, None);
-        Self { chunks, converter, unread: Bytes::new(), pending_bytes: 0, end_mark }
+        let converter = SnapshotConverter::new(RdbFileKind::Backup, reads, dir);
+        Self { chunks, converter, unread: Bytes::new(), end_mark }
     }
 
     /// Returns the line that precedes the file.
@@ -67,23 +68,22 @@ impl Dump {
         out: &mut Vec<u8>,
         account: &Account,
     ) -> Poll<Result<bool, DumpError>> {
-        if self.unread.is_empty() {
-            let Some(chunk) = ready!(self.chunks.poll_recv(context)) else {
-                return Poll::Ready(self.end(out));
-            };
-            self.unread = chunk;
+        if !self.converter.has_output() {
+            if self.unread.is_empty() {
+                let Some(chunk) = ready!(self.chunks.poll_recv(context)) else {
+                    return Poll::Ready(self.end(out));
+                };
+                self.unread = chunk;
+            }
+            let chunk = self.unread.split_to(self.unread.len().min(STEP_BYTES));
+            // A value is buffered whole and then copied into the output, so it counts twice.
+            let buffered = self.converter.buffered_bytes() + chunk.len();
+            if !account.set_session(DUMP_BYTES + 2 * buffered) {
+                return Poll::Ready(Err(DumpError::NoMemory));
+            }
+            self.converter.decode(&chunk)?;
         }
-        let chunk = self.unread.split_to(self.unread.len().min(STEP_BYTES));
-        self.pending_bytes += chunk.len();
-        // A value is buffered whole and then copied into the output, so it counts twice.
-        if !account.set_session(DUMP_BYTES + 2 * self.pending_bytes) {
-            return Poll::Ready(Err(DumpError::NoMemory));
-        }
-        let written = out.len();
-        self.converter.feed(&chunk, out)?;
-        if out.len() > written {
-            self.pending_bytes = STEP_BYTES; // the next value may have begun
-        }
+        self.converter.step(out)?;
         Poll::Ready(Ok(true))
     }
 

@@ -12,7 +12,7 @@ use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
 };
 use steadfast_replication::api::{MemberInfo, MembershipChange};
-use steadfast_replication::membership::{HOST_BYTES_MAX, LearnerGoal, Member};
+use steadfast_replication::membership::{ChangeError, HOST_BYTES_MAX, LearnerGoal, Member};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
@@ -138,10 +138,10 @@ fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
             }
             Some(_) => Ok(Reply::Ok),
             None => {
-                let member = Member { id, host, port };
-                Ok(ticket(
-                    node.replica.raft().change_members(MembershipChange::Add { member, goal }),
-                ))
+                let (member, required_bytes) =
+                    (Member { id, host, port }, node.replica.required_capacity());
+                let change = MembershipChange::Add { member, goal, required_bytes };
+                Ok(ticket(node.replica.raft().change_members(change)))
             }
         }
     });
@@ -155,6 +155,12 @@ fn ticket(number: u64) -> Reply<'static> {
 fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let result = check_is_leader(node).and_then(|()| {
         let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
+        let machine = node.replica.machine();
+        if !is_voter && machine.is_too_small(id) {
+            let (capacity, required) = (machine.capacity_of(id), node.replica.required_capacity());
+            let error = ChangeError::TooSmall { id, capacity, required };
+            return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
+        }
         let request_promotion = |node: &mut Context<'_>| {
             ticket(node.replica.raft().change_members(MembershipChange::Promote { id }))
         };

@@ -21,6 +21,7 @@ mod fsync;
 mod ignored;
 pub(crate) mod limits;
 mod listeners;
+mod memory_plan;
 mod node_id;
 mod persistence;
 mod process;
@@ -58,6 +59,7 @@ pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, SECTIONS, Section, all as directives};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use listeners::{AuthClients, TlsSettings};
+pub(crate) use memory_plan::MemoryPlan;
 pub use persistence::{ImportMode, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
@@ -313,25 +315,13 @@ impl Default for Config {
     }
 }
 
-/// The percentage of memory available for data, before `PROCESS_BYTES` and the log's share are
-/// subtracted.
-const DATA_PERCENT: u64 = 75;
-const PROCESS_BYTES: u64 = 24 << 20;
-/// The data limit is at least `1 / DATA_MIN_DIVISOR` of the memory limit.
-const DATA_MIN_DIVISOR: u64 = 4;
-/// A cluster member reserves `1 / HELD_LOG_DIVISOR` of the memory limit for log entries that
-/// lagging peers need.
-const HELD_LOG_DIVISOR: u64 = 8;
-/// The memory reserved for the in-memory log when only the machine's memory limits the process.
-const HELD_LOG_BYTES_UNLIMITED: u64 = 128 << 20;
-/// Clients are guaranteed `1 / CLIENT_DIVISOR` of the memory limit or `CLIENT_BYTES_MIN`, whichever
-/// is larger.
-const CLIENT_DIVISOR: u64 = 16;
-const CLIENT_BYTES_MIN: u64 = 8 << 20;
-
 /// The default idle time before TCP keepalive probes are sent on an accepted connection, as in
 /// Redis.
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// On a machine of this size, the log's share of memory covers all that the replication layer would
+/// keep without a limit.
+const LARGE_MACHINE_BYTES: u64 = 4 << 30;
 
 /// The election timeout (0.7 s) and heartbeat interval (0.05 s), in ticks. Leases depend on the
 /// election timeout, so changing it requires a new `PROTOCOL` version.
@@ -438,71 +428,36 @@ impl Config {
         if self.memory_limit > 0 { self.memory_limit } else { self.machine_memory }
     }
 
-    /// Returns the bytes that clients can use even when data fills `data_limit_bytes`, or `None` if
-    /// there is no limit.
-    pub(crate) fn client_bytes(&self) -> Option<u64> {
-        (self.memory_bytes() > 0)
-            .then(|| CLIENT_BYTES_MIN.max(self.memory_bytes() / CLIENT_DIVISOR))
+    /// Returns how this node's memory is divided, or `None` if its size is unknown.
+    pub(crate) fn memory_plan(&self) -> Option<MemoryPlan> {
+        MemoryPlan::new(self.memory_bytes())
     }
 
     /// Returns how many bytes of data this node can hold, as counted by the state machine, or 0 for
-    /// no limit. The remaining memory is for the process itself, snapshots in progress and
-    /// allocator overhead.
-    pub(crate) const fn data_limit_bytes(&self) -> u64 {
-        let data = self.memory_bytes() / 100 * DATA_PERCENT;
-        let data = data.saturating_sub(PROCESS_BYTES).saturating_sub(self.log_reserve_bytes());
-        let minimum = self.memory_bytes() / DATA_MIN_DIVISOR + 1;
-        if self.memory_bytes() == 0 {
-            0
-        } else if data > minimum {
-            data
-        } else {
-            minimum
-        }
-    }
-
-    /// Returns the bytes reserved for the in-memory log, which are not available for data.
-    const fn log_reserve_bytes(&self) -> u64 {
-        match self.held_log_bytes() {
-            _ if !self.join && self.members.is_empty() => 0,
-            u64::MAX => HELD_LOG_BYTES_UNLIMITED,
-            bytes => bytes,
-        }
+    /// no limit.
+    pub fn data_limit_bytes(&self) -> u64 {
+        self.memory_plan().map_or(0, MemoryPlan::data_bytes)
     }
 
     /// Returns whether this node lacks the memory to hold two copies of a state of about
     /// `state_bytes`.
-    pub(crate) const fn is_memory_short(&self, state_bytes: u64) -> bool {
+    pub(crate) fn is_memory_short(&self, state_bytes: u64) -> bool {
         self.held_log_bytes() < u64::MAX
             || self.machine_memory > 0 && 2 * state_bytes > self.data_limit_bytes()
     }
 
     /// Returns how many bytes of the log may be kept in memory for lagging peers.
-    const fn held_log_bytes(&self) -> u64 {
-        match (self.held_log_bytes, self.memory_limit) {
-            (0, 0) => u64::MAX,
-            (0, limit) => limit / HELD_LOG_DIVISOR,
-            (held, _) => held,
+    fn held_log_bytes(&self) -> u64 {
+        match self.held_log_bytes {
+            0 if self.memory_limit == 0 && self.machine_memory >= LARGE_MACHINE_BYTES => u64::MAX,
+            0 => self.memory_plan().map_or(u64::MAX, MemoryPlan::log_bytes),
+            held => held,
         }
     }
 
-    /// Returns the combined limit for the data and the old values that a snapshot in progress
-    /// retains. It equals the data limit plus a quarter of the remaining memory. While this limit
-    /// is exceeded, writes wait for the snapshot. Returns `None` if there is no limit.
-    pub(crate) const fn snapshot_limit_bytes(&self) -> Option<u64> {
-        let data = self.data_limit_bytes();
-        let rest = self.memory_bytes().saturating_sub(data + PROCESS_BYTES);
-        let rest = rest.saturating_sub(self.log_reserve_bytes());
-        if self.memory_bytes() == 0 { None } else { Some(data + rest / 4) }
-    }
-
-    /// Returns the combined limit for data, the request being applied and a snapshot in progress:
-    /// the data limit plus five eighths of the remaining memory. The rest is for clients and the
-    /// allocator. Returns `u64::MAX` if there is no limit.
-    pub(crate) const fn apply_bytes_max(&self) -> u64 {
-        let Some(with_snapshot) = self.snapshot_limit_bytes() else { return u64::MAX };
-        let (data, quarter) = (self.data_limit_bytes(), with_snapshot - self.data_limit_bytes());
-        data + quarter * 5 / 2
+    /// See [`MemoryPlan::apply_bytes_max`]. Returns `u64::MAX` if there is no limit.
+    pub(crate) fn apply_bytes_max(&self) -> u64 {
+        self.memory_plan().map_or(u64::MAX, MemoryPlan::apply_bytes_max)
     }
 
     /// Returns how long a node may be unreachable before the leader expires its session, which
@@ -542,6 +497,7 @@ impl Config {
             adopt_copy: self.adopt_copy,
             tail_bytes: snapshot_log_bytes / 4,
             held_bytes: self.held_log_bytes(),
+            capacity_bytes: self.data_limit_bytes(),
             listen_time: self.listen_time,
             tick: self.tick,
             election_ticks: ELECTION_TICKS,
@@ -623,20 +579,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_limit_is_a_nonzero_share_of_memory_limit() {
-        for (limit, expected) in
-            [(0, 0), (256 << 20, 168 << 20), (32 << 20, 8 << 20), (1 << 20, 256 << 10)]
-        {
-            let config = Config { memory_limit: limit, ..Config::default() };
-            assert!(
-                config.data_limit_bytes().abs_diff(expected) < 100,
-                "{limit}: {}",
-                config.data_limit_bytes()
-            );
-        }
-        // A cluster member reserves memory for the log.
-        let one = Config { memory_limit: 256 << 20, ..cluster("1=a:1,2=b:1,3=c:1") };
-        assert!(one.data_limit_bytes().abs_diff(136 << 20) < 100, "{}", one.data_limit_bytes());
+    fn cluster_member_holds_as_much_as_a_single_node() {
+        let single = Config { memory_limit: 256 << 20, ..Config::default() };
+        let member = Config { memory_limit: 256 << 20, ..cluster("1=a:1,2=b:1,3=c:1") };
+        assert_eq!(member.data_limit_bytes(), single.data_limit_bytes());
     }
 
     /// Without a memory limit, the machine's memory bounds data and clients, but not the in-memory
@@ -649,7 +595,8 @@ mod tests {
             "{}",
             config.data_limit_bytes()
         );
-        assert_eq!((config.client_bytes(), config.held_log_bytes()), (Some(512 << 20), u64::MAX));
+        let client_bytes = config.memory_plan().map(MemoryPlan::client_bytes);
+        assert_eq!((client_bytes, config.held_log_bytes()), (Some(512 << 20), u64::MAX));
         assert!(!config.is_memory_short(1 << 30) && config.is_memory_short(4 << 30));
     }
 

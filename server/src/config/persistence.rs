@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use steadfast_replication::storage::{HistoryLimits, LogConfig};
 
-use super::Config;
 use super::directive::{Directive, Effect, find};
 use super::error::ValueError;
-use super::server::{accessors, directive, set_parsed, set_seconds, yes_no};
+use super::server::{accessors, directive, set_seconds, yes_no};
 use super::syntax::ValueSyntax;
+use super::{Config, parse_memory};
 use crate::redis_format::{RedisFileNames, is_reserved_name};
 
 /// The value of `import-redis`: what a node does at startup with Redis files in its data directory.
@@ -34,6 +34,9 @@ pub struct SaveRule {
     /// The number of changes since the last save.
     pub changes: u64,
 }
+
+/// The default size of the history is the data limit, but at most this.
+const DEFAULT_HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 /// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm`,
 /// `shutdown-on-sigint`, `history-retention` and `history-max-bytes`.
@@ -60,7 +63,8 @@ impl Default for Persistence {
             on_sigint: "default".to_owned(),
             history: HistoryLimits {
                 retention: Duration::from_secs(24 * 3600),
-                bytes_max: 1 << 30,
+                bytes_max: DEFAULT_HISTORY_BYTES_MAX,
+                is_auto: true,
             },
             is_off: false,
         }
@@ -71,11 +75,6 @@ impl Persistence {
     /// Whether this node keeps its data only in memory.
     pub const fn is_off(&self) -> bool {
         self.is_off
-    }
-
-    /// The limits of the retained history. A node without persistence keeps none.
-    pub(crate) fn history_limits(&self) -> HistoryLimits {
-        if self.is_off { HistoryLimits::default() } else { self.history }
     }
 
     /// Returns these settings with other limits for the retained history.
@@ -130,8 +129,20 @@ impl Config {
             segment_bytes: self.segment_bytes,
             fsync: self.appendfsync,
             scrub_interval: self.scrub_pause,
-            history: self.persistence.history_limits(),
+            history: self.history_limits(),
             ..LogConfig::default()
+        }
+    }
+
+    /// The limits of the retained history. A node without persistence keeps none.
+    pub(crate) fn history_limits(&self) -> HistoryLimits {
+        let (limits, data) = (self.persistence.history, self.data_limit_bytes());
+        if self.persistence.is_off {
+            HistoryLimits::default()
+        } else if limits.is_auto && data > 0 {
+            HistoryLimits { bytes_max: data.min(DEFAULT_HISTORY_BYTES_MAX), ..limits }
+        } else {
+            limits
         }
     }
 
@@ -162,13 +173,26 @@ pub(super) const TABLE: &[Directive] = &[
     ),
     directive(
         "history-max-bytes",
-        ValueSyntax::Memory(0, i64::MAX as u64),
+        ValueSyntax::Text("memory | auto"),
         "disk space for this node's history. The oldest history is removed first, and the state \
-         before the last flush is removed last. The node also removes history when the disk runs \
-         low on space. 0 keeps no history",
+         before the last flush is removed last. `auto` is the node's data limit, at most 1gb, but \
+         always covers the last flush. The node also removes history when the disk runs low on \
+         space. 0 keeps no history",
         Effect::Runtime(accessors(
-            |c| c.persistence.history.bytes_max.to_string(),
-            |c, text| set_parsed(&mut c.persistence.history.bytes_max, text),
+            |c| match c.persistence.history {
+                HistoryLimits { is_auto: true, .. } => "auto".to_owned(),
+                HistoryLimits { bytes_max, .. } => bytes_max.to_string(),
+            },
+            |c, text| {
+                let history = &mut c.persistence.history;
+                let is_auto = text.eq_ignore_ascii_case("auto");
+                let bytes =
+                    if is_auto { Some(DEFAULT_HISTORY_BYTES_MAX) } else { parse_memory(text) };
+                history.bytes_max = bytes
+                    .ok_or(ValueError::Invalid("argument must be a memory value or 'auto'"))?;
+                history.is_auto = is_auto;
+                Ok(())
+            },
         )),
     ),
     directive(

@@ -257,6 +257,8 @@ impl EventLoop {
         let in_multi = client.session.borrow().multi.is_some();
         let is_needed = self.is_logged(client, argv, false)
             || find(argv).is_ok_and(|found| match found {
+                // A node that is too small never starts, so its reads would get LOADING forever.
+                ResolvedCommand::Core(spec) if self.replica.is_too_small() => spec.name != "PING",
                 ResolvedCommand::Core(spec) => in_multi && spec.handler.is_write(),
                 ResolvedCommand::Local(spec) => spec.flags.contains(Flags::DISCOVERY),
             });
@@ -267,8 +269,8 @@ impl EventLoop {
         is_needed
     }
 
-    /// Returns the error for a RAFT command on a node that is not serving yet. It states the reason,
-    /// because such a node cannot check the password that INFO may need.
+    /// Returns the error for a RAFT command on a node that is not serving yet. It states the
+    /// reason, because such a node cannot check the password that INFO may need.
     fn explain_loading(&self, call: &CallState<'_>, argv: &[&[u8]]) -> Option<ReplyError> {
         if call.served || !argv[0].eq_ignore_ascii_case(b"RAFT") {
             return None;
@@ -495,8 +497,8 @@ impl EventLoop {
     }
 }
 
-/// Whether a call that is read-only now may write by the time it runs. That is true of FCALL, because
-/// its function can be replaced.
+/// Whether a call that is read-only now may write by the time it runs. That is true of FCALL,
+/// because its function can be replaced.
 fn may_become_write(spec: &CommandSpec<Handler>) -> bool {
     spec.flags.contains(Flags::RUNS_LIBRARY)
         && spec.keys.flags(0).access().contains(KeyAccess::WRITE)

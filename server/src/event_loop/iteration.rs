@@ -124,7 +124,6 @@ impl EventLoop {
         }
         self.replica.begin_freeing();
         self.update_budget();
-        self.evictor.report_capacity(&mut self.replica, &self.front);
         self.evictor.log_rejections(&self.replica, &self.front);
         if self.replica.proposals().has_waiting() {
             // flush after the replies are sent, because they may trigger more writes
@@ -169,6 +168,7 @@ impl EventLoop {
     }
 
     pub(super) fn advance_startup(&mut self) {
+        self.capacity.advance(&mut self.replica, &self.front);
         if self.startup.advance(&mut self.replica, &mut self.front) {
             self.rdb_saves.start_counting(self.replica.machine());
             self.recheck_early_clients();
@@ -193,6 +193,7 @@ impl EventLoop {
             self.machine().stored_bytes() + self.machine().frozen_bytes()
         };
         budget.set_queue_bytes(self.replica.proposals().memory_bytes());
+        budget.repay_overdraft();
         budget.grow_data(data);
         if self.machine().unfreed() == 0 && budget.shrink_data(data) {
             self.front.env.process().release_memory();
@@ -210,7 +211,7 @@ impl EventLoop {
         if !self.front.lifecycle.is_closing() {
             let has_peers = self.front.lifecycle.has_started() && !self.replica.is_sole_voter();
             let grace = if has_peers { SHUTDOWN_GRACE } else { Duration::ZERO };
-            self.front.lifecycle.begin_closing(self.front.env.now() + grace);
+            self.front.lifecycle.begin_closing(self.front.env.now(), grace);
             self.replica.close_all_clients(&self.front);
         }
         self.replica.begin_shutdown(self.front.env.now());

@@ -53,7 +53,8 @@ use crate::lifecycle::FatalError;
 use crate::ports::{Observer, Reconfigure};
 use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{
-    DeferredCommands, Evictor, RaftHandle, RdbSaves, Replica, Scrubber, SkippedRequests, Startup,
+    CapacityReporter, DeferredCommands, Evictor, LoadingLog, RaftHandle, RdbSaves, Replica,
+    Scrubber, SkippedRequests, Startup,
 };
 
 /// The event loop, shared by the tasks of its thread.
@@ -68,6 +69,8 @@ pub(crate) struct EventLoop {
     deferred_commands: DeferredCommands,
     rdb_saves: RdbSaves,
     evictor: Evictor,
+    loading_log: LoadingLog,
+    capacity: CapacityReporter,
     scrubber: Scrubber,
     // Parts that are private to this module.
     listeners: Box<dyn Reconfigure>,
@@ -94,6 +97,8 @@ impl EventLoop {
             deferred_commands: DeferredCommands::default(),
             rdb_saves: RdbSaves::new(rdb_directory, now, env.wall_ms()),
             evictor: Evictor::default(),
+            loading_log: LoadingLog::default(),
+            capacity: CapacityReporter::default(),
             scrubber: Scrubber::new(now),
             listeners: Box::new(()),
             buffers: Buffers::default(),

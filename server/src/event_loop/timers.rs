@@ -95,6 +95,10 @@ impl EventLoop {
         if self.health_log.is_due(now) {
             self.health_log.record(health::problems(self.view()));
         }
+        self.loading_log.tick(&self.replica, &self.front, now);
+        if !self.front.lifecycle.has_started() {
+            self.advance_startup(); // a leader that is too small may get no further event
+        }
         Evictor::report_reads(&mut self.replica, &self.front);
         self.close_log_if_drained();
     }

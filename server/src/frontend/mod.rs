@@ -14,6 +14,7 @@ use crate::client::Clients;
 use crate::client::budget::Budget;
 use crate::client::session::{BufferUsage, ConnectionStats, Session};
 use crate::client::tracking_mode::TrackingMode;
+use crate::config::MemoryPlan;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
 use crate::stats::Stats;
@@ -31,7 +32,8 @@ pub(crate) struct Frontend {
 
 impl Frontend {
     pub(crate) fn new(env: Env, node: u64) -> Self {
-        let budget = Budget::new(env.config().client_bytes(), env.config().data_limit_bytes());
+        let client_bytes = env.config().memory_plan().map(MemoryPlan::client_bytes);
+        let budget = Budget::new(client_bytes, env.config().data_limit_bytes());
         let (clients, stats) = (Clients::new(node, budget), Stats::new(&env));
         Self { env, lifecycle: Lifecycle::default(), clients, stats, tracking: Tracking::default() }
     }

@@ -6,13 +6,22 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_core::snapshot::{DumpedKey, DumpedPart};
 use steadfast_replication::ports::{Clock, LocalBoxFuture};
 
 use super::ImportError;
 use super::copier::{Copier, ExistingData, parse_scan_reply};
 use super::expiry::PAYLOAD_BYTES_MAX;
 use super::target::display_key;
+
+/// A key of a past state.
+struct PastKey {
+    db: usize,
+    key: Vec<u8>,
+    /// The expiry as Unix time in milliseconds, if any.
+    expires_at: Option<u64>,
+    /// The value, in the format that RESTORE accepts.
+    payload: Vec<u8>,
+}
 
 /// A batch of keys is sent once it has reached one of these sizes.
 const BATCH_KEYS: usize = 1000;
@@ -135,14 +144,14 @@ impl PastRestore<'_> {
 
     async fn send(
         &self,
-        batch: &[DumpedKey],
+        batch: &[PastKey],
         copier: &mut Copier,
         counts: &mut RestoreCounts,
     ) -> Result<(), ImportError> {
-        let deadline = |key: &DumpedKey| key.expires_at.unwrap_or(0).to_string();
+        let deadline = |key: &PastKey| key.expires_at.unwrap_or(0).to_string();
         let deadlines: Vec<String> = batch.iter().map(deadline).collect();
         let mut commands: Vec<Vec<&[u8]>> = Vec::new();
-        for (DumpedKey { key, payload, .. }, deadline) in batch.iter().zip(&deadlines) {
+        for (PastKey { key, payload, .. }, deadline) in batch.iter().zip(&deadlines) {
             if payload.len() > PAYLOAD_BYTES_MAX {
                 copier
                     .stats
@@ -188,11 +197,11 @@ async fn select(copier: &mut Copier, db: usize) -> Result<(), ImportError> {
 
 /// Takes the next keys to write, and counts the skipped ones. The result is empty at the end.
 fn next_batch(
-    keys: &mut impl Iterator<Item = DumpedKey>,
+    keys: &mut impl Iterator<Item = PastKey>,
     past: &StateMachine,
     restore: &PastRestore<'_>,
     counts: &mut RestoreCounts,
-) -> Vec<DumpedKey> {
+) -> Vec<PastKey> {
     let now_ms = restore.clock.wall_ms();
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while batch.len() < BATCH_KEYS
@@ -212,7 +221,7 @@ fn next_batch(
 }
 
 /// Iterates over the live keys of a database, with their values in DUMP format.
-fn dumped_keys(machine: &StateMachine, db: usize) -> impl Iterator<Item = DumpedKey> {
+fn dumped_keys(machine: &StateMachine, db: usize) -> impl Iterator<Item = PastKey> {
     let mut cursor = Some(b"0".to_vec());
     let pages = std::iter::from_fn(move || {
         let reply = read(machine, db, &[b"SCAN", &cursor.take()?, b"COUNT", b"1000"]);
@@ -231,7 +240,7 @@ fn dumped_keys(machine: &StateMachine, db: usize) -> impl Iterator<Item = Dumped
             _ => None,
         };
         let (key, payload) = (key.into_owned(), payload.into_owned());
-        Some(DumpedKey { db, key, expires_at, payload, part: DumpedPart::Whole })
+        Some(PastKey { db, key, expires_at, payload })
     })
 }
 

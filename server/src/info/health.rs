@@ -12,10 +12,20 @@ use super::{NodeView, SectionContext, SectionFields};
 
 /// How long a starting node may apply no entry, although it has a leader.
 const START_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A few long-lived buffers can stay in the spill file after memory has become available again.
+const SPILLED_BYTES_MAX: u64 = 1 << 20;
 const LOG_INTERVAL: Duration = Duration::from_millis(500);
 /// The problems that are logged where they are detected, with more detail.
-const LOGGED_ELSEWHERE: [&str; 7] =
-    ["shutting-down", "diverged", "disputed", "waiting", "rejoining", "disk-full", "memory-full"];
+const LOGGED_ELSEWHERE: [&str; 8] = [
+    "shutting-down",
+    "diverged",
+    "disputed",
+    "too-small",
+    "waiting",
+    "rejoining",
+    "disk-full",
+    "memory-full",
+];
 
 /// The effect of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +82,11 @@ pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
             "disputed",
             "the state of this node differs from another voter's, and it is waiting for more \
              voters to confirm which is correct",
+        ),
+        _ if node.replica.is_too_small() => Severity::Error.problem(
+            "too-small",
+            "this node has too little memory for the data of its cluster. Give it more memory, or \
+             lower `maxmemory` if the cluster should shrink",
         ),
         _ if !lifecycle.has_started() && !waiting.is_empty() => {
             Severity::Error.problem("waiting", waiting)
@@ -176,6 +191,13 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     }
     if node.replica.has_slow_disk() {
         warn("disk-slow", "writes have waited over two seconds for a sync. Check all nodes' disks");
+    }
+    if node.front.env.process().spilled_bytes().0 > SPILLED_BYTES_MAX {
+        warn(
+            "memory-spilled",
+            "memory is exhausted, so some values are kept in a file and are slow to access. This \
+             usually ends as keys are replaced. If it does not, restart the node or give it more memory",
+        );
     }
     // While the log is replayed, the state describes the past.
     if node.front.lifecycle.is_serving() {

@@ -133,6 +133,9 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("maxmemory_protected", eviction.protects);
     out.put("evict_protection_lifted", eviction.is_lock_protection_lifted);
     out.put("evict_protection_refusing", eviction.is_full_of_protected_keys);
+    let (spilled, spilled_peak) = node.front.env.process().spilled_bytes();
+    out.put("used_memory_spilled", spilled);
+    out.put("used_memory_spilled_peak", spilled_peak);
     out.put("used_memory_lock_like", eviction.lock_like_bytes);
     let ratio = InfoValue::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());

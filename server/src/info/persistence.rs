@@ -72,7 +72,12 @@ pub(super) fn persistence(
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
     out.put("history_bytes", status.history_bytes());
-    out.put("history_oldest_time", status.history_oldest_ms().div_ceil(1000));
+    out.put("history_max_bytes", node.front.env.config().history_limits().bytes_max);
+    let oldest_ms = status.history_oldest_ms();
+    out.put("history_oldest_time", oldest_ms.div_ceil(1000));
+    let reach_ms =
+        if oldest_ms == 0 { 0 } else { node.front.env.wall_ms().saturating_sub(oldest_ms) };
+    out.put("history_seconds", reach_ms / 1000);
     out.put("history_purged_ticket", status.purged_ticket());
     out.put(
         "snapshot_step_usec_max",

@@ -1,5 +1,6 @@
 //! Detects other processes that read the data directory. A backup can spend minutes copying files
-//! one by one, so the files that it has listed must not be deleted until it finishes. inotify
+//! one by one, so the log keeps the files that it has listed, within limits
+//! (`replication/src/storage/dir/obsolete.rs`). inotify
 //! reports every open and close of the directory, even from another container. This process opens
 //! the directory once, before the watch starts.
 //!

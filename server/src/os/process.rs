@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
-use super::{Credentials, allocator, disk, platform, service, watchdog};
+use super::{Credentials, allocator, disk, platform, service, spill, watchdog};
 use crate::ports::{Process, ProcessUsage, StopCause};
 
 /// The current OS process.
@@ -38,6 +38,14 @@ impl Process for SystemProcess {
 
     fn take_longest_sync(&self) -> Duration {
         disk::take_longest_sync()
+    }
+
+    fn can_spill(&self) -> bool {
+        spill::has_file()
+    }
+
+    fn spilled_bytes(&self) -> (u64, u64) {
+        spill::spilled_bytes()
     }
 
     fn release_memory(&self) {

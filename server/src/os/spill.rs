@@ -5,7 +5,9 @@
 //! long as it holds one live value. For example, after half of a cache of small values has been
 //! evicted, the budgets admit larger values that do not fit into any of the gaps. In anonymous
 //! memory, those values would get the node OOM-killed, and the same would happen again during log
-//! replay. File-backed pages avoid this, because the kernel can write them to disk.
+//! replay. File-backed pages avoid this, because the kernel can write them to disk. They are slow,
+//! so the memory plan (`config/memory_plan.rs`) keeps a node below the threshold in normal
+//! operation.
 #![allow(unsafe_code)] // an allocator
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -13,7 +15,7 @@ use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{io, ptr};
 
@@ -31,6 +33,32 @@ const RELEASE_INTERVAL_BYTES: usize = 16 << 20;
 /// The file grows and shrinks in steps of this size.
 const FILE_STEP_BYTES: usize = 1 << 20;
 
+/// The file can grow to this multiple of the limit, up to `FILE_BYTES_MAX` or twice the limit. Only
+/// a node that is too small for the data of its cluster needs that much.
+const FILE_SIZE_FACTOR: usize = 16;
+const FILE_BYTES_MAX: usize = 4 << 30;
+
+/// The bytes that are allocated in the file now, and their peak.
+static SPILLED_BYTES: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
+
+static HAS_FILE: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether this process has a file to allocate in.
+pub(super) fn has_file() -> bool {
+    HAS_FILE.load(Relaxed)
+}
+
+/// Returns the bytes that this process has allocated in the file, and their peak.
+pub(super) fn spilled_bytes() -> (u64, u64) {
+    (SPILLED_BYTES[0].load(Relaxed) as u64, SPILLED_BYTES[1].load(Relaxed) as u64)
+}
+
+fn count_spilled(old: usize, new: usize) {
+    let added = new.wrapping_sub(old);
+    let now = SPILLED_BYTES[0].fetch_add(added, Relaxed).wrapping_add(added);
+    SPILLED_BYTES[1].fetch_max(now, Relaxed);
+}
+
 thread_local! {
     /// Bytes that this thread may allocate in ordinary memory before it measures again.
     static MEMORY_CREDIT: Cell<usize> = const { Cell::new(0) };
@@ -39,7 +67,7 @@ thread_local! {
 }
 
 /// Forwards allocations to the system allocator. After [`Self::set_limit`], allocations that would
-/// bring the process close to the limit are placed in an unnamed file. If the file cannot grow,
+/// bring the process above the limit are placed in an unnamed file. If the file cannot grow,
 /// they fall back to the system allocator.
 #[derive(Default)]
 pub struct SpillingAllocator {
@@ -66,9 +94,9 @@ impl SpillingAllocator {
         Self { spill: OnceLock::new(), start: AtomicUsize::new(0), length: AtomicUsize::new(0) }
     }
 
-    /// Sets the memory limit of the process in bytes, and creates the file in `dir`. Call this
-    /// before other threads start. Does nothing if `bytes` is 0 or a limit is already set. Also
-    /// does nothing on macOS, which has no cgroups and swaps instead of killing the process.
+    /// Sets the limit on resident anonymous memory in bytes, and creates the file in `dir`. Call
+    /// this before other threads start. Does nothing if `bytes` is 0 or a limit is already set.
+    /// Also does nothing on macOS, which has no cgroups and swaps instead of killing the process.
     ///
     /// # Errors
     /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then has
@@ -79,20 +107,21 @@ impl SpillingAllocator {
             return Ok(());
         }
         let statm = File::open("/proc/self/statm")?;
-        let file = MappedFile::create(dir, bytes.saturating_mul(2).max(64 * FILE_STEP_BYTES))?;
+        let capacity =
+            bytes.saturating_mul(FILE_SIZE_FACTOR).clamp(64 * FILE_STEP_BYTES, FILE_BYTES_MAX);
+        let file = MappedFile::create(dir, capacity.max(bytes.saturating_mul(2)))?;
         self.start.store(file.start, Relaxed);
         self.length.store(file.capacity, Relaxed);
         let mut heap = Dlmalloc::new_with_allocator(file);
         heap.set_granularity(FILE_STEP_BYTES);
-        // The remainder is for the executable, the page cache and the kernel's buffers.
-        let resident_max = bytes - bytes / 6;
         let since_release = AtomicUsize::new(0);
         self.spill.get_or_init(|| SpillHeap {
             heap: Mutex::new(heap),
-            resident_max,
+            resident_max: bytes,
             statm,
             since_release,
         });
+        HAS_FILE.store(true, Relaxed);
         MEMORY_CREDIT.set(0);
         Ok(())
     }
@@ -190,7 +219,7 @@ impl SpillHeap {
     fn alloc(&self, layout: Layout) -> Option<*mut u8> {
         // SAFETY: size and alignment come from a layout.
         let block = unsafe { self.heap().malloc(layout.size(), layout.align()) };
-        Some(block).filter(|block| !block.is_null())
+        Some(block).filter(|block| !block.is_null()).inspect(|_| count_spilled(0, layout.size()))
     }
 
     /// # Safety
@@ -198,6 +227,7 @@ impl SpillHeap {
     #[cold]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         unsafe { self.heap().free(block, layout.size(), layout.align()) };
+        count_spilled(layout.size(), 0);
     }
 }
 
@@ -232,6 +262,7 @@ unsafe impl GlobalAlloc for SpillingAllocator {
             if new.is_null() {
                 return unsafe { self.relocate(block, layout, System.alloc(new_layout), size) };
             }
+            count_spilled(layout.size(), size);
             return new;
         }
         // The system allocator may have to copy the block, so count the whole new size.
@@ -358,7 +389,9 @@ mod tests {
                 assert_eq!(std::slice::from_raw_parts(block, 1000), [7; 1000]);
                 block.add(size - 1).write(7);
                 assert_eq!(allocator.spill_of(block).is_some(), is_in_file, "{size} bytes");
+                assert_eq!(spilled_bytes().0, if is_in_file { size as u64 } else { 0 });
             }
+            assert_eq!(spilled_bytes().1, 8 << 20);
             allocator.dealloc(block, layout(size));
             assert!(file_bytes() < 4 << 20, "the file has shrunk again");
             let zeroed = allocator.alloc_zeroed(layout(2000));

@@ -1,8 +1,10 @@
 //! Converts a snapshot into an RDB file incrementally. Only one section of the snapshot is in
-//! memory at a time. For a large stream, or a large hash with field TTLs, the elements are buffered
-//! in a temporary file (`steadfast_core::rdb::DeferredValue`).
+//! memory at a time. Temporary files hold the pending jobs, and the elements of a large stream or
+//! of a large hash with field TTLs (`steadfast_core::rdb::DeferredValue`).
 
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::collections::VecDeque;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::Path;
 
 use steadfast_core::machine::StateMachine;
@@ -12,10 +14,46 @@ use tempfile::SpooledTempFile;
 
 use super::write::{RdbCompatibility, RdbFileKind, RdbWriter};
 
-/// Buffered blocks spill to the temporary file once they exceed this size.
-const BLOCK_BYTES_IN_MEMORY_MAX: usize = 1 << 20;
-/// The output of a deferred value is flushed whenever it reaches this size.
+/// A temporary file is created once its contents exceed this size.
+const BYTES_IN_MEMORY_MAX: usize = 256 << 10;
+/// One step ends once its output has reached this size.
 const OUTPUT_BYTES: usize = 64 << 10;
+
+/// Bytes that are stored now and written to the RDB file later.
+#[derive(Debug)]
+struct TemporaryFile {
+    file: SpooledTempFile,
+    length: u64,
+}
+
+impl TemporaryFile {
+    fn new(dir: Option<&Path>) -> Self {
+        let file = dir.map_or_else(
+            || SpooledTempFile::new(usize::MAX),
+            |dir| SpooledTempFile::new_in(BYTES_IN_MEMORY_MAX, dir),
+        );
+        Self { file, length: 0 }
+    }
+
+    /// Appends `bytes`, and returns their position.
+    fn append(&mut self, bytes: &[u8]) -> io::Result<Range<u64>> {
+        let start = self.file.seek(SeekFrom::Start(self.length))?;
+        self.file.write_all(bytes)?;
+        self.length += bytes.len() as u64;
+        Ok(start..self.length)
+    }
+
+    fn read(&mut self, range: &Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.file.seek(SeekFrom::Start(range.start))?;
+        self.file.read_exact(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn bytes_in_memory(&self) -> u64 {
+        if self.file.is_rolled() { 0 } else { self.length }
+    }
+}
 
 /// Converts a snapshot into an RDB file as its bytes arrive.
 #[derive(Debug)]
@@ -25,67 +63,142 @@ pub(crate) struct SnapshotConverter {
     compatibility: RdbCompatibility,
     /// `None` until the header is written.
     file: Option<RdbWriter>,
-    /// The length-prefixed blocks of the next deferred value, and their count.
-    blocks: (BufWriter<SpooledTempFile>, u64),
+    /// The parts that were decoded and not written yet.
+    parts: VecDeque<DumpedKey>,
+    jobs: TemporaryFile,
+    blocks: TemporaryFile,
+    /// The positions of the blocks or jobs that the current value still lacks.
+    unwritten: VecDeque<Range<u64>>,
+    /// The value whose blocks are being written.
+    deferred: Option<Box<DeferredValue>>,
+    /// Whether `unwritten` refers to `jobs`.
+    is_writing_jobs: bool,
 }
 
 impl SnapshotConverter {
     /// Creates a converter whose output can be loaded by the Redis releases in `compatibility`. The
-    /// temporary file is created in `dir` on demand. If `dir` is `None`, everything is buffered in
-    /// memory.
+    /// temporary files are created in `dir` on demand. If `dir` is `None`, everything is buffered
+    /// in memory.
     pub(crate) fn new(
         kind: RdbFileKind,
         compatibility: RdbCompatibility,
         dir: Option<&Path>,
     ) -> Self {
-        let blocks = dir.map_or_else(
-            || SpooledTempFile::new(usize::MAX),
-            |dir| SpooledTempFile::new_in(BLOCK_BYTES_IN_MEMORY_MAX, dir),
-        );
         Self {
             snapshot: SnapshotDecoder::for_dump(),
             kind,
             compatibility,
             file: None,
-            blocks: (BufWriter::new(blocks), 0),
+            parts: VecDeque::new(),
+            jobs: TemporaryFile::new(dir),
+            blocks: TemporaryFile::new(dir),
+            unwritten: VecDeque::new(),
+            deferred: None,
+            is_writing_jobs: false,
         }
     }
 
-    /// Consumes the next bytes of the snapshot, and writes any resulting RDB bytes to `out`.
+    /// Consumes the next bytes of the snapshot, and writes all resulting RDB bytes to `out`.
     ///
     /// # Errors
-    /// Writing fails, or the snapshot is damaged or has a value that needs a newer Redis release.
+    /// See [`Self::decode`] and [`Self::step`].
     pub(crate) fn feed(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
+        self.decode(bytes)?;
+        let mut buffer = Vec::with_capacity(2 * OUTPUT_BYTES);
+        while self.has_output() {
+            self.step(&mut buffer)?;
+            out.write_all(&buffer)?;
+            buffer.clear();
+        }
+        Ok(())
+    }
+
+    /// Consumes the next bytes of the snapshot. [`Self::step`] then produces the RDB bytes.
+    ///
+    /// # Errors
+    /// The snapshot is damaged.
+    pub(crate) fn decode(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.snapshot.feed(bytes).map_err(io::Error::other)?;
-        let mut buffer = Vec::new();
-        for mut dumped in self.snapshot.dumped() {
-            match dumped.part {
-                DumpedPart::Whole | DumpedPart::First => self.write_key(&dumped, &mut buffer)?,
-                DumpedPart::Next => self.file(&mut buffer).put(&dumped.payload, &mut buffer),
-                DumpedPart::Block => {
-                    self.blocks.0.write_all(&(dumped.payload.len() as u64).to_le_bytes())?;
-                    self.blocks.0.write_all(&dumped.payload)?;
-                    self.blocks.1 += 1;
-                }
-                DumpedPart::Deferred(mut value) => {
-                    self.blocks.0.rewind()?;
-                    dumped.part = DumpedPart::First;
-                    if value.put_header(&mut dumped.payload) {
-                        self.write_key(&dumped, &mut buffer)?;
-                        self.write_blocks(&mut value, &mut buffer, out)?;
-                    }
-                    self.blocks.0.rewind()?;
-                    self.blocks.0.get_mut().set_len(0)?;
-                    self.blocks.1 = 0;
-                }
+        self.parts.extend(self.snapshot.dumped());
+        Ok(())
+    }
+
+    /// Returns whether [`Self::step`] has work to do before more of the snapshot is decoded.
+    pub(crate) fn has_output(&self) -> bool {
+        !self.parts.is_empty() || self.deferred.is_some() || self.is_writing_jobs
+    }
+
+    /// Returns the bytes held for a section that is incomplete, and for want of a temporary file.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let stored = self.jobs.bytes_in_memory() + self.blocks.bytes_in_memory();
+        stored as usize + self.snapshot.buffered_bytes()
+    }
+
+    /// Appends about 64 KiB of the RDB file to `out`, or less if more must be decoded first.
+    ///
+    /// # Errors
+    /// A temporary file fails, or a value needs a newer Redis release.
+    pub(crate) fn step(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
+        let end = out.len() + OUTPUT_BYTES;
+        while out.len() < end {
+            if self.is_writing_jobs || self.deferred.is_some() {
+                let bytes = self.next_stored_bytes()?;
+                self.file(out).put(&bytes, out);
+            } else if let Some(dumped) = self.parts.pop_front() {
+                self.write_part(dumped, out)?;
+            } else {
+                break;
             }
         }
-        out.write_all(&buffer)
+        Ok(())
+    }
+
+    fn write_part(&mut self, mut dumped: DumpedKey, out: &mut Vec<u8>) -> io::Result<()> {
+        match dumped.part {
+            DumpedPart::Whole | DumpedPart::First => self.write_key(&dumped, out)?,
+            DumpedPart::Next => self.file(out).put(&dumped.payload, out),
+            DumpedPart::Job => _ = self.jobs.append(&dumped.payload)?,
+            DumpedPart::Jobs(jobs) => (self.unwritten, self.is_writing_jobs) = (jobs.into(), true),
+            DumpedPart::Block => self.unwritten.push_back(self.blocks.append(&dumped.payload)?),
+            DumpedPart::Deferred(value) => {
+                dumped.part = DumpedPart::First;
+                if value.put_header(&mut dumped.payload) {
+                    self.write_key(&dumped, out)?;
+                    self.deferred = Some(value);
+                } else {
+                    self.unwritten.clear();
+                }
+                self.blocks.length = 0; // the next value's blocks arrive after these are written
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the RDB bytes of the next job or block of the current value, or those that end it.
+    fn next_stored_bytes(&mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        match (self.unwritten.pop_front(), &mut self.deferred) {
+            (Some(job), None) => bytes = self.jobs.read(&job)?,
+            (None, None) => self.is_writing_jobs = false,
+            (Some(block), Some(value)) => {
+                if !value.put_block(&self.blocks.read(&block)?, &mut bytes) {
+                    return Err(io::Error::other(
+                        "the elements of a large value were corrupted in the temporary file",
+                    ));
+                }
+            }
+            (None, Some(value)) => {
+                value.put_trailer(&mut bytes);
+                self.deferred = None;
+            }
+        }
+        Ok(bytes)
     }
 
     /// Appends the end of the file to `out`. Returns false and appends nothing if the snapshot is
     /// incomplete.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> bool {
+        assert!(!self.has_output(), "all keys precede the end of the file");
         let is_complete = self.snapshot.is_complete();
         if is_complete {
             self.file(out).end(out);
@@ -98,35 +211,6 @@ impl SnapshotConverter {
         is_written
             .then_some(())
             .ok_or_else(|| io::Error::other("a value needs a newer RDB version"))
-    }
-
-    fn write_blocks(
-        &mut self,
-        value: &mut DeferredValue,
-        buffer: &mut Vec<u8>,
-        out: &mut impl Write,
-    ) -> io::Result<()> {
-        let file = self.file.as_mut().expect("the key has been written");
-        let (mut blocks, mut block, mut bytes) =
-            (BufReader::new(self.blocks.0.get_mut()), Vec::new(), Vec::new());
-        for _ in 0..self.blocks.1 {
-            let mut length = [0; 8];
-            blocks.read_exact(&mut length)?;
-            block.clear();
-            (&mut blocks).take(u64::from_le_bytes(length)).read_to_end(&mut block)?;
-            if !value.put_block(&block, &mut bytes) {
-                return Err(io::Error::other(
-                    "the elements of a large value were corrupted in the temporary file",
-                ));
-            }
-            if bytes.len() >= OUTPUT_BYTES {
-                file.put(&std::mem::take(&mut bytes), buffer);
-                out.write_all(&std::mem::take(buffer))?;
-            }
-        }
-        value.put_trailer(&mut bytes);
-        file.put(&bytes, buffer);
-        Ok(())
     }
 
     fn file(&mut self, out: &mut Vec<u8>) -> &mut RdbWriter {

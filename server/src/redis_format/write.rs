@@ -4,8 +4,8 @@
 use steadfast_core::base::quoting::quoted;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_core::rdb::{FOOTER_BYTES, crc64};
-use steadfast_core::snapshot::{DumpedKey, DumpedPart};
+use steadfast_core::rdb::{crc64, put_length};
+use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
 use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
@@ -119,14 +119,9 @@ impl RdbWriter {
     }
 
     fn length(&mut self, length: usize, out: &mut Vec<u8>) {
-        match length {
-            0..0x40 => self.put(&[length as u8], out),
-            0x40..0x4000 => self.put(&[0x40 | (length >> 8) as u8, length as u8], out),
-            _ => {
-                self.put(&[0x81], out);
-                self.put(&(length as u64).to_be_bytes(), out);
-            }
-        }
+        let start = out.len();
+        put_length(out, length as u64);
+        self.checksum = crc64(self.checksum, &out[start..]);
     }
 
     fn string(&mut self, text: &[u8], out: &mut Vec<u8>) {
@@ -164,21 +159,22 @@ impl RdbWriter {
     /// Writes a key with its whole value or the first part of it. Returns false and writes nothing
     /// if the value needs `RdbCompatibility::Redis74`.
     pub fn key(&mut self, key: &DumpedKey, out: &mut Vec<u8>) -> bool {
-        let footer_bytes = if matches!(key.part, DumpedPart::Whole) { FOOTER_BYTES } else { 0 };
-        let value = key.payload.len().checked_sub(footer_bytes);
-        let value = value.and_then(|end| key.payload.get(..end)?.split_first());
-        let Some((&kind, value)) = value else { return true };
+        let Some((&kind, value)) = key.payload.split_first() else { return true };
         if kind == HASH_WITH_FIELD_TTL && self.compatibility == RdbCompatibility::Redis70 {
             return false;
         }
         self.select(key.db, out);
+        // The checksum is fastest on long input.
+        let start = out.len();
         if let Some(at) = key.expires_at {
-            self.put(&[opcode::EXPIRES_MS], out);
-            self.put(&at.to_le_bytes(), out);
+            out.push(opcode::EXPIRES_MS);
+            out.extend_from_slice(&at.to_le_bytes());
         }
-        self.put(&[kind], out);
-        self.string(&key.key, out);
-        self.put(value, out);
+        out.push(kind);
+        put_length(out, key.key.len() as u64);
+        out.extend_from_slice(&key.key);
+        out.extend_from_slice(value);
+        self.checksum = crc64(self.checksum, &out[start..]);
         self.keys += 1;
         true
     }

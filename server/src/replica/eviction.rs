@@ -1,4 +1,4 @@
-//! Evicts keys when memory is full, and reports this node's memory capacity to the cluster.
+//! Evicts keys when memory is full.
 //!
 //! The leader chooses the keys (`core/src/state/eviction/mod.rs`) and logs the eviction ahead of
 //! its own clients' writes. It counts those unapplied writes as used memory, so usage stays below
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED, Victim, evict_argv};
+use steadfast_core::state::eviction::{MAKE_ROOM, Victim, evict_argv};
 use steadfast_replication::types::Role;
 
 use super::Replica;
@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Minimum interval between repetitions of an out-of-memory warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Proposes evictions and this node's memory limit, and logs warnings when memory is full.
+/// Proposes evictions, and logs warnings when memory is full.
 #[derive(Debug, Default)]
 pub(crate) struct Evictor {
     /// The sequence number of the last eviction. No new search starts until that eviction is
@@ -31,8 +31,6 @@ pub(crate) struct Evictor {
     last_eviction_sequence: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
-    /// The sequence number of the last capacity update.
-    capacity_sequence: u64,
     /// The sequence number of the last eviction for a client's large request or reply.
     client_eviction_sequence: u64,
     /// No further keys are evicted for a client before this time.
@@ -111,7 +109,7 @@ impl Evictor {
         let now = front.env.now();
         if is_idle
             && may_write
-            && replica.machine.evictable_bytes() > 0
+            && replica.machine.request_bytes_after_eviction() > 0
             && now >= self.client_retry_at
         {
             self.client_retry_at = now + RETRY_DELAY; // all keys may be protected
@@ -151,66 +149,6 @@ impl Evictor {
                 replica.propose_internal(&front.env, db, &argv);
             }
         }
-    }
-
-    /// Proposes this node's memory capacity if the replicated state has a different value.
-    pub(crate) fn report_capacity(&mut self, replica: &mut Replica, front: &Frontend) {
-        let (capacity, applied_sequence) =
-            (front.env.config().data_limit_bytes(), replica.applied_sequence());
-        let is_reported = replica.machine.capacity_of(replica.node_id()) == capacity;
-        if !is_reported
-            && front.lifecycle.has_started()
-            && !front.lifecycle.is_closing()
-            && self.capacity_sequence <= applied_sequence
-        {
-            let argv = [&b"CONFIG"[..], b"SET", b"room-bytes", capacity.to_string().as_bytes()]
-                .map(<[u8]>::to_vec);
-            self.capacity_sequence = replica.propose_internal(&front.env, 0, &argv);
-            Self::warn_if_capacity_is_low(replica, front, capacity);
-        }
-        if replica.status().role() == Role::Leader && self.capacity_sequence <= applied_sequence {
-            self.drop_capacity_of_removed_node(replica, front, capacity);
-        }
-    }
-
-    /// If a removed node had less capacity than this node, proposes deleting its recorded capacity
-    /// so that it no longer limits the cluster.
-    fn drop_capacity_of_removed_node(
-        &mut self,
-        replica: &mut Replica,
-        front: &Frontend,
-        capacity: u64,
-    ) {
-        let nodes = replica.machine.gateways().map(|(node, _)| node);
-        let mut smaller =
-            nodes.filter(|node| (1..capacity).contains(&replica.machine.capacity_of(*node)));
-        let removed = smaller.find(|node| replica.status().is_former_member(*node));
-        drop(smaller);
-        if let Some(node) =
-            removed.filter(|_| front.lifecycle.has_started() && !front.lifecycle.is_closing())
-        {
-            self.capacity_sequence = replica.propose_internal(
-                &front.env,
-                0,
-                &[REMOVED.to_vec(), node.to_string().into_bytes()],
-            );
-        }
-    }
-
-    /// Warns if this node's capacity is below `maxmemory` or the current data size.
-    fn warn_if_capacity_is_low(replica: &Replica, front: &Frontend, capacity: u64) {
-        let (used, maxmemory) =
-            (replica.machine.used_bytes(), replica.machine.settings().maxmemory());
-        if capacity == 0 || capacity >= used.max(maxmemory) {
-            return;
-        }
-        let memory = front.env.config().memory_bytes();
-        tracing::warn!(
-            "this node has {memory} bytes of memory, of which {capacity} are available for data. \
-             This limits the size of the data set on all nodes (`maxmemory` is {maxmemory}, \
-             {used} bytes are in use). Above the limit, keys are evicted or writes are rejected \
-             according to `maxmemory-policy`. Give this node more memory to raise the limit"
-        );
     }
 
     /// Counts a command that is rejected locally because memory is full, and returns the error

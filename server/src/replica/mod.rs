@@ -16,10 +16,12 @@
 mod apply;
 mod blocked;
 mod cancellations;
+mod capacity;
 mod divergence;
 mod early_messages;
 mod eviction;
 pub mod lazy_free;
+mod loading;
 mod proposals;
 mod publish;
 mod raft;
@@ -51,7 +53,9 @@ use tokio::sync::Notify;
 
 pub(crate) use apply::{AppliedTransaction, ApplyContext, UserEvents};
 pub(crate) use cancellations::SkippedRequests;
+pub(crate) use capacity::CapacityReporter;
 pub(crate) use eviction::Evictor;
+pub(crate) use loading::LoadingLog;
 pub(crate) use proposals::{Origin, Proposals};
 pub(crate) use raft::RaftHandle;
 pub(crate) use rdb_save::RdbSaves;
@@ -229,7 +233,7 @@ impl Replica {
         if env.config().session_timeout() != before.session_timeout() {
             self.raft.update_session_timeout();
         }
-        if env.config().persistence.history_limits() != before.persistence.history_limits() {
+        if env.config().history_limits() != before.history_limits() {
             self.raft.update_history_limits();
         }
         env.request_flush();

@@ -230,7 +230,7 @@ impl RaftHandle {
             self.send(DriverRequest::SetSessionTimeout(config.session_timeout()));
         }
         if queued.history_limits {
-            self.send(DriverRequest::SetHistoryLimits(config.persistence.history_limits()));
+            self.send(DriverRequest::SetHistoryLimits(config.history_limits()));
         }
         if let Some(ticket) = queued.purge {
             self.send(DriverRequest::PurgeHistory { ticket });

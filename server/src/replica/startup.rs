@@ -1,7 +1,7 @@
 //! The last step of startup. Once the node has registered, it has applied all earlier entries. It
 //! then proposes an entry that applies its flags and config files to the replicated settings and
-//! users. It serves clients only after that entry has committed. `config/start_values.rs` decides
-//! which values to apply.
+//! users. It serves clients only after that entry has committed, and if the data fits
+//! (`capacity.rs`). `config/start_values.rs` decides which values to apply.
 
 use steadfast_core::acl::AclPart;
 use steadfast_core::base::stamp::UnixMillis;
@@ -21,6 +21,8 @@ pub(crate) struct Startup {
     sequence: u64,
     /// The start record in the request that must commit before the node serves clients.
     awaited_record: Option<Vec<u8>>,
+    /// Set while startup only waits for the cluster to accept this node's capacity.
+    is_configured: bool,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
     /// Whether one of those commands has saved a file.
@@ -49,12 +51,18 @@ impl Startup {
         }
         replica.observer.serving();
         match self.awaited_record.take() {
+            None if self.is_configured => {}
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
             None => self.apply_configured(replica, front),
             Some(record) if record == replica.machine.start_record(replica.node_id()) => {
-                front.lifecycle.finish_start();
+                self.is_configured = true;
             }
             Some(_) => replica.stop(front, Err(FatalError::StartConfigNotApplied)),
+        }
+        // The flags come first, because they may lower `maxmemory` so that the data fits.
+        if self.is_configured && replica.has_accepted_capacity(front) {
+            self.is_configured = false; // startup runs again after an import
+            front.lifecycle.finish_start();
         }
         front.lifecycle.is_serving()
     }
@@ -102,7 +110,7 @@ impl Startup {
         // Propose at most one request. `databases` keeps its old value if a higher-numbered
         // database holds keys, so retrying would loop forever.
         if changes.is_empty() || self.sequence > 0 {
-            front.lifecycle.finish_start();
+            self.is_configured = true;
         } else {
             let record = replica.machine.start_record(replica.node_id()).to_vec();
             self.propose_start_config(replica, record, changes);
@@ -120,7 +128,8 @@ impl Startup {
         let changes =
             configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
         if changes.is_empty() && is_recorded {
-            return front.lifecycle.finish_start();
+            self.is_configured = true;
+            return;
         }
         for name in changes.keys() {
             tracing::info!(

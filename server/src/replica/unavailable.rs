@@ -121,8 +121,9 @@ impl Replica {
         self.progress.stalled_for >= env.config().request_timeout()
     }
 
-    /// Returns how long requests, or a node that is starting, have waited for an entry to be applied,
-    /// or for one of this node's proposals. Two syncs of a disk that has proven slow do not count.
+    /// Returns how long requests, or a node that is starting, have waited for an entry to be
+    /// applied, or for one of this node's proposals. Two syncs of a disk that has proven slow do
+    /// not count.
     pub(crate) fn time_without_progress(&self) -> Duration {
         self.progress.unexpected_wait()
     }
@@ -132,8 +133,8 @@ impl Replica {
         self.progress.slow_sync.is_some()
     }
 
-    /// Checks whether an entry was applied since the last call, and ends the requests that cannot be
-    /// answered. Returns how much of the time since that call counts as waiting.
+    /// Checks whether an entry was applied since the last call, and ends the requests that cannot
+    /// be answered. Returns how much of the time since that call counts as waiting.
     pub(crate) fn check_progress(&mut self, front: &mut Frontend, now: Duration) -> Duration {
         let is_idle =
             self.proposals.is_empty() && self.reads.is_empty() && front.lifecycle.has_started();
@@ -168,11 +169,12 @@ impl Replica {
         let has_timed_out =
             self.has_timed_out(&front.env) && self.progress.stalled_for >= UNAVAILABLE_AFTER;
         // A single node with a full disk still serves reads, and its clients have no other node.
-        let is_unavailable = front.lifecycle.is_serving()
-            && !self.is_sole_voter()
-            && !is_injected(Canary::ConnectionsStayOpen)
-            && (self.status().progress().unavailability.is_some()
-                || has_timed_out && !self.status().disk_full());
+        let is_unavailable = self.is_too_small()
+            || front.lifecycle.is_serving()
+                && !self.is_sole_voter()
+                && !is_injected(Canary::ConnectionsStayOpen)
+                && (self.status().progress().unavailability.is_some()
+                    || has_timed_out && !self.status().disk_full());
         let recovering = || Availability::Recovering {
             last_sequence: self.proposals.last_sequence(),
             first_client: front.clients.allocate_id(),
@@ -216,8 +218,8 @@ impl Replica {
         }
     }
 
-    /// Returns true if a shutdown must keep the log open for a request. It waits for no election just
-    /// to apply cleanup requests, because the end of this node's session has the same effect.
+    /// Returns true if a shutdown must keep the log open for a request. It waits for no election
+    /// just to apply cleanup requests, because the end of this node's session has the same effect.
     pub(crate) fn has_requests_to_finish(&self) -> bool {
         let has_leader = self.status().leader_id() != 0;
         !self.reads.is_empty()

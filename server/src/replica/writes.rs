@@ -128,7 +128,12 @@ impl Replica {
 
     /// Proposes an internal command immediately, ahead of the queue. Returns its last sequence
     /// number.
-    pub(super) fn propose_internal(&mut self, env: &Env, db: u16, argv: &[Vec<u8>]) -> u64 {
+    pub(super) fn propose_internal(
+        &mut self,
+        env: &Env,
+        db: u16,
+        argv: &[impl AsRef<[u8]>],
+    ) -> u64 {
         self.propose_internal_until(self.deadlines_by_size(env)(0).0, db, argv)
     }
 
@@ -138,9 +143,9 @@ impl Replica {
         &mut self,
         latest: UnixMillis,
         db: u16,
-        argv: &[Vec<u8>],
+        argv: &[impl AsRef<[u8]>],
     ) -> u64 {
-        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+        let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
         let encode = |batch: &mut Vec<u8>| {
             entry::push_as(batch, Principal::INTERNAL, |batch| {
                 entry::push_command(batch, entry::INTERNAL_CLIENT, latest, db, &argv);

@@ -110,6 +110,11 @@ impl Decoder {
         self.resume.map_or(0, |_| self.needed.saturating_sub(filled))
     }
 
+    /// Returns how many arguments of the incomplete command have arrived.
+    pub(crate) const fn argument_count(&self) -> usize {
+        self.args.len()
+    }
+
     /// Estimates the size of the incomplete command, given that the buffer holds `filled` bytes.
     /// Assumes that the remaining arguments are as large as the known ones.
     pub(crate) fn expected_bytes(&self, filled: usize) -> usize {

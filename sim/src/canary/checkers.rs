@@ -89,6 +89,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),
+    checker("capacity"),
     // These two checkers examine sets of runs rather than a single run, but are validated with
     // injected bugs in the same way.
     checker(DETERMINISM),

@@ -92,6 +92,7 @@ pub const ALL: &[CanarySpec] = &[
     memory::MODIFIED_KEY_EVICTED,
     memory::GROWTH_UNCHARGED,
     memory::REPLICA_DEPENDENT_BUDGET,
+    memory::SMALL_NODE_SHRINKS_CLUSTER,
     CanarySpec::new(
         "transfer-not-atomic",
         InjectedBug::NonAtomicTransfer,

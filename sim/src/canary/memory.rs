@@ -76,3 +76,13 @@ pub(super) const REPLICA_DEPENDENT_BUDGET: CanarySpec = CanarySpec::new(
     &["equal-state", "replies"],
 )
 .found_in("oversized", 10);
+
+/// A wrong memory limit on one node evicts keys on all of them.
+pub(super) const SMALL_NODE_SHRINKS_CLUSTER: CanarySpec = CanarySpec::new(
+    "small-node-shrinks-cluster",
+    InjectedBug::Product(Canary::SmallNodeShrinksCluster),
+    "a node that is too small for the data lowers the limit of the whole cluster",
+    &["capacity"],
+)
+.found_in("small-node", 10)
+.alone();

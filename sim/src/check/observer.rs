@@ -186,6 +186,8 @@ pub struct NodeObserver {
     /// Whether the state includes cancelled requests. The node must replace it, or it never
     /// converges with the others.
     ran_cancelled: Cell<bool>,
+    /// The memory limit after the last entry.
+    memory_limit: Cell<u64>,
 }
 
 impl NodeObserver {
@@ -198,6 +200,7 @@ impl NodeObserver {
             is_serving: Cell::new(false),
             skipped: RefCell::default(),
             ran_cancelled: Cell::new(false),
+            memory_limit: Cell::new(0),
         }
     }
 
@@ -228,6 +231,30 @@ impl NodeObserver {
         let mut observations = self.observations.borrow_mut();
         let applied = observations.applied.get(&self.node).filter(|_| self.is_serving.get());
         observations.served_index = observations.served_index.max(applied.map_or(0, |it| it.0));
+    }
+
+    /// Checks that a single small node does not lower the limit below the size of the data.
+    fn check_capacity(&self, index: u64, machine: &StateMachine) {
+        let limit = machine.memory_limit().unwrap_or(u64::MAX);
+        let is_new = index > self.observations.borrow().highest_index();
+        let before = self.memory_limit.replace(limit);
+        if !is_new || !machine.is_limited_by_capacity() || limit >= before {
+            return;
+        }
+        let mut observations = self.observations.borrow_mut();
+        let is_small = |node: u64| (1..machine.stored_bytes()).contains(&machine.capacity_of(node));
+        let status = observations.statuses.get(&self.node).and_then(Weak::upgrade);
+        let members = status.map_or_else(Vec::new, |status| status.members());
+        let large_voters = members.iter().filter(|it| it.is_voter && !is_small(it.id)).count();
+        // Ordinary writes move the limit too, but only by the size of their metadata.
+        if large_voters > members.len() / 2 && limit < before.min(machine.used_bytes()) / 10 * 9 {
+            let text = format!(
+                "entry {index} lowers the memory limit to {limit} bytes, although a majority can \
+                 hold the {} bytes of data",
+                machine.used_bytes()
+            );
+            observations.violations.push(Violation::new("capacity", text));
+        }
     }
 
     /// Records the node's contents once the run is ending.
@@ -271,6 +298,7 @@ impl Observer for NodeObserver {
 
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _untracked = heap::untracked();
+        self.check_capacity(index, machine);
         let digest = machine.digest();
         let record = LogRecord {
             term,

@@ -124,13 +124,13 @@ impl PlanHeader {
             3 => (2, self.segment_bytes * 20),
             _ => return UNLIMITED_HISTORY,
         };
-        HistoryLimits { retention: Duration::from_secs(seconds), bytes_max }
+        HistoryLimits { retention: Duration::from_secs(seconds), bytes_max, is_auto: false }
     }
 }
 
 /// Limits of the retained history that a run never reaches, even if its clocks jump.
 pub const UNLIMITED_HISTORY: HistoryLimits =
-    HistoryLimits { retention: Duration::MAX, bytes_max: u64::MAX };
+    HistoryLimits { retention: Duration::MAX, bytes_max: u64::MAX, is_auto: false };
 
 /// Short enough that scrubs overlap with the creation and removal of snapshots.
 pub(crate) const SCRUB_PAUSE_MS: u64 = 700;

@@ -75,8 +75,8 @@ use production::Degradation;
 
 /// The name of the scenario that injects random faults at random times.
 pub const SWARM: &str = "swarm";
-/// The name of the scenario in which most injected bugs are searched for. Its plans must not change,
-/// because some bugs are exposed by only a few seeds.
+/// The name of the scenario in which most injected bugs are searched for. Its plans must not
+/// change, because some bugs are exposed by only a few seeds.
 pub const BASIC: &str = "basic";
 
 /// A named generator of plans.
@@ -132,6 +132,11 @@ pub const ALL: &[Scenario] = &[
         name: "stopped-nodes",
         description: "nodes lose power while clients wait for jobs and locks",
         plan: |seed| production::departures(seed, &Fault::PowerCutAll),
+    },
+    Scenario {
+        name: "small-node",
+        description: "nodes of a full cluster restart with too little memory for the data",
+        plan: production::small_node,
     },
     Scenario {
         name: Situation::FullRestore.scenario(),

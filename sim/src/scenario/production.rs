@@ -96,8 +96,12 @@ pub(super) fn swarm(seed: u64) -> Plan {
         if has_faults && rng.chance(25) {
             let (at, node) =
                 (rng.between(FORMED_MS, 9000), Target::Node(rng.between(1, plan.nodes())));
-            plan.add_fault(at, 0, Fault::MemoryLimit { node, bytes: REDUCED_MEMORY_BYTES });
-            plan.add_fault(at, 100, Fault::Shutdown { node });
+            restart_with_memory(&mut plan, at, node, REDUCED_MEMORY_BYTES);
+            if plan.nodes() > 1 {
+                // The node may be too small to serve, so the operator corrects the mistake.
+                let corrected_at = (at + 4000).min(plan.header.heal_ms - 1);
+                restart_with_memory(&mut plan, corrected_at, node, 0);
+            }
         }
     } else {
         add_workloads(&mut plan.header, WorkloadKind::EXTRA.iter().filter(|_| rng.chance(25)));
@@ -114,6 +118,25 @@ pub(super) fn swarm(seed: u64) -> Plan {
         plan.header.failover_timeouts_ms = timeouts.collect();
     }
     plan
+}
+
+/// Returns a plan in which one node of a full cluster restarts with too little memory. Later,
+/// either it gets its memory back, or a second node shrinks too.
+pub(super) fn small_node(seed: u64) -> Plan {
+    let (mut plan, first) = (full_cluster(seed, 3), 1 + seed / 2 % 3);
+    restart_with_memory(&mut plan, 4000, Target::Node(first), REDUCED_MEMORY_BYTES);
+    if seed.is_multiple_of(2) {
+        restart_with_memory(&mut plan, 8000, Target::Node(first), 0);
+    } else {
+        restart_with_memory(&mut plan, 8000, Target::Node(1 + first % 3), REDUCED_MEMORY_BYTES);
+    }
+    plan
+}
+
+/// Restarts a node with a memory limit of `bytes`, or without a limit for 0.
+fn restart_with_memory(plan: &mut Plan, at: u64, node: Target, bytes: u64) {
+    plan.add_fault(at, 0, Fault::MemoryLimit { node, bytes });
+    plan.add_fault(at, 100, Fault::Shutdown { node });
 }
 
 /// Returns a plan in which name lookups fail on one node, or are slow on all.

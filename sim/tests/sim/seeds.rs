@@ -70,9 +70,10 @@ fn failing_lookups_throttling_and_less_memory_take_effect() {
     (1..=3)
         .for_each(|id| plan.add_fault(0, 2000, Fault::FailingLookups { node: Target::Node(id) }));
     plan.add_fault(0, 6000, Fault::Throttle { node: Target::Node(1), ms: 75 });
-    let (node, bytes) = (Target::Node(2), 3 * plan.header.maxmemory);
-    plan.add_fault(5000, 0, Fault::MemoryLimit { node, bytes });
-    plan.add_fault(5000, 100, Fault::Kill { node });
+    for node in [Target::Node(2), Target::Node(3)] {
+        plan.add_fault(5000, 0, Fault::MemoryLimit { node, bytes: 3 * plan.header.maxmemory });
+        plan.add_fault(5000, 100, Fault::Kill { node });
+    }
     let report = simulate(&plan, None);
     assert_eq!(report.violations, []);
 

@@ -46,7 +46,9 @@ use alloc::vec::Vec;
 
 pub use error::EntryError;
 pub use once::{OnceId, SETTLE_ONCE, push_once};
-pub use requests::{push_transaction, push_transaction_from, push_with_password, raise_latest};
+pub use requests::{
+    command_name, push_transaction, push_transaction_from, push_with_password, raise_latest,
+};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
 use aliases::RenamedCommands;

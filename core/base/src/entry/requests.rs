@@ -106,3 +106,24 @@ pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
     *stamp = u64::from_le_bytes(*stamp).max(latest.0).to_le_bytes();
     Some(())
 }
+
+/// Returns the command name of the request that begins with `prefix`. Returns `None` if the request
+/// is not a single command, or if `prefix` ends before the name does.
+pub fn command_name(prefix: &[u8]) -> Option<&[u8]> {
+    // The lengths are skipped, because they refer to bytes that have not arrived.
+    let next_kind = |body: &mut EntryReader<'_>| body.u32().and_then(|_| body.u8()).ok();
+    let mut body = EntryReader { rest: prefix };
+    let mut kind = next_kind(&mut body)?;
+    if kind == 4 || kind == 6 {
+        let (_user, _renamed, _password) =
+            (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
+        kind = next_kind(&mut body)?;
+    }
+    if kind == ONCE_KIND {
+        body.once_id().ok()?;
+        kind = next_kind(&mut body)?;
+    }
+    // the client, the latest time, the database and the argument count
+    body.rest = body.rest.get(8 + 8 + 2 + 4..).filter(|_| kind == 1)?;
+    body.try_bytes()
+}

@@ -19,6 +19,8 @@ use crate::txn::{Handler, Txn};
 pub(crate) const ADDRESS_PARAMETER: &[u8] = b"announced";
 
 /// The CONFIG SET parameter that a gateway uses to announce its node's data capacity, in bytes.
+/// The bytes may be followed by the ids of the voters, separated by spaces. Without voters, the
+/// node is never too small.
 pub(crate) const CAPACITY_PARAMETER: &[u8] = b"room-bytes";
 
 static SET: CommandSpec<Handler> = local_commands::CONFIG_SET.with_handler(Handler::Write(set));

@@ -102,17 +102,17 @@ impl SlotIndex {
     pub(crate) fn push(&mut self, hash: u64, address: u64, hash_at: impl Fn(u64) -> u64) {
         let position = self.len();
         let needed = word_at(position) + 1;
-        if needed > self.words.capacity() {
-            let capacity = allocation_size(8 * (needed + needed / 16)) / 8;
-            self.words.reserve_exact(capacity - self.words.len());
-        }
+        fit_capacity(&mut self.words, needed);
         self.words.resize(needed - 1, 0);
         self.words.push(address);
         self.set_tag(position, tag_of(hash));
-        if self.table.is_some() {
-            self.add_to_table(hash, position, hash_at);
-        } else if position == LINEAR_SCAN_MAX {
-            self.rehash(hash_at);
+        match &self.table {
+            Some(table) if table.len() < table.capacity() => {
+                self.add_to_table(hash, position, hash_at);
+            }
+            None if position < LINEAR_SCAN_MAX => {}
+            // The table would double by itself even if it were only full of removed entries.
+            _ => self.rehash(hash_at),
         }
     }
 
@@ -126,10 +126,11 @@ impl SlotIndex {
         }
         let is_first_of_block = last.is_multiple_of(8);
         self.words.truncate(word_at(last) - usize::from(is_first_of_block));
-        if last == 0 {
-            *self = Self::EMPTY;
-        } else if last <= LINEAR_SCAN_MAX / 2 {
+        release_capacity(&mut self.words);
+        if last <= LINEAR_SCAN_MAX / 2 {
             self.table = None;
+        } else if self.table.as_ref().is_some_and(|table| last < table.capacity() / 4) {
+            self.rehash(hash_at);
         }
     }
 
@@ -158,7 +159,10 @@ impl SlotIndex {
 
     /// Rebuilds the tags and the table from the hashes that `hash_at` returns.
     pub(crate) fn rehash(&mut self, hash_at: impl Fn(u64) -> u64) {
-        self.table = (self.len() > LINEAR_SCAN_MAX).then(Box::default);
+        let capacity = self.len() + self.len() / 8;
+        self.table = None; // frees the old table first
+        self.table =
+            (self.len() > LINEAR_SCAN_MAX).then(|| Box::new(HashTable::with_capacity(capacity)));
         for position in 0..self.len() {
             let hash = hash_at(self.address(position));
             self.set_tag(position, tag_of(hash));
@@ -200,10 +204,31 @@ impl SlotIndex {
     }
 }
 
-/// Rounds `bytes` up to the usable size of the block that the system allocator returns: a multiple
-/// of 16, minus 8 bytes of overhead.
-pub(super) fn allocation_size(bytes: usize) -> usize {
-    (bytes + 8).next_multiple_of(16).max(32) - 8
+/// Returns the capacity for a vector of a slot that needs `length` elements: a sixteenth more,
+/// rounded up to the usable size of the block that the system allocator returns.
+const fn capacity_for<T>(length: usize) -> usize {
+    let bytes = (size_of::<T>() * (length + length / 16) + 8).next_multiple_of(16);
+    (if bytes < 32 { 24 } else { bytes - 8 }) / size_of::<T>()
+}
+
+/// Reserves capacity for `length` elements in a vector of a slot.
+#[inline]
+pub(super) fn fit_capacity<T>(vector: &mut Vec<T>, length: usize) {
+    if length > vector.capacity() {
+        vector.reserve_exact(capacity_for::<T>(length) - vector.len());
+    }
+}
+
+/// Shrinks a vector of a slot if much of it is unused. The number of keys in a slot fluctuates, so
+/// each vector would otherwise end up with the largest size that it ever needed.
+#[inline]
+pub(super) fn release_capacity<T>(vector: &mut Vec<T>) {
+    let length = vector.len();
+    if length == 0 {
+        *vector = Vec::new();
+    } else if vector.capacity() > length + length / 4 + 64 / size_of::<T>() {
+        vector.shrink_to(capacity_for::<T>(length));
+    }
 }
 
 #[cfg(test)]

@@ -12,15 +12,17 @@ mod index;
 mod removed;
 
 use alloc::boxed::Box;
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::cell::Cell;
+use core::cmp::Reverse;
 use core::ops::{Deref, DerefMut};
 
 pub(crate) use encoding::size_and_key;
 pub(crate) use removed::{Removal, Removals};
 
 use encoding::EncodedItem;
-use index::{SlotIndex, allocation_size};
+use index::{SlotIndex, fit_capacity, release_capacity};
 
 use super::arena::Arena;
 use crate::base::budget::grow;
@@ -168,26 +170,38 @@ impl DerefMut for SlotMut<'_> {
 /// The values of a slot that are stored outside the arena.
 #[derive(Debug, Default)]
 struct ExternalValues {
+    /// An unused position holds an empty string, which is never stored here otherwise.
     values: Vec<Value>,
-    free: Vec<u32>,
+    /// The unused positions, and possibly positions beyond the end. The lowest is reused first, so
+    /// that `values` can shrink.
+    free: BinaryHeap<Reverse<u32>>,
 }
 
 impl ExternalValues {
     fn put(&mut self, value: Value) -> u32 {
-        if let Some(number) = self.free.pop() {
-            self.values[number as usize] = value;
-            return number;
+        let length = self.values.len();
+        match self.free.pop() {
+            Some(Reverse(number)) if (number as usize) < length => {
+                self.values[number as usize] = value;
+                return number;
+            }
+            Some(_) => self.free = BinaryHeap::new(),
+            None => {}
         }
+        fit_capacity(&mut self.values, length + 1);
         self.values.push(value);
-        self.values.len() as u32 - 1
+        length as u32
     }
 
     fn take(&mut self, number: u32) -> Option<Value> {
-        if number as usize + 1 == self.values.len() {
-            return self.values.pop();
+        if number as usize + 1 != self.values.len() {
+            self.free.push(Reverse(number));
+            return self.values.get_mut(number as usize).map(core::mem::take);
         }
-        self.free.push(number);
-        self.values.get_mut(number as usize).map(core::mem::take)
+        let value = self.values.pop();
+        while self.values.pop_if(|it| matches!(it, Value::Short { .. })).is_some() {}
+        release_capacity(&mut self.values);
+        value
     }
 }
 
@@ -207,8 +221,7 @@ impl Slot {
     /// Sets the LRU word of the item at `position`.
     pub(crate) fn set_lru_word(&mut self, position: usize, word: u32) {
         if self.lru_words.len() <= position {
-            let capacity = allocation_size(4 * (position + position / 16 + 1)) / 4;
-            self.lru_words.reserve_exact(capacity - self.lru_words.len());
+            fit_capacity(&mut self.lru_words, position + 1);
             self.lru_words.resize(position + 1, Cell::new(0));
         }
         self.lru_words[position].set(word);
@@ -266,14 +279,23 @@ impl<'a> SlotRef<'a> {
         });
     }
 
+    /// Prefetches the item at `position`, if there is one.
+    #[inline]
+    pub(crate) fn prefetch_position(self, position: usize) {
+        if position < self.len() {
+            let bytes = self.group.arena.at(self.index().address(position));
+            prefetch_prefix(bytes, ITEM_BYTES_PREFETCHED);
+        }
+    }
+
     /// Prefetches the slot's digest and metadata, which writes also need.
     pub(crate) fn prefetch_digest(self) {
         prefetch::<Slot>(&self);
     }
 
-    /// Returns whether the index has an item with this hash at this arena address.
-    pub(crate) fn has_item_at(self, hash: u64, address: u64) -> bool {
-        self.index().find(hash, |candidate| candidate == address).is_some()
+    /// Returns the position of the item with this hash at this arena address, if it is live.
+    pub(crate) fn position_at(self, hash: u64, address: u64) -> Option<usize> {
+        self.index().find(hash, |candidate| candidate == address)
     }
 
     /// Returns the item at a position, or `None` if it is corrupt.
@@ -405,7 +427,7 @@ impl<'a> SlotMut<'a> {
             (encoded.key.into(), encoded.size, encoded.take_record(&mut slot.external));
         arena.release(address, size);
         if index.len() == 0 {
-            (slot.external, slot.lru_words) = Default::default();
+            slot.external = None;
         }
         Item { key, record }
     }
@@ -433,6 +455,7 @@ impl<'a> SlotMut<'a> {
             word.set(moved);
         }
         self.lru_words.truncate(last);
+        release_capacity(&mut self.lru_words);
     }
 
     /// Sets the LRU word of every item to `word`.
@@ -543,13 +566,10 @@ impl<'a> SlotMut<'a> {
         index.rehash(hash_at(arena, hash_key));
     }
 
-    /// Moves the item at address `from`, whose encoding is `bytes`, to a new address. Does nothing
-    /// if the item is dead.
-    pub(crate) fn relocate(&mut self, hash: u64, from: u64, bytes: &[u8]) {
+    /// Moves the item at `position`, whose encoding is `bytes`, to a new address.
+    pub(crate) fn relocate(&mut self, position: usize, bytes: &[u8]) {
         let (index, _, arena) = self.split();
-        if let Some(position) = index.find(hash, |address| address == from) {
-            index.set_address(position, arena.put(bytes));
-        }
+        index.set_address(position, arena.put(bytes));
     }
 
     /// Stores an item's new encoding. The item is overwritten in place if its length is still

@@ -3,8 +3,8 @@
 //! The leader chooses victims from its local usage data (`state/local/lru.rs`) and writes them to
 //! the log. Every replica then removes the same keys, skipping any that were modified or became
 //! protected in the meantime. Queues without a TTL, a limited share of lock-like keys
-//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected. So are BSETNX locks
-//! and the streams of feeds.
+//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected. So are BSETNX
+//! locks and the streams of feeds.
 
 mod patterns;
 mod victims;
@@ -24,9 +24,9 @@ use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
 use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
-use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::locks::{self, LockLike};
+use crate::keyspace::{ItemClass, Location};
 use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
 
 /// When the policy allows eviction, writes are still accepted while eviction catches up. The data
@@ -135,19 +135,18 @@ pub struct Victim {
     pub db: u16,
     /// The key.
     pub key: Vec<u8>,
-    /// The revision of the key's last change. The key is not evicted if it has changed since.
-    pub revision: u64,
+    /// The revision of the key's last change, in little-endian order. The key is not evicted if it
+    /// has changed since.
+    pub revision: [u8; 8],
     /// The estimated bytes that the eviction frees.
     pub bytes: u64,
 }
 
 /// Returns the arguments of the `EVICT` call for `victims`, which must all be in one database. An
 /// empty list reports that no key can be evicted.
-pub fn evict_argv(victims: &[Victim]) -> Vec<Vec<u8>> {
-    let pairs = victims
-        .iter()
-        .flat_map(|victim| [victim.key.clone(), victim.revision.to_le_bytes().to_vec()]);
-    core::iter::once(EVICT.to_vec()).chain(pairs).collect()
+pub fn evict_argv(victims: &[Victim]) -> Vec<&[u8]> {
+    let pairs = victims.iter().flat_map(|victim| [&victim.key[..], &victim.revision]);
+    core::iter::once(EVICT).chain(pairs).collect()
 }
 
 /// The internal command that evicts keys. Gateways do not accept it from clients.
@@ -160,7 +159,7 @@ pub(crate) const USED: &[u8] = b"USED";
 /// the state when it comes back.
 pub const REMOVED: &[u8] = b"REMOVED";
 /// The internal command that a node uses to request eviction when it lacks memory for a large
-/// request or reply. Its argument is the number of bytes in decimal.
+/// request or reply that can fit. Its argument is the number of bytes in decimal.
 pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
 impl State {
@@ -276,6 +275,19 @@ impl Replicated {
         } else {
             Protection::Evictable
         }
+    }
+
+    /// Returns the bytes of the keys that the policy may evict. Protected locks and the keys that
+    /// match `evict-protect-keys` are included, because they are not counted separately.
+    pub(crate) fn candidate_bytes(&self) -> u64 {
+        let queues = self.keyspace.bytes_of(ItemClass::PersistentQueue);
+        let kept = match self.settings().policy().candidates {
+            Candidates::NoKeys => return 0,
+            Candidates::Volatile => queues + self.keyspace.bytes_of(ItemClass::Persistent),
+            Candidates::All if self.settings().protects_locks_and_queues() => queues,
+            Candidates::All => 0,
+        };
+        self.charged_bytes() - kept
     }
 
     /// Returns the bytes allowed for each group of protected locks. Slot tables are not subtracted

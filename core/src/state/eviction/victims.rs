@@ -30,6 +30,8 @@ pub(crate) struct VictimSearch<'a> {
     keys: u64,
     victims: Vec<Victim>,
     chosen: BTreeSet<Location>,
+    /// A reusable buffer for the scores of one sample.
+    sample: Vec<(Reverse<u64>, Location)>,
     missing_bytes: u64,
     victims_max: usize,
     /// The lowest weight for which a search failed to find an unread lock-like key. Searches for
@@ -46,6 +48,7 @@ impl<'a> VictimSearch<'a> {
             keys: state.keyspace.key_count() as u64,
             victims: Vec::new(),
             chosen: BTreeSet::new(),
+            sample: Vec::new(),
             missing_bytes: bytes,
             victims_max,
             absent_weight: usize::MAX,
@@ -88,9 +91,13 @@ impl<'a> VictimSearch<'a> {
 
     /// The key with the highest score is evicted first.
     fn eviction_score(&self, location: Location) -> u64 {
-        match self.order() {
+        self.score_of_word(self.order(), self.state.lru_word(location))
+    }
+
+    fn score_of_word(&self, order: EvictionOrder, lru_word: u32) -> u64 {
+        match order {
             EvictionOrder::Random | EvictionOrder::SoonestDeadline => 0,
-            _ => self.state.local.lru.eviction_score(self.state.lru_word(location)),
+            _ => self.state.local.lru.eviction_score(lru_word),
         }
     }
 
@@ -98,7 +105,7 @@ impl<'a> VictimSearch<'a> {
     fn choose(&mut self, picked: Location) {
         let location = self.heavier_than(picked).unwrap_or(picked);
         let item = self.state.keyspace.item(location);
-        let (key, revision) = (item.key.to_vec(), item.record.modified_revision);
+        let (key, revision) = (item.key.to_vec(), item.record.modified_revision.to_le_bytes());
         let bytes = self.state.eviction_gain(location);
         self.chosen.insert(location);
         self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
@@ -119,16 +126,39 @@ impl<'a> VictimSearch<'a> {
         (0..count.min(keys)).filter_map(move |step| state.location((first + step) % keys))
     }
 
+    /// Appends the scores of `SAMPLE_KEYS` adjacent keys. It looks up only one key per slot by its
+    /// rank.
+    fn take_sample(&mut self, sample: &mut Vec<(Reverse<u64>, Location)>) {
+        let (first, count) = (self.rng.below(self.keys), SAMPLE_KEYS.min(self.keys) as usize);
+        let order = self.order();
+        while sample.len() < count
+            && let Some(start) = self.state.location((first + sample.len() as u64) % self.keys)
+        {
+            let words = self.state.keyspace.lru_words_from(start).zip(start.position..);
+            sample.extend(words.take(count - sample.len()).map(|(word, position)| {
+                (Reverse(self.score_of_word(order, word)), Location { position, ..start })
+            }));
+        }
+    }
+
     fn best_of_samples(&mut self) -> Option<Location> {
-        let mut compared = Vec::new();
+        let (mut compared, mut sample) = (Vec::new(), core::mem::take(&mut self.sample));
         for _ in 0..SAMPLES_MAX {
-            let sample = self.adjacent(SAMPLE_KEYS);
-            let mut sample: Vec<_> =
-                sample.map(|it| (Reverse(self.eviction_score(it)), it)).collect();
+            sample.clear();
+            self.take_sample(&mut sample);
+            // Checking a key means a cache miss. If the best one may be evicted, the others are
+            // irrelevant.
+            let best = sample.iter().min_by_key(|(eviction_score, _)| *eviction_score);
+            if let Some((_, best)) =
+                best.filter(|(_, it)| compared.is_empty() && self.is_candidate(*it))
+            {
+                let best = *best;
+                self.sample = sample;
+                return Some(best);
+            }
             sample.sort_by_key(|(eviction_score, _)| *eviction_score);
-            let candidates =
-                sample.into_iter().filter(|(_, location)| self.is_candidate(*location));
-            compared.extend(candidates.take(COMPARED_MIN));
+            let candidates = sample.iter().filter(|(_, location)| self.is_candidate(*location));
+            compared.extend(candidates.take(COMPARED_MIN).copied());
             if compared.len() >= COMPARED_MIN {
                 break;
             }

@@ -70,7 +70,7 @@ pub(super) fn bytes_to_return(row: &Row) -> usize {
 }
 
 impl<'a> PendingJob<'a> {
-    fn decode(row: &'a Row) -> Option<Self> {
+    pub(crate) fn decode(row: &'a Row) -> Option<Self> {
         let mut fields = FieldReader::new(&row.value);
         Some(Self {
             owner: Subscriber { node: fields.number()?, client: fields.number()? },
@@ -190,9 +190,10 @@ impl State {
         }
     }
 
-    /// Takes a job away from its owner. The job goes back to the end of the queue that it came from,
-    /// or to the dead-letter list if it has no retries left. If the chosen key holds another type,
-    /// the job goes to the other list. If both do, the job stays pending and `None` is returned.
+    /// Takes a job away from its owner. The job goes back to the end of the queue that it came
+    /// from, or to the dead-letter list if it has no retries left. If the chosen key holds another
+    /// type, the job goes to the other list. If both do, the job stays pending and `None` is
+    /// returned.
     pub(crate) fn return_job(&mut self, row_key: &[u8]) -> Option<JobDestination> {
         let row = self.delete_row(TableId::PendingJobs, row_key)?;
         let job = PendingJob::decode(&row)?;

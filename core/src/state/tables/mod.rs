@@ -141,6 +141,8 @@ pub(crate) struct SystemTables {
     tables: [Table; TableId::ALL.len()],
     digest: u128,
     bytes: usize,
+    /// The bytes of all rows that this process has replaced or deleted. It is not replicated.
+    removed_bytes: u64,
 }
 
 impl SystemTables {
@@ -157,6 +159,11 @@ impl SystemTables {
     /// Estimated bytes of all rows. It is 0 if and only if all tables are empty.
     pub(crate) const fn used_bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns a node-local counter of the bytes of replaced and deleted rows.
+    pub(crate) const fn removed_bytes(&self) -> u64 {
+        self.removed_bytes
     }
 
     /// Returns the earliest deadline of any row.
@@ -178,7 +185,9 @@ impl SystemTables {
         let old = table.rows.remove(&key);
         if let Some(old) = &old {
             table.deadlines.remove(&(old.deadline, Arc::clone(&key)));
-            table.bytes -= row_bytes(id, &key, old);
+            let bytes = row_bytes(id, &key, old);
+            table.bytes -= bytes;
+            self.removed_bytes += bytes as u64;
             self.digest = self.digest.wrapping_sub(digest_term(id, &key, old));
         }
         if let Some(row) = row {
@@ -242,8 +251,8 @@ impl State {
         found.is_none_or(|(_, item)| item.record.value.type_name() == T::TYPE)
     }
 
-    /// Adds to the collection at `key`, which [`Self::can_hold`] has accepted, and wakes the clients
-    /// that are blocked on it. Unlike a command, this has no memory budget and cannot fail.
+    /// Adds to the collection at `key`, which [`Self::can_hold`] has accepted, and wakes the
+    /// clients that are blocked on it. Unlike a command, this has no memory budget and cannot fail.
     fn add_to<T: Collection>(&mut self, db: usize, key: &[u8], add: impl FnOnce(&mut T)) {
         if let Some((location, _)) = self.keyspace.live(db, key, self.stamp.time.0) {
             self.change(location, |value| {

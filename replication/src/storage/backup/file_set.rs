@@ -24,6 +24,7 @@ use super::Origin;
 use crate::codec::ByteCursor;
 use crate::ports::Disk;
 use crate::storage::dir::meta::{self, NodeMeta};
+use crate::storage::dir::obsolete::is_local_placeholder;
 use crate::storage::dir::{creation_time, read_file, read_prefix, remove_if_exists};
 use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
 use crate::storage::wal::segment::segment_of;
@@ -150,7 +151,7 @@ pub(in crate::storage) fn classify(
         return Err(StoreError::damaged(disk.describe(&unreadable_file), 0, reason));
     }
     let mut file_set = FileSet::default();
-    for name in names {
+    for name in names.iter().filter(|name| !is_local_placeholder(disk, name)) {
         if history::original_name(name).is_some() {
             // Older history may come from a log that the copy never had.
             let provenance = history::provenance(disk, name);

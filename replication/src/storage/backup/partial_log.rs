@@ -2,8 +2,8 @@
 //!
 //! `tar` and `cp` read files one at a time, front to back, while the log is being written. Some
 //! tools list the names first and others list them as they go. The copy contains every file that
-//! existed when copying began, because no file is removed during a backup (see `writer`). It may
-//! contain any subset of the files created later.
+//! existed when copying began, or else a placeholder that makes recovery reject the copy if the
+//! file was needed (`dir/obsolete.rs`). It may contain any subset of the files created later.
 //!
 //! Everything that was durable before copying began is therefore present without gaps, starting
 //! from a snapshot. Later data may have gaps, caused by a group written at an offset that the tool

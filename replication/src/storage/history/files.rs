@@ -6,6 +6,7 @@ use std::io;
 use super::archive::archive_name;
 use super::history_name;
 use crate::ports::{Disk, File};
+use crate::storage::dir::obsolete::is_placeholder;
 use crate::storage::dir::read_prefix;
 use crate::storage::snapshot::{self, SnapshotHeader};
 use crate::storage::wal::reader::SegmentCursor;
@@ -19,6 +20,7 @@ pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<(Box<dyn File>, String
         let path = disk.describe(&on_disk);
         match disk.open(&on_disk) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Ok(_) if is_placeholder(disk, &on_disk) => {}
             opened => return Ok((opened.context(|| format!("read {path}"))?, path)),
         }
     }

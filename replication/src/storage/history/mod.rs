@@ -35,6 +35,10 @@ pub struct HistoryLimits {
     pub retention: Duration,
     /// The maximum total size of the history files.
     pub bytes_max: u64,
+    /// Set if `bytes_max` is a default and not the operator's choice. The state before the last
+    /// flush is then kept even if it is larger, and the segments kept for lagging peers count as
+    /// history.
+    pub is_auto: bool,
 }
 
 impl HistoryLimits {

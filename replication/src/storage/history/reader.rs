@@ -8,6 +8,7 @@ use super::stream::{LogRecord, RecordStream};
 use super::{archive, files, original_name};
 use crate::ports::Disk;
 use crate::storage::backup::{self, Origin, file_set};
+use crate::storage::dir::obsolete::is_placeholder;
 use crate::storage::dir::read_up_to;
 use crate::storage::wal::log_end::LogEnd;
 use crate::storage::wal::segment::{segment_name, segment_of};
@@ -69,6 +70,7 @@ impl<'a> HistoryReader<'a> {
             // A listing can miss a file that is renamed at the same time.
             names.extend(disk.list().context(operation)?);
         }
+        names.retain(|name| !is_placeholder(disk, name));
         let names: BTreeSet<&str> =
             names.iter().map(|name| original_name(name).unwrap_or(name)).collect();
         let mut reader = Self {

@@ -110,7 +110,7 @@ impl RetainedFiles {
     }
 
     /// Returns whether the file that originally had this name is part of the history.
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(in crate::storage) fn contains(&self, name: &str) -> bool {
         segment_of(name).is_some_and(|segment| self.segments.contains_key(&segment))
             || snapshot::index_of(name).is_some_and(|index| self.snapshots.contains_key(&index))
     }
@@ -150,8 +150,9 @@ impl RetainedFiles {
         HistorySummary { bytes: self.bytes(), oldest_ms, is_space_low: false }
     }
 
-    /// Drops what exceeds the limits, and the segments that no base needs.
-    pub(super) fn trim(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
+    /// Drops what exceeds the limits, and the segments that no base needs. `tail_bytes` of the log
+    /// are kept only for lagging peers.
+    pub(super) fn trim(&mut self, current: &[SnapshotHeader], tail_bytes: u64) -> Vec<String> {
         let limits = self.policy.limits;
         if !limits.is_enabled() {
             return self.clear();
@@ -165,10 +166,21 @@ impl RetainedFiles {
             dropped.extend(self.drop_base(base));
         }
         dropped.extend(self.drop_segments(current, None));
-        while self.bytes() > limits.bytes_max {
-            dropped.extend(self.shrink(current));
+        let bytes_max =
+            limits.bytes_max.saturating_sub(if limits.is_auto { tail_bytes } else { 0 });
+        while self.bytes() > bytes_max {
+            match self.shrink_except_flush(current) {
+                Some(names) => dropped.extend(names),
+                None if limits.is_auto && self.base_before_flush(current).is_some() => break,
+                None => dropped.extend(self.shrink(current)),
+            }
         }
         dropped
+    }
+
+    /// Drops the files that still have their original names.
+    pub(in crate::storage) fn drop_unrenamed(&mut self) {
+        self.unrenamed.clone().iter().for_each(|name| drop(self.forget(name)));
     }
 
     /// Drops all files.
@@ -181,24 +193,29 @@ impl RetainedFiles {
 
     /// Gives up the least valuable part of the history. Repeated calls drop all files.
     pub(super) fn shrink(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
-        let protected = self.base_before_flush(current);
-        if let Some(base) = self.oldest_base(protected) {
-            let mut dropped = Vec::from_iter(self.drop_base(base));
-            dropped.extend(self.drop_segments(current, protected.filter(|it| *it < base)));
+        if let Some(dropped) = self.shrink_except_flush(current) {
             return dropped;
         }
-        let segments = self.segments.len();
-        let dropped = self.drop_segments(current, protected);
-        if self.segments.len() < segments {
-            return dropped;
-        }
-        if protected.is_some() {
+        if self.base_before_flush(current).is_some() {
             tracing::warn!(
                 "removed the state before the last flush from the history, so that flush can no \
                  longer be undone. Raise history-max-bytes, or free disk space"
             );
         }
         self.clear()
+    }
+
+    /// Like [`Self::shrink`], but returns `None` if the last flush needs all that is left.
+    fn shrink_except_flush(&mut self, current: &[SnapshotHeader]) -> Option<Vec<String>> {
+        let protected = self.base_before_flush(current);
+        if let Some(base) = self.oldest_base(protected) {
+            let mut dropped = Vec::from_iter(self.drop_base(base));
+            dropped.extend(self.drop_segments(current, protected.filter(|it| *it < base)));
+            return Some(dropped);
+        }
+        let segments = self.segments.len();
+        let dropped = self.drop_segments(current, protected);
+        (self.segments.len() < segments).then_some(dropped)
     }
 
     /// Returns the bases whose removal would free files of the history, oldest first.

@@ -6,6 +6,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use super::{HistorySummary, files, history_name, is_log_file, original_name};
 use crate::ports::Disk;
 use crate::storage::backup::file_set;
+use crate::storage::dir::obsolete::create_placeholder;
 use crate::storage::dir::quarantine::is_quarantined;
 use crate::storage::dir::remove_if_exists;
 use crate::storage::snapshot;
@@ -66,6 +67,9 @@ impl LogStore {
         for name in stale.iter().map(|segment| segment_name(*segment)) {
             if !keeps_stale || self.disk.rename(&name, &history_name(&name)).is_err() {
                 remove_if_exists(&*self.disk, &name)?;
+            }
+            if self.disk.external_read_duration().is_some() {
+                create_placeholder(&*self.disk, &name);
             }
         }
         let disk = std::sync::Arc::clone(&self.disk);
@@ -151,7 +155,20 @@ impl LogStore {
 
     /// Applies the limits. Returns the files to remove, which can wait until a backup has finished.
     pub(in crate::storage) fn trim_history(&mut self) -> Vec<String> {
-        self.history.trim(&self.snapshots)
+        self.history.trim(&self.snapshots, self.tail_bytes())
+    }
+
+    /// Returns the size of the segments that only lagging peers need.
+    fn tail_bytes(&self) -> u64 {
+        let [older, _] = &self.snapshots[..] else { return 0 };
+        let needed =
+            self.segments.iter().skip(1).take_while(|next| next.first_group <= older.group);
+        needed.count() as u64 * self.config.segment_bytes
+    }
+
+    /// Returns the size of the files that recovery does not need, other than the obsolete ones.
+    pub(in crate::storage) fn old_bytes(&self) -> u64 {
+        self.history.bytes() + self.tail_bytes()
     }
 
     pub(in crate::storage) fn history_summary(&self) -> HistorySummary {
@@ -202,11 +219,20 @@ impl LogStore {
         remove_history(&*self.disk).await.map(drop)
     }
 
-    /// Durably removes the history and every other old snapshot and segment, even during a backup.
+    /// Durably removes the history and every other old snapshot and segment. During a backup, the
+    /// segments are replaced by placeholders.
     pub(in crate::storage) async fn remove_old_files(&mut self) -> Result<(), StoreError> {
         self.history.clear();
         for name in list(&*self.disk)? {
-            if is_log_file(&name) && !self.is_in_use(&name)
+            if segment_of(&name).is_some()
+                && !self.is_in_use(&name)
+                && self.disk.external_read_duration().is_some()
+            {
+                remove_if_exists(&*self.disk, &name)?;
+                self.disk
+                    .create(&name)
+                    .context(|| format!("create {}", self.disk.describe(&name)))?;
+            } else if is_log_file(&name) && !self.is_in_use(&name)
                 || original_name(&name).is_some()
                 || file_set::is_replaced(&name)
                 || is_quarantined(&name) && self.meta.rejoin == RejoinState::NotNeeded

@@ -17,6 +17,7 @@ use read_only::ReadOnlyDisk;
 use scan::{EntryRun, LogScan};
 
 use super::backup::{self, file_set};
+use super::dir::obsolete::is_placeholder;
 use super::dir::quarantine::original_name;
 use super::dir::{read_prefix, read_range};
 use super::wal::log_end::{self, LogEnd};
@@ -80,6 +81,11 @@ impl Salvage {
         if info.is_copy {
             names = file_set::classify(&*disk, info.storage_id, &names)?.current;
         }
+        // An empty segment after the others stands for lost entries, which are reported as damage.
+        let is_segment =
+            |name: &&String| segment_of(name).is_some() && !is_placeholder(&*disk, name);
+        let last_segment = names.iter().rfind(is_segment).cloned();
+        names.retain(|name| Some(name) > last_segment.as_ref() || !is_placeholder(&*disk, name));
         let current = names.iter().map(|name| (name.clone(), name.clone()));
         let quarantined =
             names.iter().filter_map(|name| Some((original_name(name)?.to_owned(), name.clone())));

@@ -18,6 +18,7 @@ use super::receive::{ReceiveJob, ReceiveResult};
 use super::{CHUNK_BYTES, SnapshotHeader};
 use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::storage::backup::isolation::IsolatedDisk;
+use crate::storage::dir::obsolete::{Removal, create_placeholder};
 use crate::storage::dir::{deletion_name, read_up_to, remove_if_exists};
 use crate::storage::scrub::{Scrub, ScrubTarget};
 use crate::storage::wal::reader::SpanReader;
@@ -72,7 +73,7 @@ pub(in crate::storage) enum WorkerJob {
     /// Reads a batch of log entries, starting at this index.
     Read(u64, SpanReader),
     /// Removes files in the given order. Freeing large files can be slow.
-    Remove(Vec<String>),
+    Remove(Removal),
     Scrub(Scrub),
 }
 
@@ -247,8 +248,8 @@ impl SnapshotWorker {
                             WorkerEvent::Read(first, chunk, reader)
                         }
                         WorkerJob::Scrub(scrub) => WorkerEvent::Scrubbed(scrub.run(&*disk).await),
-                        WorkerJob::Remove(names) => {
-                            WorkerEvent::Removed(remove(&*disk, &names, &reading).await)
+                        WorkerJob::Remove(removal) => {
+                            WorkerEvent::Removed(remove(&*disk, &removal, &reading).await)
                         }
                     };
                     let _ = done.send(outcome).await; // fails only if the log writer has exited
@@ -270,7 +271,7 @@ fn remove_reader(active_loads: &mut Vec<u64>, index: u64) {
 /// have finished.
 async fn remove(
     disk: &dyn Disk,
-    names: &[String],
+    Removal { names, placeholders }: &Removal,
     active_loads: &watch::Sender<Vec<u64>>,
 ) -> Result<(), StoreError> {
     let mut renamed = Vec::new();
@@ -280,6 +281,9 @@ async fn remove(
             Ok(()) => renamed.push((snapshot::index_of(name), to)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error).context(|| format!("remove {}", disk.describe(name))),
+        }
+        if placeholders.contains(name) {
+            create_placeholder(disk, name);
         }
     }
     disk.sync_directory().await.context(|| "sync the data directory".to_owned())?;

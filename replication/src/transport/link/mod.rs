@@ -68,6 +68,8 @@ pub enum PeerEvent {
         incarnation: u64,
         /// The highest semantics level that the peer supports.
         level: u32,
+        /// How many bytes of data the peer can hold; 0 for no limit.
+        capacity_bytes: u64,
     },
     /// A peer has reported its cluster state.
     State {
@@ -699,8 +701,8 @@ impl LinkContext {
         if hello.storage().is_some_and(|storage| self.joined_with_other_disk(hello.from, storage)) {
             return Ok(());
         }
-        let (peer, incarnation, level) = (hello.from, hello.incarnation, hello.level);
-        self.emit(PeerEvent::Handshake { peer, incarnation, level }).await
+        let Hello { from: peer, incarnation, level, capacity_bytes, .. } = *hello;
+        self.emit(PeerEvent::Handshake { peer, incarnation, level, capacity_bytes }).await
     }
 
     /// Whether this peer's id is registered with a different storage id.

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_replication::ports::{Disk, File};
-use steadfast_replication::storage::Recovered;
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
+use steadfast_replication::storage::{LogConfig, Recovered};
 use steadfast_replication::types::{HardState, LogEntry};
 use tokio::time::Instant;
 
@@ -282,6 +282,78 @@ fn a_copy_of_whole_files_opens() {
 fn copy_read_in_chunks_opens() {
     let stats = run_seeds(100..200, 512);
     assert!(stats.opened > 200 && stats.long > 100 && stats.with_gaps > 10, "{stats:?}");
+}
+
+/// The log keeps only some obsolete files for a copy. A copy that takes too long is rejected, and
+/// never opens without the writes that were acknowledged before it began.
+#[test]
+fn a_copy_that_outlasts_the_limit_is_complete_or_rejected() {
+    let config = LogConfig { backup_bytes: 0, ..SMALL_SEGMENTS };
+    let (mut opened, mut rejected) = (0, 0);
+    for seed in 0..300 {
+        run(async {
+            let (mut rng, disk) = (SplitMix64(seed), MemoryDisk::default().with_creation_times(1));
+            let mut harness = LogHarness::start(disk, config).await.expect("a new log opens").0;
+            write_and_compact(&mut harness, &mut rng, 12).await;
+            let mut copy = DirectoryCopy::begin(&harness, &mut rng);
+            let mut steps = rng.below(12);
+            while !copy.step(&harness.disk, 1 << 20) {
+                if steps == 0 {
+                    write_and_compact(&mut harness, &mut rng, 4 + seed % 16).await;
+                }
+                steps = steps.wrapping_sub(1);
+            }
+            let files =
+                harness.disk.files().into_iter().filter(|(name, _)| name.starts_with("log-"));
+            assert!(files.filter(|(_, bytes)| bytes.len() > 8).count() < 12, "seed {seed}");
+            match inspect(&from_files(copy.files).with_creation_times(2), config).await {
+                Ok(recovered) => {
+                    assert!(is_restored(&harness, &recovered, copy.since), "seed {seed}");
+                    opened += 1;
+                }
+                Err(_) => rejected += 1,
+            }
+            let restarted = inspect(&harness.disk.after_power_cut(|| true), config).await;
+            harness.check(&restarted.expect("the original opens"), harness.acked);
+        });
+    }
+    assert!(opened > 50 && rejected > 50, "{opened} opened, {rejected} rejected");
+}
+
+#[test]
+fn placeholders_survive_a_restart_but_do_not_reject_an_unpacked_backup() {
+    run(async {
+        let config = LogConfig { backup_bytes: 0, ..SMALL_SEGMENTS };
+        let (mut rng, disk) = (SplitMix64(1), MemoryDisk::default().with_creation_times(1));
+        let mut harness = LogHarness::start(disk, config).await.expect("a new log opens").0;
+        write_and_compact(&mut harness, &mut rng, 4).await;
+        let mut backup = DirectoryCopy::begin(&harness, &mut rng);
+        while !backup.step(&harness.disk, 1 << 20) {}
+        let _unfinished = DirectoryCopy::begin(&harness, &mut rng);
+        write_and_compact(&mut harness, &mut rng, 40).await;
+        let placeholders = |disk: &MemoryDisk| {
+            let files = disk.files().into_iter();
+            files.filter(|(name, bytes)| name.starts_with("log-") && bytes.len() == 8).count()
+        };
+        let (before, disk) = (placeholders(&harness.disk), harness.disk.after_power_cut(|| true));
+        assert!(before > 5, "{before}");
+        let restarted = LogHarness::start(disk, config).await.expect("the original opens").0;
+        let disk = restarted.disk.after_power_cut(|| true);
+        assert!(placeholders(&disk) >= before);
+        unpack(&disk, &backup.files).await;
+        start_restored(disk, "unpacked over placeholders").await;
+    });
+}
+
+/// Fills about `count` halves of a segment, and saves a snapshot after every fourth.
+async fn write_and_compact(harness: &mut LogHarness, rng: &mut SplitMix64, count: u64) {
+    for step in 1..=count {
+        let bytes = 300 + rng.below(100) as usize;
+        let last = if step % 4 == 2 { LogOp::Snapshot { back: 0 } } else { LogOp::Idle };
+        for op in [LogOp::Append { count: 2, bytes }, last] {
+            assert!(harness.execute(&op).await, "{:?}", harness.fatal);
+        }
+    }
 }
 
 /// A copy is unpacked over an existing directory, and the node crashes at each disk operation in

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::log_harness::{LogHarness, LogOp, SMALL_SEGMENTS, SplitMix64, entry, run};
 
 const LIMITS: HistoryLimits =
-    HistoryLimits { retention: Duration::from_secs(100), bytes_max: u64::MAX };
+    HistoryLimits { retention: Duration::from_secs(100), bytes_max: u64::MAX, is_auto: false };
 const CONFIG: LogConfig = LogConfig { history: LIMITS, ..SMALL_SEGMENTS };
 const SNAPSHOT: LogOp = LogOp::Snapshot { back: 0 };
 
@@ -289,5 +289,42 @@ fn archive_continues_where_it_ended_and_reports_gaps() {
         assert!(restored.execute(&LogOp::NewTerm { replaced: 0 }).await);
         append(&mut restored, 130).await;
         assert!(matches!(update(&archive, &old_log).await, Err(ArchiveError::OtherLog(127))));
+    });
+}
+
+#[test]
+fn default_limit_never_drops_the_state_before_the_last_flush() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 2).await;
+        append(&mut harness, 5).await;
+        record_flush(&mut harness, 45).await;
+        rounds(&mut harness, 4).await;
+        let limits = HistoryLimits { bytes_max: 1, is_auto: true, ..LIMITS };
+        harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, ..Default::default() })).await;
+        assert!(harness.execute(&LogOp::Idle).await);
+        assert_eq!(snapshots(&disk), [40, 105, 125]);
+        assert!(has_entries(&disk, 41..=45));
+    });
+}
+
+#[test]
+fn endless_reader_does_not_fill_the_disk() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let config = LogConfig { backup_bytes: 0, ..CONFIG };
+        let mut harness = LogHarness::start(disk.clone(), config).await.expect("the log opens").0;
+        disk.set_read_since(Some(Instant::now()));
+        trim(&mut harness, 30_000, 0).await;
+        rounds(&mut harness, 6).await;
+        let before = bytes(&disk, "");
+        rounds(&mut harness, 20).await;
+        assert!(harness.execute(&LogOp::Idle).await);
+        assert!(bytes(&disk, "") < before + 5000, "{before} became {}", bytes(&disk, ""));
+        assert!(has_entries(&disk, 481..=520) && snapshots(&disk).contains(&480));
+        disk.set_read_since(None);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert!(disk.files().iter().all(|(name, bytes)| !bytes.is_empty() || name == "reserve"));
     });
 }

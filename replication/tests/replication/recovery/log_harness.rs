@@ -28,7 +28,8 @@ pub(crate) const SMALL_SEGMENTS: LogConfig = LogConfig {
     cached_entry_bytes: 300, // only a few entries, so that the others are read from disk
     keep_snapshot_in_memory: true,
     scrub_interval: Duration::from_secs(600),
-    history: HistoryLimits { retention: Duration::ZERO, bytes_max: 0 },
+    history: HistoryLimits { retention: Duration::ZERO, bytes_max: 0, is_auto: false },
+    backup_bytes: u64::MAX,
 };
 
 /// Runs a test on a single thread with a clock that advances only when all tasks are idle.

@@ -12,12 +12,12 @@ const MIB: usize = 1 << 20;
 const NOT_APPLIED: &str =
     "OOM this node does not have enough free memory for the request; it was not applied";
 
-/// Starts a node whose clients get 8 MiB, plus the unused part of the 24 MiB for data.
+/// Starts a node whose clients get 8 MiB, plus the unused part of the 25 MiB for data.
 fn start(dir: &TempDir, more: &[&str]) -> Node {
     Node::start(dir.path(), &[&["--memory-limit", "64mb", "--appendfsync", "no"], more].concat())
 }
 
-/// Stores 20 values of 1 MiB, named `0` to `19`. That leaves 12 MiB for clients.
+/// Stores 20 values of 1 MiB, named `0` to `19`. That leaves 13 MiB for clients.
 fn fill(client: &mut Client) {
     for key in 0..20 {
         assert_eq!(query(client, &format!("SETRANGE {key} {} x", MIB - 1)), MIB.to_string());
@@ -39,7 +39,7 @@ fn a_request_that_does_not_fit_is_discarded() {
     assert!(echo(&mut client) == Reply::bulk(value.as_bytes()));
     fill(&mut client);
     assert!(client.call_error(&["SET", "large", &value]).starts_with(NOT_APPLIED));
-    assert!(client.call_error(&vec!["DEL"; 400_000]).starts_with(NOT_APPLIED));
+    assert!(client.call_error(&vec!["TOUCH"; 400_000]).starts_with(NOT_APPLIED));
     assert!(
         client
             .call_error(&[&["COMMAND", "DOCS"][..], &vec!["client"; 5000]].concat())

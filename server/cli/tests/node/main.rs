@@ -23,6 +23,7 @@ mod dumps;
 mod durability;
 mod eviction;
 mod eviction_protection;
+mod full_cache;
 mod golden;
 mod handshake;
 mod harness;

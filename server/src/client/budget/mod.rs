@@ -48,8 +48,10 @@ pub(crate) struct Budget {
     data_capacity: usize,
     /// Peak size of the data set since the allocator last returned free memory to the system.
     data_peak: Cell<usize>,
-    /// How many bytes of data may be evicted to make space for one large request or reply.
+    /// How many bytes of data may be evicted to make space for one large reply.
     evictable: Cell<usize>,
+    /// The part of `limit` that was added for a large deletion.
+    overdraft: Cell<usize>,
     limit: Cell<usize>,
     /// The limit for allocations that can wait.
     usable: Cell<usize>,
@@ -94,16 +96,49 @@ impl Budget {
         self.limit.get()
     }
 
-    /// Returns the maximum size of one request or read reply, assuming that keys are evicted to
-    /// make space for it.
+    /// Returns the maximum size of a read reply, assuming that keys are evicted to make space for
+    /// it.
     #[inline]
     pub(crate) fn usable_with_eviction(&self) -> usize {
         self.usable() + self.evictable.get()
     }
 
-    /// Sets how many bytes of data may be evicted to make space for one large request or reply.
+    /// Returns a size that no request can exceed, even with evictions or an overdraft.
+    #[inline]
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        self.usable_with_eviction() + self.data_capacity / 2
+    }
+
+    /// Sets how many bytes of data may be evicted to make space for one large reply.
     pub(crate) fn set_evictable(&self, bytes: u64) {
         self.evictable.set(bytes as usize);
+    }
+
+    /// Raises the limit by at most `bytes_max` in total, so that a deletion that needs `bytes` fits
+    /// next to what the other clients use. Returns false if that is not enough.
+    pub(crate) fn overdraw(&self, bytes: usize, bytes_max: usize) -> bool {
+        let own_usable = self.usable() - self.overdraft.get();
+        let wanted = (bytes + self.guaranteed / 2).saturating_sub(own_usable).min(bytes_max);
+        let fits = bytes <= own_usable + bytes_max;
+        if fits {
+            self.set_overdraft(wanted.max(self.overdraft.get()));
+        }
+        fits
+    }
+
+    /// Lowers the limit again as the memory of a large deletion is released.
+    #[inline]
+    pub(crate) fn repay_overdraft(&self) {
+        let overdraft = self.overdraft.get();
+        if overdraft > 0 && self.uploader.get().is_none() {
+            let needed = self.used().saturating_sub(self.usable() - overdraft);
+            self.set_overdraft(needed.min(overdraft));
+        }
+    }
+
+    fn set_overdraft(&self, bytes: usize) {
+        self.overdraft.set(bytes);
+        self.set_data_peak(self.data_peak.get());
     }
 
     /// Finds the first waiter that needs more than the whole budget, and returns how many bytes of
@@ -122,7 +157,8 @@ impl Budget {
     /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
     /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
-        (self.used() - self.queue_bytes.get()).saturating_sub(self.guaranteed) as u64
+        let own = self.guaranteed + self.overdraft.get();
+        (self.used() - self.queue_bytes.get()).saturating_sub(own) as u64
     }
 
     /// Returns the maximum size of one request or read reply without evicting keys.
@@ -403,7 +439,8 @@ impl Budget {
 
     fn set_data_peak(&self, bytes: usize) {
         self.data_peak.set(bytes);
-        self.limit.set(self.guaranteed + self.data_capacity.saturating_sub(bytes));
+        let unused = self.data_capacity.saturating_sub(bytes);
+        self.limit.set(self.guaranteed + unused + self.overdraft.get());
         self.usable.set(self.limit() - self.guaranteed / HEADROOM_DIVISOR);
     }
 

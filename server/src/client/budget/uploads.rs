@@ -30,8 +30,8 @@ pub(crate) enum InputClass {
     Ordinary,
     /// Needs keys to be evicted as it arrives, so it must be the one request that uses the rest.
     Oversized,
-    /// Is not needed to finish a request, and may be held for long behind a blocked command. Shares the
-    /// first half of the budget.
+    /// Is not needed to finish a request, and may be held for long behind a blocked command. Shares
+    /// the first half of the budget.
     Optional,
 }
 
@@ -91,9 +91,11 @@ impl UploadProgress {
 }
 
 impl Budget {
-    /// Returns true if a request that needs `bytes` should get its memory from evictions.
+    /// Returns true if a request that needs `bytes` should get its memory from evictions, or from
+    /// the overdraft for a deletion.
     pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
-        self.evictable.get() > 0 && bytes > self.guaranteed.min(self.usable())
+        let can_grow = self.evictable.get() > 0 || self.overdraft.get() > 0;
+        (can_grow || bytes > self.usable()) && bytes > self.guaranteed.min(self.usable())
     }
 
     /// Advances the time by `elapsed`. If clients are waiting for the memory of requests that have

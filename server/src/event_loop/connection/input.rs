@@ -7,11 +7,12 @@ use std::task::{Context, Poll};
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::{only_deletes, request_bytes_min};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Connection;
 use super::reader::RequestReader;
-use crate::client::budget::{Account, InputClass, MemoryDecision};
+use crate::client::budget::{InputClass, MemoryDecision};
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
 use crate::event_loop::{EventLoop, SharedEventLoop};
@@ -88,13 +89,45 @@ pub(super) fn discard(client: &Client, reader: &mut RequestReader) -> bool {
     reader.discard.is_none()
 }
 
+/// How many arguments of a request must have arrived before its size is extrapolated from them.
+const SAMPLED_ARGUMENTS_MIN: usize = 16;
+
+/// Returns whether the incomplete request in `reader` can get the `needed` bytes for its buffers.
+/// If keys would have to be evicted for them, the request must then also be able to run.
+#[cold]
+fn can_fit(event_loop: &EventLoop, client: &Client, reader: &RequestReader, needed: usize) -> bool {
+    let (budget, config, unread) = (event_loop.budget(), event_loop.config(), reader.unread());
+    let name = command_name(&unread[..FREE_INPUT_BYTES]);
+    let real = event_loop.real_name(client, name);
+    let name = real.as_deref().unwrap_or(name);
+    if only_deletes(name) && client.session.borrow().multi.is_none() {
+        let can_spill = event_loop.front.env.process().can_spill();
+        let bytes_max = config.memory_plan().map_or(0, |plan| plan.deletion_bytes(can_spill));
+        return budget.overdraw(needed, bytes_max as usize);
+    }
+    let missing = reader.decoder.missing_bytes(unread.len());
+    // A few arguments say little about the rest: the options of SET follow its value.
+    let size = if reader.decoder.argument_count() >= SAMPLED_ARGUMENTS_MIN {
+        reader.decoder.expected_bytes(unread.len())
+    } else {
+        unread.len() + missing
+    };
+    needed <= budget.usable()
+        || request_bytes_min(name, size, missing).map_or_else(
+            || needed <= budget.usable_with_eviction(),
+            |bytes| bytes <= event_loop.machine().request_bytes_after_eviction(),
+        )
+}
+
 /// Reserves the memory for one read. Returns the space to read into, or the reason that there is
 /// none.
 fn reserve_space<'r>(
-    account: &Account,
+    event_loop: &SharedEventLoop,
+    client: &Client,
     reader: &'r mut RequestReader,
     reason: ReadReason,
 ) -> Result<&'r mut [u8], MemoryDecision> {
+    let account = &client.account;
     let ((unread, free), budget) = (reader.usage(), account.budget());
     let is_one_request = reason == ReadReason::NextRequest;
     if account.is_unauthenticated() {
@@ -115,7 +148,10 @@ fn reserve_space<'r>(
     // A read needs no reservation if it is tiny, or neither grows the buffer nor ends the request.
     let mut free_bytes = FREE_INPUT_BYTES.saturating_sub(unread);
     if is_one_request && unread > 0 {
-        if unread >= FREE_INPUT_BYTES && needed > budget.usable_with_eviction() {
+        if unread >= FREE_INPUT_BYTES
+            && needed > budget.usable() / 2
+            && !can_fit(&event_loop.borrow(), client, reader, needed)
+        {
             return Err(MemoryDecision::Refused);
         }
         if account.input() >= reader.held_bytes() || budget.is_half_free() {
@@ -168,7 +204,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let space = if is_free {
             Ok(reader.spare_capacity())
         } else {
-            reserve_space(account, reader, reason)
+            reserve_space(&self.event_loop, &self.client, reader, reason)
         };
         let mut buffer = match space {
             Ok(space) => ReadBuf::new(space),

@@ -411,7 +411,7 @@ fn decode(
 ) -> Decoded {
     let is_early = is_unauthenticated && !event_loop.front.lifecycle.is_serving();
     let (limits, usable) =
-        (event_loop.request_limits(is_unauthenticated), event_loop.budget().usable_with_eviction());
+        (event_loop.request_limits(is_unauthenticated), event_loop.budget().request_bytes_max());
     let request_bytes_max = limits.request_bytes_max.min(usable);
     decoder
         .set_limits(RequestLimits { request_bytes_max, ..limits }, is_unauthenticated && !is_early);

@@ -57,6 +57,7 @@ const FIELDS: &[MetricMapping] = &[
     ("maxmemory_effective", "redis_memory_max_bytes", Gauge, 1.0),
     ("maxmemory", "redis_config_maxmemory", Gauge, 1.0),
     ("maxmemory_effective", "steadfast_memory_data_limit_bytes", Gauge, 1.0),
+    ("used_memory_spilled", "steadfast_memory_spilled_bytes", Gauge, 1.0),
     ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),
     ("evict_protection_refusing", "steadfast_evict_protection_rejecting_writes", Gauge, 1.0),
     ("used_memory_lock_like", "steadfast_memory_lock_like_bytes", Gauge, 1.0),

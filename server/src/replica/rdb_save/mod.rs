@@ -36,6 +36,10 @@ const ATTEMPTS_MAX: u32 = 3;
 /// A save fails if the snapshot that it requested has not started within this time.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// How long a shutdown waits for a final save that only the `save` rules ask for, if the log has
+/// the data. `docker stop` kills the process after ten seconds.
+const FINAL_SAVE_MAX: Duration = Duration::from_secs(7);
+
 /// A save error with the path of the file.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {path}: {source}")]
@@ -74,6 +78,8 @@ pub struct RdbSaves {
     /// The option given to SHUTDOWN, if any: true for SAVE, false for NOSAVE.
     shutdown_option: Option<bool>,
     has_handled_shutdown: bool,
+    /// When the final save is given up, if it is optional.
+    final_save_deadline: Option<Duration>,
     /// Set if the final save failed on a node without persistence. [`Self::advance`] then stops the
     /// node with this error.
     data_loss: Option<FailedSave>,
@@ -139,6 +145,7 @@ impl RdbSaves {
             loaded_keys: (0, 0),
             shutdown_option: None,
             has_handled_shutdown: false,
+            final_save_deadline: None,
             data_loss: None,
         }
     }
@@ -487,7 +494,8 @@ impl RdbSaves {
     /// Returns true if shutdown must keep the log open for a save. Cancels the save in progress,
     /// and starts the final save if one is required.
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
-        if self.has_handled_shutdown {
+        let is_overdue = self.final_save_deadline.is_some_and(|at| front.env.now() >= at);
+        if self.has_handled_shutdown && !is_overdue {
             return self.current.is_some();
         }
         if let Some(ActiveSave { stage: SaveStage::Writing { result, .. }, .. }) = &self.current {
@@ -496,9 +504,20 @@ impl RdbSaves {
                 return true; // the thread is removing its temporary file
             }
         }
-        (self.current, self.has_handled_shutdown) = (None, true);
-        let persistence = &front.env.config().persistence;
-        let option = self.shutdown_option.or_else(|| match front.env.process().stop_cause()? {
+        let unfinished = self.current.take();
+        if std::mem::replace(&mut self.has_handled_shutdown, true) {
+            if unfinished.is_some() {
+                tracing::warn!(
+                    "stopping without waiting longer for the final RDB file, which may be out of date. \
+                     No data is lost, because the next start uses the log. To always wait, use \
+                     SHUTDOWN or set `shutdown-on-sigterm save`"
+                );
+            }
+            return false;
+        }
+        let (persistence, cause) =
+            (&front.env.config().persistence, front.env.process().stop_cause());
+        let option = self.shutdown_option.or_else(|| match cause? {
             StopCause::ShutdownNosave => Some(false),
             signal => persistence.saves_on_signal(signal == StopCause::Interrupt),
         });
@@ -508,6 +527,9 @@ impl RdbSaves {
             return false;
         }
         tracing::info!("Saving the final RDB snapshot before exiting.");
+        let is_optional = cause.is_some() && option.is_none() && !persistence.is_off();
+        self.final_save_deadline =
+            is_optional.then(|| front.lifecycle.closing_since() + FINAL_SAVE_MAX);
         // so that clients of the leader do not have to wait for the save
         replica.raft.send(DriverRequest::TransferLeadership { to: None });
         self.begin_automatic_save(replica, front, SaveCause::Shutdown);

@@ -122,6 +122,8 @@ impl Replica {
         }
         let random = || self.read_seed();
         let end_mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
-        to.client.begin_dump(Dump::new(chunks, compatibility, end_mark));
+        let config = front.env.config();
+        let dir = (!config.persistence.is_off()).then(|| config.dir.as_ref());
+        to.client.begin_dump(Dump::new(chunks, compatibility, end_mark, dir));
     }
 }

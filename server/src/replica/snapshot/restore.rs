@@ -26,6 +26,7 @@ pub(super) struct ActiveRestore {
     /// Whether the old state was discarded to free memory.
     discards_old_state: bool,
     decoder: SnapshotDecoder,
+    decoded_bytes: u64,
 }
 
 /// An error that prevents a restore. The node must then stop.
@@ -99,8 +100,16 @@ impl Replica {
         if discards_old_state {
             self.machine.discard_keys();
         }
+        let decoder = SnapshotDecoder::default();
         self.snapshots.restore =
-            Some(ActiveRestore { index, discards_old_state, decoder: SnapshotDecoder::default() });
+            Some(ActiveRestore { index, discards_old_state, decoder, decoded_bytes: 0 });
+    }
+
+    /// Returns how many bytes of the snapshot the restore in progress has decoded, and the
+    /// estimated memory of the state that they hold.
+    pub(crate) fn restore_progress(&self) -> Option<(u64, u64)> {
+        let restore = self.snapshots.restore.as_ref()?;
+        Some((restore.decoded_bytes, restore.decoder.state().stored_bytes()))
     }
 
     /// Frees part of the old state if there is not enough memory for both states. Returns true if
@@ -126,6 +135,7 @@ impl Replica {
         let started = front.env.now();
         let step = chunk.split_to(chunk.len().min(front.env.config().snapshot_step_bytes));
         let read = restore.decoder.feed(&step);
+        restore.decoded_bytes += step.len() as u64;
         let index = restore.index;
         front.stats.record_snapshot_step(started, front.env.now());
         if let Err(error) = read {

@@ -145,11 +145,8 @@ impl Replica {
             return 1.0;
         }
         let retained = self.machine.frozen_bytes();
-        let Some(limit) = config.snapshot_limit_bytes().filter(|_| retained > 0) else {
-            return 0.0;
-        };
-        let used = self.machine.used_bytes();
-        retained as f64 / (limit.saturating_sub(used) as f64).max(1.0)
+        let Some(plan) = (retained > 0).then(|| config.memory_plan()).flatten() else { return 0.0 };
+        retained as f64 / plan.retained_bytes_max(self.machine.stored_bytes()).max(1) as f64
     }
 
     /// Encodes about `bytes` of the snapshot into `chunks`. Returns the elapsed time, or `None` if

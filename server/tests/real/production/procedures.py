@@ -139,7 +139,6 @@ def _change_membership(run, heading, voters):
 
 
 def grow(run):
-    run.data.expect_eviction(0.6)  # a cluster has a lower data limit
     _change_membership(run, "Grow from one node to three", voters=(1, 2, 3))
     run.deployment.wait()
 

@@ -27,27 +27,42 @@ impl LogWriter {
     ) -> Result<u64, StoreError> {
         self.readers.clear(); // an open file's disk space is not freed
         let (compacted_to, names) = self.store.compact(compact_to, self.no_space || newest_only)?;
-        self.obsolete.add(names);
-        self.obsolete.add(self.store.trim_history());
+        // Trim first, so that the files of this compaction are the last to be removed.
+        let trimmed = self.store.trim_history();
+        self.obsolete.add(&*self.store.disk, trimmed, false);
+        self.obsolete.add(&*self.store.disk, names, true);
         self.remove_obsolete().await?;
         self.report_history().await;
         Ok(compacted_to)
     }
 
-    /// Removes obsolete files or renames them. On a full disk, does so even while a backup is
-    /// reading them.
+    /// Removes obsolete files or renames them. Files that a backup may still read share a limit
+    /// with the history. A full disk keeps none of them.
     pub(super) async fn remove_obsolete(&mut self) -> Result<(), StoreError> {
-        let read_for = self.store.disk.external_read_duration().filter(|_| !self.no_space);
-        let mut names = self.obsolete.take_removable(read_for, |name| self.store.is_in_use(name));
-        names.retain(|name| !self.store.rename_to_history(name));
-        self.store.make_space(0)?;
-        if names.is_empty() { Ok(()) } else { self.send_job(WorkerJob::Remove(names)).await }
+        let Self { store, obsolete, .. } = self;
+        let read_for = store.disk.external_read_duration();
+        if self.no_space && read_for.is_some() {
+            store.history.drop_unrenamed(); // a renamed segment would leave no placeholder
+        }
+        let limit = store.history.policy().limits.bytes_max.max(store.config.backup_bytes);
+        let bytes_max = (!self.no_space).then(|| limit.saturating_sub(store.old_bytes()));
+        obsolete.forget(|name| store.is_in_use(name));
+        let mut removal =
+            obsolete.take_removable(read_for, bytes_max, |name| store.history.contains(name));
+        removal.names.retain(|name| !store.rename_to_history(name));
+        store.make_space(0)?;
+        if removal.names.is_empty() {
+            Ok(())
+        } else {
+            self.send_job(WorkerJob::Remove(removal)).await
+        }
     }
 
     /// Trims the history to the limits and to the free disk space.
     pub(super) async fn trim_history(&mut self, policy: HistoryPolicy) -> Result<(), StoreError> {
         self.store.history.set_policy(policy);
-        self.obsolete.add(self.store.trim_history());
+        let trimmed = self.store.trim_history();
+        self.obsolete.add(&*self.store.disk, trimmed, false);
         self.remove_obsolete().await?;
         self.report_history().await;
         Ok(())
@@ -97,8 +112,9 @@ impl LogWriter {
             return Ok(None);
         };
         self.readers.clear();
-        let (compacted_to, _) = self.store.compact(header.meta.index, true)?;
+        let (compacted_to, names) = self.store.compact(header.meta.index, true)?;
         self.store.remove_old_files().await?;
+        self.obsolete.add(&*self.store.disk, names, false); // removes their placeholders later
         self.report_history().await;
         self.report(LogEvent::Purged { ticket }).await;
         Ok(Some(compacted_to))

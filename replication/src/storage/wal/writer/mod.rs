@@ -117,6 +117,7 @@ pub fn write_loop(
         let now = Instant::now();
         let mut writer = LogWriter {
             sealed: store.group,
+            obsolete: ObsoleteFiles::new(&*store.disk),
             accepted: WriteOrder::new(store.last_index(), store.hard_state),
             store,
             done,
@@ -136,7 +137,6 @@ pub fn write_loop(
             last_write: now,
             last_space_check: now,
             scrub_at: None,
-            obsolete: ObsoleteFiles::new(),
             reported_history: HistorySummary::default(),
             purge: None,
         };

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{Install, LogEvent, LogWriter, PendingSave};
 use crate::ports::{Disk, File};
+use crate::storage::dir::obsolete::Removal;
 use crate::storage::dir::remove_if_exists;
 use crate::storage::snapshot;
 use crate::storage::snapshot::receive::{
@@ -182,7 +183,8 @@ impl LogWriter {
     }
 
     pub(super) async fn discard(&mut self, received: u64) -> Result<(), StoreError> {
-        self.send_job(WorkerJob::Remove(vec![receive::temp_name(received)])).await
+        let names = vec![receive::temp_name(received)];
+        self.send_job(WorkerJob::Remove(Removal { names, ..Removal::default() })).await
     }
 
     /// Starts reading entries from disk, reusing a cached reader if possible.

@@ -1,0 +1,130 @@
+//! Reports how much data this node can hold. The smallest node limits the data on all nodes.
+//!
+//! A node that is too small for the existing data would make all nodes evict. The state machine
+//! ignores its capacity instead, unless a majority of the voters is that small. The node keeps
+//! replicating and voting, but serves no clients. If it is elected, it transfers its leadership.
+
+use std::time::Duration;
+
+use steadfast_core::state::eviction::REMOVED;
+use steadfast_replication::api::DriverRequest;
+use steadfast_replication::types::Role;
+
+use super::Replica;
+use crate::frontend::Frontend;
+
+/// How often a leader that is too small tries to transfer its leadership.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keeps this node's capacity in the replicated state up to date.
+#[derive(Debug, Default)]
+pub(crate) struct CapacityReporter {
+    /// The sequence number of the last report.
+    sequence: u64,
+    /// Whether the log says that this node is too small.
+    has_warned: bool,
+    next_transfer: Duration,
+}
+
+impl Replica {
+    /// Returns whether this process has registered, and must not serve because the data does not
+    /// fit.
+    pub(crate) fn is_too_small(&self) -> bool {
+        self.machine.is_too_small(self.node_id()) && self.local_gateway().is_some()
+    }
+
+    /// Returns whether the cluster has accepted this node's capacity.
+    pub(super) fn has_accepted_capacity(&self, front: &Frontend) -> bool {
+        let node = self.node_id();
+        self.machine.capacity_of(node) == front.env.config().data_limit_bytes()
+            && !self.machine.is_too_small(node)
+    }
+
+    fn voters(&self) -> Vec<u64> {
+        self.status().members().iter().filter(|it| it.is_voter).map(|it| it.id).collect()
+    }
+
+    /// Returns the capacity in bytes that a node needs in order to serve clients.
+    pub(crate) fn required_capacity(&self) -> u64 {
+        self.machine.required_capacity(&self.voters())
+    }
+}
+
+impl CapacityReporter {
+    /// Proposes this node's capacity if the state has another value, or if the node is no longer
+    /// too small. Does nothing while an earlier report is in flight.
+    pub(crate) fn advance(&mut self, replica: &mut Replica, front: &Frontend) {
+        if replica.local_gateway().is_none_or(|gateway| gateway.last_applied < self.sequence)
+            || front.lifecycle.is_closing()
+        {
+            return;
+        }
+        let capacity = front.env.config().data_limit_bytes();
+        let is_recorded = replica.machine.capacity_of(replica.node_id()) == capacity;
+        if !is_recorded || replica.is_too_small() && capacity >= replica.required_capacity() {
+            let numbers = std::iter::once(capacity).chain(replica.voters());
+            let value = numbers.map(|it| it.to_string()).collect::<Vec<_>>().join(" ");
+            let argv = ["CONFIG", "SET", "room-bytes", &value].map(Vec::from);
+            self.sequence = replica.propose_internal(&front.env, 0, &argv);
+            warn_if_limiting(replica, front, capacity);
+        } else if replica.is_too_small() {
+            self.stay_out_of_service(replica, front, capacity);
+        } else if replica.status().role() == Role::Leader {
+            self.drop_capacity_of_removed_node(replica, front, capacity);
+        }
+    }
+
+    fn stay_out_of_service(&mut self, replica: &mut Replica, front: &Frontend, capacity: u64) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            tracing::error!(
+                "this node is too small and serves no clients: it has {} bytes of memory, of which \
+                 {capacity} are available for data, but the cluster needs {}. No key was evicted. \
+                 Restart it with more memory. To shrink the cluster instead, lower `maxmemory` below \
+                 {capacity} on another node. This node serves once the data fits",
+                front.env.config().memory_bytes(),
+                replica.required_capacity()
+            );
+        }
+        replica.update_availability(front);
+        let now = front.env.now();
+        if replica.status().role() == Role::Leader && now >= self.next_transfer {
+            self.next_transfer = now + TRANSFER_INTERVAL;
+            replica.raft.send(DriverRequest::TransferLeadership { to: None });
+        }
+    }
+
+    /// If a removed node had less capacity than this node, proposes deleting its recorded capacity
+    /// so that it no longer limits the cluster.
+    fn drop_capacity_of_removed_node(
+        &mut self,
+        replica: &mut Replica,
+        front: &Frontend,
+        capacity: u64,
+    ) {
+        let nodes = replica.machine.gateways().map(|(node, _)| node);
+        let mut smaller =
+            nodes.filter(|node| (1..capacity).contains(&replica.machine.capacity_of(*node)));
+        let removed = smaller.find(|node| replica.status().is_former_member(*node));
+        drop(smaller);
+        if let Some(node) = removed.filter(|_| front.lifecycle.has_started()) {
+            let argv = [REMOVED.to_vec(), node.to_string().into_bytes()];
+            self.sequence = replica.propose_internal(&front.env, 0, &argv);
+        }
+    }
+}
+
+/// Warns if this node's capacity is below `maxmemory` or the current data size.
+fn warn_if_limiting(replica: &Replica, front: &Frontend, capacity: u64) {
+    let (used, maxmemory) = (replica.machine.used_bytes(), replica.machine.settings().maxmemory());
+    let is_rejected = capacity < replica.required_capacity() && !replica.is_sole_voter();
+    if capacity == 0 || capacity >= used.max(maxmemory) || is_rejected {
+        return;
+    }
+    let memory = front.env.config().memory_bytes();
+    tracing::warn!(
+        "this node has {memory} bytes of memory, of which {capacity} are available for data. This \
+         limits the size of the data set on all nodes (`maxmemory` is {maxmemory}, {used} bytes are \
+         in use). Above the limit, keys are evicted or writes are rejected according to \
+         `maxmemory-policy`. Give this node more memory to raise the limit"
+    );
+}
