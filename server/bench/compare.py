@@ -275,8 +275,8 @@ def cache(options, processes):
 
 
 def defaults(options, processes):
-    pair = start_pair(options, processes, "everysec")
-    assert Client(pair.steadfast.port).call("CONFIG", "SET", "appendfsync", "always") == "+OK"
+    peer = RedisServer(processes, ["--appendonly", "yes"], options.peer)
+    pair = Pair(Node(processes, options.steadfast, ["--appendonly", "yes"]).start().wait(), peer.start().wait())
     print(f"disk sync: {sync_milliseconds(processes.directory):.3f} ms (median)")
     for connections, units in ((1, options.units // 20), (50, options.units)):
         results = alternate(options.rounds, pair, lambda server: load(options, server, SET, units, "--connections", connections))

@@ -1,8 +1,9 @@
-/* Preloaded into a node by slow_system.rs. The files in the directory FAULTS make syncs and name lookups hang or fail. */
+/* Preloaded into a node by slow_system.rs. The files in the directory FAULTS make syncs, saves and name lookups slow or fail. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <netdb.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/syscall.h>
@@ -28,6 +29,16 @@ static void hang_while(const char *fault) {
 int fdatasync(int file) {
     hang_while("syncs-hang");
     return syscall(SYS_fdatasync, file);
+}
+
+ssize_t write(int file, const void *bytes, size_t count) {
+    char link[32], path[512] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (is_set("saves-are-slow") && readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".rdb.part")) {
+        usleep(100000);
+        count = count < 4096 ? count : 4096;
+    }
+    return syscall(SYS_write, file, bytes, count);
 }
 
 int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints, struct addrinfo **found) {

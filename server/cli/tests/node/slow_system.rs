@@ -64,6 +64,22 @@ fn reads_do_not_wait_for_another_clients_sync() {
     assert_eq!(next_reply(&mut writer), "OK");
 }
 
+/// The save would take twenty minutes.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn stop_gives_up_a_slow_save_that_only_the_rules_ask_for() {
+    let faults = Faults::new();
+    let mut node = faults.start("data", &["--save", "900", "1", "--rdbcompression", "no"]);
+    let fill = "for key = 1, 5000 do redis.call('SETRANGE', key, 10000, 'x') end";
+    node.client().call(&["EVAL", fill, "0"]).expect("the node replies");
+    faults.begin("saves-are-slow");
+    node.signal("TERM");
+    assert_eq!(node.exit_code(), Some(0));
+    assert!(!faults.0.path().join("data/dump.rdb").exists());
+    node.restart();
+    assert_eq!(query(&mut node.client(), "DBSIZE"), "5000");
+}
+
 /// Without this node nothing is committed, so it never lacks a committed entry.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
