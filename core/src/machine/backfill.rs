@@ -10,7 +10,8 @@ impl StateMachine {
     /// Continues the backfills that are due, for about two milliseconds.
     pub(super) fn continue_backfills(&mut self, sink: &mut dyn Sink) {
         let mut due: Vec<_> = self.state.due_backfills().cloned().collect();
-        // Another index comes first in each entry, so that a small one does not wait for a large one.
+        // Another index comes first in each entry, so that a small one does not wait for a large
+        // one.
         let first = self.state.applied as usize % due.len().max(1);
         due.rotate_left(first);
         let mut left = BACKFILL_INSTRUCTIONS;
@@ -29,9 +30,9 @@ impl StateMachine {
         }
     }
 
-    /// Indexes one key, or some of its fields. Returns the instructions that this took, or `None` if
-    /// memory was short. Only the last attempt counts, because replicas may need different numbers of
-    /// attempts.
+    /// Indexes one key, or some of its fields. Returns the instructions that this took, or `None`
+    /// if memory was short. Only the last attempt counts, because replicas may need different
+    /// numbers of attempts.
     fn step_backfill(&mut self, name: &[u8], sink: &mut dyn Sink) -> Option<u64> {
         let rejected_oom = self.statistics.rejected_oom;
         self.save_charge();
@@ -49,8 +50,8 @@ impl StateMachine {
         Some(spent)
     }
 
-    /// Makes room for the next entry to repeat a step that did not fit. The full need of the step is
-    /// unknown, so the free memory grows by at least half. If eviction frees less, the backfill
+    /// Makes room for the next entry to repeat a step that did not fit. The full need of the step
+    /// is unknown, so the free memory grows by at least half. If eviction frees less, the backfill
     /// continues only if that has improved its conditions enough.
     fn evict_or_pause(&mut self, name: &[u8], sink: &mut dyn Sink) {
         let Some(paused) = self.state.paused_backfill(name) else { return };

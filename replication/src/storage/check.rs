@@ -19,6 +19,8 @@ pub struct CheckReport {
     /// Lines that describe what a standalone node would recover, or the error that would prevent it
     /// from starting.
     pub summary: Result<Vec<String>, StoreError>,
+    /// Whether a node would start without any data.
+    pub is_empty: bool,
 }
 
 /// Reads and verifies all files of a data directory.
@@ -47,7 +49,11 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         };
         files.push((name.clone(), description));
     }
-    let empty = || vec!["the data directory holds no data".to_owned()];
+    let mut is_empty = false;
+    let mut empty = || {
+        is_empty = true;
+        Vec::new()
+    };
     let summary = loaded_meta.and_then(|loaded_meta| match loaded_meta {
         _ if unused::is_copy(disk, &names)? => Ok(empty()),
         Some((meta, group)) => describe_recovery(disk, &meta, group, &names),
@@ -56,7 +62,7 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         }
         None => unused::check(disk, &names).map(|()| empty()),
     });
-    Ok(CheckReport { files, summary })
+    Ok(CheckReport { files, summary, is_empty })
 }
 
 /// Returns what a standalone node would recover from the directory, without modifying it. The

@@ -533,7 +533,7 @@ pub(super) const STORAGE: &[Directive] = &[
         "memory-limit",
         ValueSyntax::Memory(0, i64::MAX as u64),
         "memory limit of this process. 0 uses the limit of its container or cgroup, or else the \
-         machine's memory. Data may use about two thirds of the smallest limit in the cluster",
+         machine's memory. Data may use a share of the smallest limit in the cluster: two thirds of 256 MB, and less of a smaller limit",
         Effect::Startup(accessors(
             |c| c.memory_limit.to_string(),
             |c, text| set_parsed(&mut c.memory_limit, text),

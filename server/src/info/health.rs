@@ -85,8 +85,8 @@ pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
         ),
         _ if node.replica.is_too_small() => Severity::Error.problem(
             "too-small",
-            "this node has too little memory for the data of its cluster. Give it more memory, or \
-             lower `maxmemory` if the cluster should shrink",
+            "this node has too little memory for the data of its cluster. Give it more memory. \
+             To shrink the cluster instead, delete keys, or lower `maxmemory` under a policy that evicts",
         ),
         _ if !lifecycle.has_started() && !waiting.is_empty() => {
             Severity::Error.problem("waiting", waiting)

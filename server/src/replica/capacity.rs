@@ -79,8 +79,9 @@ impl CapacityReporter {
             tracing::error!(
                 "this node is too small and serves no clients: it has {} bytes of memory, of which \
                  {capacity} are available for data, but the cluster needs {}. No key was evicted. \
-                 Restart it with more memory. To shrink the cluster instead, lower `maxmemory` below \
-                 {capacity} on another node. This node serves once the data fits",
+                 Restart it with more memory. To shrink the cluster instead, delete keys, or lower \
+                 `maxmemory` below {capacity} under a policy that evicts. This node serves once the \
+                 data fits",
                 front.env.config().memory_bytes(),
                 replica.required_capacity()
             );

@@ -110,9 +110,11 @@ impl Decoder {
         self.resume.map_or(0, |_| self.needed.saturating_sub(filled))
     }
 
-    /// Returns how many arguments of the incomplete command have arrived.
-    pub(crate) const fn argument_count(&self) -> usize {
-        self.args.len()
+    /// Returns the approximate size of the largest argument of the incomplete command, among the
+    /// one that is arriving and the few before it.
+    pub(crate) fn largest_argument_bytes(&self) -> usize {
+        let arriving = self.resume.map_or(0, |resume| self.needed.saturating_sub(resume.at));
+        self.args.iter().rev().take(64).map(ExactSizeIterator::len).fold(arriving, usize::max)
     }
 
     /// Estimates the size of the incomplete command, given that the buffer holds `filled` bytes.

@@ -124,6 +124,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
 /// either it gets its memory back, or a second node shrinks too.
 pub(super) fn small_node(seed: u64) -> Plan {
     let (mut plan, first) = (full_cluster(seed, 3), 1 + seed / 2 % 3);
+    plan.header.heal_ms = 12_000;
     restart_with_memory(&mut plan, 4000, Target::Node(first), REDUCED_MEMORY_BYTES);
     if seed.is_multiple_of(2) {
         restart_with_memory(&mut plan, 8000, Target::Node(first), 0);

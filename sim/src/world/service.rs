@@ -127,9 +127,15 @@ impl World<'_> {
         let files = can_remove_files.then(|| node.image.lock().files());
         let slow_disks =
             self.nodes.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
+        // A node cannot learn that a hung disk has space again. It serves reads, refuses writes and
+        // reports the full disk.
+        let status = self.recorder.observations.borrow().statuses.get(&node.id).cloned();
+        let is_hung_while_full = effects().any(|it| matches!(it, HungDisk(_)))
+            && status.and_then(|it| it.upgrade()).is_some_and(|it| it.disk_full());
         NodeSample {
             is_ready: node.is_ready.get() == Some(true),
             is_exempt: !is_running
+                || is_hung_while_full
                 || slow_disks.count() * 2 > self.nodes.len()
                 || effects().any(FaultEffect::affects_clients)
                 || self.active_faults.iter().any(|active| matches!(active.effect, DiskFull(..))),

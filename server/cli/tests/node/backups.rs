@@ -271,3 +271,10 @@ fn inspect_prints_log_and_snapshot() {
     let expected = "db=0 expires_at=4102444800000 string \"ends\"\ndb=3 list \"list\"\n";
     assert!(keys.contains(expected), "{keys}");
 }
+
+#[test]
+fn check_rejects_an_empty_copy() {
+    let dir = TempDir::new();
+    let check = steadfast(&["check", &dir.path().display().to_string()]).output();
+    assert_eq!(check.expect("the tool runs").status.code(), Some(1));
+}

@@ -68,6 +68,27 @@ fn a_full_node_deletes_more_keys_than_its_clients_may_buffer() {
     assert_eq!(deleted, Reply::Int(190_000));
 }
 
+#[test]
+fn concurrent_large_requests_all_succeed_on_a_full_cache() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[&SMALL[..], &LRU].concat());
+    let mut client = node.client();
+    fill(&mut client, 24);
+    let run_four = |argv: &[&str], expected: Reply<'static>| {
+        std::thread::scope(|scope| {
+            let call = |mut client: Client| scope.spawn(move || client.call(argv));
+            for thread in [(); 4].map(|()| node.client()).map(call) {
+                assert_eq!(thread.join().expect("no panic").expect("a reply"), expected);
+            }
+        });
+    };
+    let keys: Vec<_> = (0..150_000).map(|number| format!("{number:024}")).collect();
+    let delete: Vec<_> = std::iter::once("DEL").chain(keys.iter().map(String::as_str)).collect();
+    run_four(&delete, Reply::Int(0));
+    assert_eq!(query(&mut client, "DBSIZE"), (24 * 16).to_string());
+    run_four(&["SET", "large", &"v".repeat(7 * MIB)], Reply::Ok);
+}
+
 fn wait_until_too_small(node: &Node) {
     wait_for("the node says that it is too small", || {
         node.info("health_problem_0").filter(|it| it.starts_with("error too-small"))

@@ -26,6 +26,10 @@ impl MemoryRequest {
         }
     }
 
+    pub(super) const fn is_deletion(self) -> bool {
+        matches!(self, Self::Input { class: InputClass::Deletion { .. }, .. })
+    }
+
     pub(super) const fn extra(self) -> usize {
         match self {
             Self::Input { extra, .. } | Self::Output(extra) => extra,
@@ -266,7 +270,7 @@ impl Account {
         let budget = &self.budget;
         self.recharge(&self.input, held);
         if self.is_uploader() {
-            let stays_uploader = !budget.is_half_free() || held > budget.limit() / 8;
+            let stays_uploader = !budget.is_half_free() || held > budget.own_limit() / 8;
             budget.uploader.set(stays_uploader.then_some((self.id, held)));
         }
         let progress = self.or_new(self.upload.get()).paused(received, budget.clock.get());

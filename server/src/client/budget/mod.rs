@@ -114,14 +114,24 @@ impl Budget {
         self.evictable.set(bytes as usize);
     }
 
-    /// Raises the limit by at most `bytes_max` in total, so that a deletion that needs `bytes` fits
-    /// next to what the other clients use. Returns false if that is not enough.
-    pub(crate) fn overdraw(&self, bytes: usize, bytes_max: usize) -> bool {
-        let own_usable = self.usable() - self.overdraft.get();
-        let wanted = (bytes + self.guaranteed / 2).saturating_sub(own_usable).min(bytes_max);
-        let fits = bytes <= own_usable + bytes_max;
-        if fits {
-            self.set_overdraft(wanted.max(self.overdraft.get()));
+    /// Like [`Self::usable`], but without the overdraft, which only a deletion may use.
+    pub(crate) fn own_usable(&self) -> usize {
+        self.usable() - self.overdraft.get()
+    }
+
+    /// Like [`Self::limit`], but without the overdraft.
+    fn own_limit(&self) -> usize {
+        self.limit() - self.overdraft.get()
+    }
+
+    /// Raises the limit so that a deletion can get `extra` more bytes. The limit also covers the
+    /// buffers of the requests that wait for this one. Returns false if earlier requests must
+    /// finish first.
+    fn overdraw(&self, extra: usize, overdraft_max: usize) -> bool {
+        let needed = (self.used() + extra).saturating_sub(self.own_usable());
+        let fits = needed <= overdraft_max + self.guaranteed / 4 * 3;
+        if fits && needed > 0 {
+            self.set_overdraft(self.overdraft.get().max(needed + self.guaranteed / 4));
         }
         fits
     }
@@ -130,9 +140,10 @@ impl Budget {
     #[inline]
     pub(crate) fn repay_overdraft(&self) {
         let overdraft = self.overdraft.get();
-        if overdraft > 0 && self.uploader.get().is_none() {
-            let needed = self.used().saturating_sub(self.usable() - overdraft);
-            self.set_overdraft(needed.min(overdraft));
+        if overdraft > 0 {
+            let needed = self.used().saturating_sub(self.own_usable());
+            let for_others = if needed > 0 { self.guaranteed / 4 } else { 0 };
+            self.set_overdraft(overdraft.min(needed + for_others));
         }
     }
 
@@ -141,14 +152,16 @@ impl Budget {
         self.set_data_peak(self.data_peak.get());
     }
 
-    /// Finds the first waiter that needs more than the whole budget, and returns how many bytes of
-    /// data must be evicted for it. Returns `None` if there is no such waiter.
+    /// Finds the first request or reply that needs more than the whole budget, and returns how many bytes of
+    /// data must be evicted for it. Returns `None` if there is none.
     pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
         let waiters = self.waiters.borrow();
         let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
-        let totals = needs.map(|(_, need)| need.total());
-        let total =
-            totals.chain([self.deadlock_bytes.get()]).find(|total| *total > self.usable())?;
+        let totals = needs.filter(|(_, need)| !need.is_deletion()).map(|(_, need)| need.total());
+        let uploading = self.uploader.get().map_or(0, |(_, bytes)| bytes);
+        let total = totals
+            .chain([self.deadlock_bytes.get(), uploading])
+            .find(|total| *total > self.usable())?;
         // The margin ensures that `shrink_data` takes effect, and absorbs writes that arrive in the
         // meantime.
         Some((total - self.usable() + self.guaranteed / 2) as u64)
@@ -239,7 +252,10 @@ impl Budget {
     pub(crate) fn grow_data(&self, bytes: u64) {
         if bytes as usize > self.data_peak.get() {
             self.set_data_peak(bytes as usize);
-            let excess = (self.used() - self.queue_bytes.get()).saturating_sub(self.limit());
+            // If the data has refilled the space for a large request, keys are evicted again.
+            let awaits_eviction = self.evictable.get() > 0 && self.uploader.get().is_some();
+            let limit = self.limit() + if awaits_eviction { self.guaranteed } else { 0 };
+            let excess = (self.used() - self.queue_bytes.get()).saturating_sub(limit);
             if excess > 0 {
                 evict(self.largest(|client| client.account.total()), excess);
             }
@@ -342,17 +358,26 @@ impl Budget {
     /// Returns true if a request that can wait may be granted now. `is_next` is true if no other
     /// client is queued ahead of it.
     fn allows(&self, id: u64, need: MemoryRequest, is_next: bool) -> bool {
+        if let MemoryRequest::Input { class: InputClass::Deletion { overdraft_max }, .. } = need
+            && !(self.uploader.get().map_or(is_next, |(uploader, _)| uploader == id)
+                && self.overdraw(need.extra(), overdraft_max))
+        {
+            return false;
+        }
         let used = self.used() + need.extra();
         if used > self.usable() {
             return false;
         }
         let MemoryRequest::Input { total, class, .. } = need else { return true };
         let shared = match class {
-            InputClass::Small => self.limit() / 4 * 3,
-            InputClass::Ordinary => self.limit() / 2,
-            InputClass::Oversized => 0,
-            InputClass::Optional => return used <= self.limit() / 2,
+            InputClass::Small => self.own_limit() / 4 * 3,
+            InputClass::Ordinary => self.own_limit() / 2,
+            InputClass::Oversized | InputClass::Deletion { .. } => 0,
+            InputClass::Optional => return used <= self.own_limit() / 2,
         };
+        // A large write that is in flight is about to take back the memory that was evicted for it.
+        let is_next = is_next
+            && (class != InputClass::Oversized || self.queue_bytes.get() < self.guaranteed / 3);
         match self.uploader.get() {
             Some((uploader, bytes)) => uploader == id || used - bytes <= shared,
             None if used <= shared => true,

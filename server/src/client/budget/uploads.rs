@@ -30,6 +30,9 @@ pub(crate) enum InputClass {
     Ordinary,
     /// Needs keys to be evicted as it arrives, so it must be the one request that uses the rest.
     Oversized,
+    /// Only deletes keys. It must be the one request that uses the rest, and may exceed the budget
+    /// by `overdraft_max` bytes instead of evicting keys.
+    Deletion { overdraft_max: usize },
     /// Is not needed to finish a request, and may be held for long behind a blocked command. Shares
     /// the first half of the budget.
     Optional,
@@ -91,11 +94,9 @@ impl UploadProgress {
 }
 
 impl Budget {
-    /// Returns true if a request that needs `bytes` should get its memory from evictions, or from
-    /// the overdraft for a deletion.
+    /// Returns true if a request that needs `bytes` should get its memory from evictions.
     pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
-        let can_grow = self.evictable.get() > 0 || self.overdraft.get() > 0;
-        (can_grow || bytes > self.usable()) && bytes > self.guaranteed.min(self.usable())
+        bytes > self.own_usable() || self.evictable.get() > 0 && bytes > self.guaranteed
     }
 
     /// Advances the time by `elapsed`. If clients are waiting for the memory of requests that have
@@ -186,7 +187,8 @@ impl Budget {
         let buffers: usize = waiters.iter().map(|(client, _)| client.account.upload_bytes()).sum();
         let connections = self.connection_bytes.get().saturating_sub(self.unauthenticated_bytes());
         let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.upload_bytes());
-        has_arrived.then(|| buffers + connections + self.tracking_bytes.get() + need.extra())
+        (has_arrived && !need.is_deletion())
+            .then(|| buffers + connections + self.tracking_bytes.get() + need.extra())
     }
 }
 

@@ -89,34 +89,38 @@ pub(super) fn discard(client: &Client, reader: &mut RequestReader) -> bool {
     reader.discard.is_none()
 }
 
-/// How many arguments of a request must have arrived before its size is extrapolated from them.
-const SAMPLED_ARGUMENTS_MIN: usize = 16;
-
-/// Returns whether the incomplete request in `reader` can get the `needed` bytes for its buffers.
-/// If keys would have to be evicted for them, the request must then also be able to run.
+/// Checks whether the large, incomplete request in `reader` can get the `needed` bytes for its
+/// buffers. If keys would have to be evicted for them, the request must then also be able to run.
+/// Returns the class of the request, or `None` if it cannot fit.
 #[cold]
-fn can_fit(event_loop: &EventLoop, client: &Client, reader: &RequestReader, needed: usize) -> bool {
+fn classify_large(
+    event_loop: &EventLoop,
+    client: &Client,
+    reader: &RequestReader,
+    needed: usize,
+) -> Option<InputClass> {
     let (budget, config, unread) = (event_loop.budget(), event_loop.config(), reader.unread());
     let name = command_name(&unread[..FREE_INPUT_BYTES]);
     let real = event_loop.real_name(client, name);
     let name = real.as_deref().unwrap_or(name);
     if only_deletes(name) && client.session.borrow().multi.is_none() {
         let can_spill = event_loop.front.env.process().can_spill();
-        let bytes_max = config.memory_plan().map_or(0, |plan| plan.deletion_bytes(can_spill));
-        return budget.overdraw(needed, bytes_max as usize);
+        let overdraft_max =
+            config.memory_plan().map_or(0, |it| it.deletion_bytes(can_spill)) as usize;
+        return (needed <= budget.own_usable() + overdraft_max)
+            .then_some(InputClass::Deletion { overdraft_max });
     }
     let missing = reader.decoder.missing_bytes(unread.len());
-    // A few arguments say little about the rest: the options of SET follow its value.
-    let size = if reader.decoder.argument_count() >= SAMPLED_ARGUMENTS_MIN {
-        reader.decoder.expected_bytes(unread.len())
-    } else {
-        unread.len() + missing
-    };
-    needed <= budget.usable()
+    // One large argument says nothing about the rest: the options of SET follow its value.
+    let known = unread.len() + missing;
+    let is_regular = reader.decoder.largest_argument_bytes() < known / 3 * 2;
+    let size = if is_regular { reader.decoder.expected_bytes(unread.len()) } else { known };
+    let fits = needed <= budget.own_usable()
         || request_bytes_min(name, size, missing).map_or_else(
             || needed <= budget.usable_with_eviction(),
             |bytes| bytes <= event_loop.machine().request_bytes_after_eviction(),
-        )
+        );
+    fits.then_some(InputClass::Ordinary)
 }
 
 /// Reserves the memory for one read. Returns the space to read into, or the reason that there is
@@ -148,18 +152,16 @@ fn reserve_space<'r>(
     // A read needs no reservation if it is tiny, or neither grows the buffer nor ends the request.
     let mut free_bytes = FREE_INPUT_BYTES.saturating_sub(unread);
     if is_one_request && unread > 0 {
-        if unread >= FREE_INPUT_BYTES
-            && needed > budget.usable() / 2
-            && !can_fit(&event_loop.borrow(), client, reader, needed)
-        {
-            return Err(MemoryDecision::Refused);
+        if unread >= FREE_INPUT_BYTES && needed > budget.own_usable() / 4 {
+            class = classify_large(&event_loop.borrow(), client, reader, needed)
+                .ok_or(MemoryDecision::Refused)?;
         }
         if account.input() >= reader.held_bytes() || budget.is_half_free() {
             free_bytes =
                 free_bytes.max(free.min(reader.decoder.missing_bytes(unread).saturating_sub(1)));
         }
         let expected = reader.decoder.expected_bytes(unread);
-        if budget.is_oversized(needed) {
+        if class == InputClass::Ordinary && budget.is_oversized(needed) {
             (needed, class) =
                 (needed.min(2 * reader.held_bytes_after_read()), InputClass::Oversized);
         } else if expected <= SMALL_REQUEST_BYTES_MAX && !account.has_large_transaction() {

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use steadfast_replication::storage::{CheckReport, check_directory};
 use steadfast_server::os::FileDisk;
 
-/// Prints the report. Fails if a file is damaged or if a node could not start from the directory.
+/// Prints the report. Fails if a file is damaged, if a node could not start from the directory, or
+/// if it holds no data.
 pub(crate) fn run(directory: &str) -> ExitCode {
     let report = match check(directory) {
         Ok(checked) => checked,
@@ -28,6 +29,10 @@ pub(crate) fn run(directory: &str) -> ExitCode {
         }
     }
     match &report.summary {
+        Ok(_) if report.is_empty => {
+            is_intact = false;
+            println!("{directory} holds no data from a Steadfast node. Check the path");
+        }
         Ok(sentences) => sentences.iter().for_each(|sentence| println!("{sentence}")),
         Err(error) => {
             println!("A node cannot start from this directory: {error}");

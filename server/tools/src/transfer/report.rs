@@ -34,7 +34,7 @@ pub(super) enum TransferError {
     History(#[from] HistoryError),
     #[error(
         "{source}. The restore is incomplete ({done}), and other keys may have been written. Run \
-         the command again with --to {point}"
+         the command again with --to {point}, and keep its other options"
     )]
     PartlyRestored { done: String, point: String, source: ImportError },
     #[error("interrupted before the copy was complete")]
