@@ -5,14 +5,15 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
+use super::sorted_chunks::SortedChunks;
 use crate::base::stamp::NEVER;
 use crate::types::TtlHash;
 use crate::types::value::ItemRef;
 
 /// A key's deadline. The slot and the hash identify the key, so the index does not need a copy of
 /// it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(C, packed(2))] // a tree of ascending deadlines is half empty, so padding would cost twice
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[repr(C, packed(2))] // saves six bytes per key
 pub(crate) struct ExpiryEntry {
     pub(crate) at: u64,
     pub(crate) slot: u16,
@@ -22,7 +23,7 @@ pub(crate) struct ExpiryEntry {
 /// Deadlines in time order. Keys with the same slot, hash and deadline share one entry.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryIndex {
-    order: BTreeSet<ExpiryEntry>,
+    order: SortedChunks<ExpiryEntry>,
     count: u64,
     sum: u128,
     /// `(earliest field deadline, key)` for each hash that has expiring fields. Such hashes are
@@ -47,7 +48,7 @@ impl ExpiryIndex {
     /// hash.
     pub(super) fn remove(&mut self, deadline: ExpiryEntry, shared: bool) {
         if deadline.at != NEVER {
-            let was_listed = shared || self.order.remove(&deadline);
+            let was_listed = shared || self.order.remove(deadline);
             assert!(was_listed, "the expiry index lists every key that has a deadline");
             self.count -= 1;
             self.sum -= u128::from(deadline.at);
@@ -55,17 +56,17 @@ impl ExpiryIndex {
     }
 
     pub(crate) fn first(&self) -> Option<ExpiryEntry> {
-        self.order.first().copied()
+        self.order.first()
     }
 
     /// Iterates over all deadlines, earliest first.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = ExpiryEntry> {
-        self.order.iter().copied()
+        self.order.iter()
     }
 
-    /// Frees one entry of a discarded database. Returns false if there are no entries left.
+    /// Frees a few entries of a discarded database. Returns false if there are no entries left.
     pub(super) fn free_step(&mut self) -> bool {
-        self.order.pop_first().is_some() || self.fields.pop_first().is_some()
+        self.order.free_step() || self.fields.pop_first().is_some()
     }
 
     /// Adds or removes the earliest field deadline of `item`, if it has one.

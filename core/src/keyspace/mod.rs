@@ -25,6 +25,7 @@ pub(crate) mod prefetch;
 pub(crate) mod slot;
 pub(crate) mod slot_groups;
 mod slot_tables;
+mod sorted_chunks;
 pub(crate) mod tombstones;
 
 use alloc::vec::Vec;
