@@ -4,7 +4,8 @@
 use super::swarm;
 use crate::plan::{Plan, WorkloadKind};
 
-const MEMORY_BYTES: u64 = 96 << 20;
+/// Chosen so that the memory plan puts `BETWEEN_LIMITS_BYTES` between the limits of the nodes.
+const MEMORY_BYTES: u64 = 84 << 20;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = swarm::plan(seed);
