@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use steadfast_core::state::memory::deletion_bytes_max;
+
 pub(crate) use account::{Account, MemoryDecision, MemoryRequest};
 pub(crate) use uploads::InputClass;
 
@@ -106,7 +108,7 @@ impl Budget {
     /// Returns a size that no request can exceed, even with evictions or an overdraft.
     #[inline]
     pub(crate) fn request_bytes_max(&self) -> usize {
-        self.usable_with_eviction() + self.data_capacity / 2
+        self.usable_with_eviction() + deletion_bytes_max(self.data_capacity as u64) as usize
     }
 
     /// Sets how many bytes of data may be evicted to make space for one large reply.
@@ -152,8 +154,8 @@ impl Budget {
         self.set_data_peak(self.data_peak.get());
     }
 
-    /// Finds the first request or reply that needs more than the whole budget, and returns how many bytes of
-    /// data must be evicted for it. Returns `None` if there is none.
+    /// Finds the first request or reply that needs more than the whole budget, and returns how many
+    /// bytes of data must be evicted for it. Returns `None` if there is none.
     pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
         let waiters = self.waiters.borrow();
         let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
