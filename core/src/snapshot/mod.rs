@@ -12,8 +12,8 @@
 //!                   · cluster id u128 · revision u64 · hash key u64 u64 · level u32
 //!                   · exhausted at u64
 //!   2 gateway       node u64 · incarnation u64 · applied sequence u64
-//!                   · flags u8 (1 dropped, 2 unreachable, 4 too large, 8 node too small)
-//!                   · capacity in bytes u64
+//!                   · flags u8 (1 dropped, 2 unreachable, 4 too large, 8 node too small,
+//!                   16 deleting) · capacity in bytes u64
 //!                   · [unreachable since u64] · announced length u32
 //!                   · announced address · bytes of a partial batch
 //!   3 script        body (added by SCRIPT LOAD)

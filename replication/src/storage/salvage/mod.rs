@@ -81,7 +81,7 @@ impl Salvage {
         if info.is_copy {
             names = file_set::classify(&*disk, info.storage_id, &names)?.current;
         }
-        // An empty segment after the others stands for lost entries, which are reported as damage.
+        // A placeholder after the others stands for lost entries, which are reported as damage.
         let is_segment =
             |name: &&String| segment_of(name).is_some() && !is_placeholder(&*disk, name);
         let last_segment = names.iter().rfind(is_segment).cloned();
