@@ -229,9 +229,7 @@ impl LogStore {
                 && self.disk.external_read_duration().is_some()
             {
                 remove_if_exists(&*self.disk, &name)?;
-                self.disk
-                    .create(&name)
-                    .context(|| format!("create {}", self.disk.describe(&name)))?;
+                create_placeholder(&*self.disk, &name);
             } else if is_log_file(&name) && !self.is_in_use(&name)
                 || original_name(&name).is_some()
                 || file_set::is_replaced(&name)

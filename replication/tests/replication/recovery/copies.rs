@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_replication::ports::{Disk, File};
 use steadfast_replication::storage::memory::{InjectedFailure, MemoryDisk};
-use steadfast_replication::storage::{LogConfig, Recovered};
+use steadfast_replication::storage::{LogConfig, LogEvent, LogRequest, Recovered};
 use steadfast_replication::types::{HardState, LogEntry};
 use tokio::time::Instant;
 
@@ -342,6 +342,25 @@ fn placeholders_survive_a_restart_but_do_not_reject_an_unpacked_backup() {
         assert!(placeholders(&disk) >= before);
         unpack(&disk, &backup.files).await;
         start_restored(disk, "unpacked over placeholders").await;
+    });
+}
+
+#[test]
+fn placeholders_of_a_purge_do_not_reject_an_unpacked_backup() {
+    run(async {
+        let (mut rng, disk) = (SplitMix64(1), MemoryDisk::default().with_creation_times(1));
+        let mut harness = LogHarness::start(disk, SMALL_SEGMENTS).await.expect("a new log opens").0;
+        write_and_compact(&mut harness, &mut rng, 4).await;
+        let mut backup = DirectoryCopy::begin(&harness, &mut rng);
+        while !backup.step(&harness.disk, 1 << 20) {}
+        write_and_compact(&mut harness, &mut rng, 12).await;
+        harness.send(LogRequest::PurgeHistory { ticket: 1 }).await;
+        while !matches!(harness.event().await, Some(LogEvent::PurgeStarted { .. })) {}
+        assert!(harness.execute(&LogOp::Snapshot { back: 0 }).await);
+        let disk = harness.disk.after_power_cut(|| true);
+        assert!(disk.files().iter().any(|(name, it)| name.starts_with("log-") && it.len() <= 8));
+        unpack(&disk, &backup.files).await;
+        start_restored(disk, "unpacked after a purge").await;
     });
 }
 
