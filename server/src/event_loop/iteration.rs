@@ -193,7 +193,7 @@ impl EventLoop {
             self.machine().stored_bytes() + self.machine().frozen_bytes()
         };
         budget.set_queue_bytes(self.replica.proposals().memory_bytes());
-        budget.repay_overdraft();
+        budget.lower_after_deletion();
         budget.grow_data(data);
         if self.machine().unfreed() == 0 && budget.shrink_data(data) {
             self.front.env.process().release_memory();

@@ -53,7 +53,7 @@ pub(crate) struct Budget {
     /// How many bytes of data may be evicted to make space for one large reply.
     evictable: Cell<usize>,
     /// The part of `limit` that was added for a large deletion.
-    overdraft: Cell<usize>,
+    deletion_bytes: Cell<usize>,
     limit: Cell<usize>,
     /// The limit for allocations that can wait.
     usable: Cell<usize>,
@@ -105,7 +105,7 @@ impl Budget {
         self.usable() + self.evictable.get()
     }
 
-    /// Returns a size that no request can exceed, even with evictions or an overdraft.
+    /// Returns a size that no request can exceed, even with evictions or as a large deletion.
     #[inline]
     pub(crate) fn request_bytes_max(&self) -> usize {
         self.usable_with_eviction() + deletion_bytes_max(self.data_capacity as u64) as usize
@@ -116,41 +116,41 @@ impl Budget {
         self.evictable.set(bytes as usize);
     }
 
-    /// Like [`Self::usable`], but without the overdraft, which only a deletion may use.
+    /// Like [`Self::usable`], but without the part that only a large deletion may use.
     pub(crate) fn own_usable(&self) -> usize {
-        self.usable() - self.overdraft.get()
+        self.usable() - self.deletion_bytes.get()
     }
 
-    /// Like [`Self::limit`], but without the overdraft.
+    /// Like [`Self::limit`], but without the part that only a large deletion may use.
     fn own_limit(&self) -> usize {
-        self.limit() - self.overdraft.get()
+        self.limit() - self.deletion_bytes.get()
     }
 
     /// Raises the limit so that a deletion can get `extra` more bytes. The limit also covers the
     /// buffers of the requests that wait for this one. Returns false if earlier requests must
     /// finish first.
-    fn overdraw(&self, extra: usize, overdraft_max: usize) -> bool {
+    fn raise_for_deletion(&self, extra: usize, excess_max: usize) -> bool {
         let needed = (self.used() + extra).saturating_sub(self.own_usable());
-        let fits = needed <= overdraft_max + self.guaranteed / 4 * 3;
+        let fits = needed <= excess_max + self.guaranteed / 4 * 3;
         if fits && needed > 0 {
-            self.set_overdraft(self.overdraft.get().max(needed + self.guaranteed / 4));
+            self.set_deletion_bytes(self.deletion_bytes.get().max(needed + self.guaranteed / 4));
         }
         fits
     }
 
     /// Lowers the limit again as the memory of a large deletion is released.
     #[inline]
-    pub(crate) fn repay_overdraft(&self) {
-        let overdraft = self.overdraft.get();
-        if overdraft > 0 {
+    pub(crate) fn lower_after_deletion(&self) {
+        let raised_by = self.deletion_bytes.get();
+        if raised_by > 0 {
             let needed = self.used().saturating_sub(self.own_usable());
             let for_others = if needed > 0 { self.guaranteed / 4 } else { 0 };
-            self.set_overdraft(overdraft.min(needed + for_others));
+            self.set_deletion_bytes(raised_by.min(needed + for_others));
         }
     }
 
-    fn set_overdraft(&self, bytes: usize) {
-        self.overdraft.set(bytes);
+    fn set_deletion_bytes(&self, bytes: usize) {
+        self.deletion_bytes.set(bytes);
         self.set_data_peak(self.data_peak.get());
     }
 
@@ -172,7 +172,7 @@ impl Budget {
     /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
     /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
-        let own = self.guaranteed + self.overdraft.get();
+        let own = self.guaranteed + self.deletion_bytes.get();
         (self.used() - self.queue_bytes.get()).saturating_sub(own) as u64
     }
 
@@ -360,9 +360,9 @@ impl Budget {
     /// Returns true if a request that can wait may be granted now. `is_next` is true if no other
     /// client is queued ahead of it.
     fn allows(&self, id: u64, need: MemoryRequest, is_next: bool) -> bool {
-        if let MemoryRequest::Input { class: InputClass::Deletion { overdraft_max }, .. } = need
+        if let MemoryRequest::Input { class: InputClass::Deletion { excess_max }, .. } = need
             && !(self.uploader.get().map_or(is_next, |(uploader, _)| uploader == id)
-                && self.overdraw(need.extra(), overdraft_max))
+                && self.raise_for_deletion(need.extra(), excess_max))
         {
             return false;
         }
@@ -467,7 +467,7 @@ impl Budget {
     fn set_data_peak(&self, bytes: usize) {
         self.data_peak.set(bytes);
         let unused = self.data_capacity.saturating_sub(bytes);
-        self.limit.set(self.guaranteed + unused + self.overdraft.get());
+        self.limit.set(self.guaranteed + unused + self.deletion_bytes.get());
         self.usable.set(self.limit() - self.guaranteed / HEADROOM_DIVISOR);
     }
 

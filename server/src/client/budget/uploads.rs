@@ -31,8 +31,8 @@ pub(crate) enum InputClass {
     /// Needs keys to be evicted as it arrives, so it must be the one request that uses the rest.
     Oversized,
     /// Only deletes keys. It must be the one request that uses the rest, and may exceed the budget
-    /// by `overdraft_max` bytes instead of evicting keys.
-    Deletion { overdraft_max: usize },
+    /// by `excess_max` bytes instead of evicting keys.
+    Deletion { excess_max: usize },
     /// Is not needed to finish a request, and may be held for long behind a blocked command. Shares
     /// the first half of the budget.
     Optional,

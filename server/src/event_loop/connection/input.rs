@@ -105,10 +105,9 @@ fn classify_large(
     let name = real.as_deref().unwrap_or(name);
     if only_deletes(name) && client.session.borrow().multi.is_none() {
         let can_spill = event_loop.front.env.process().can_spill();
-        let overdraft_max =
-            config.memory_plan().map_or(0, |it| it.deletion_bytes(can_spill)) as usize;
-        return (needed <= budget.own_usable() + overdraft_max)
-            .then_some(InputClass::Deletion { overdraft_max });
+        let excess_max = config.memory_plan().map_or(0, |it| it.deletion_bytes(can_spill)) as usize;
+        return (needed <= budget.own_usable() + excess_max)
+            .then_some(InputClass::Deletion { excess_max });
     }
     let missing = reader.decoder.missing_bytes(unread.len());
     // One large argument says nothing about the rest: the options of SET follow its value.
