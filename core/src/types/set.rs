@@ -28,7 +28,8 @@ pub(crate) enum Set {
 #[derive(Clone, Debug)]
 pub(crate) enum BoxedSet {
     Ints(IntSet),
-    Large(SortedTree),
+    /// Boxed again, so that an intset does not take the space of a tree.
+    Large(Box<SortedTree>),
 }
 
 /// A read-only view of a set. A small set may be stored inline in its slot.
@@ -165,7 +166,7 @@ impl Set {
     }
 
     pub(crate) fn from_sorted(sorted: SortedTree) -> Self {
-        Self::Boxed(Box::new(BoxedSet::Large(sorted)))
+        Self::Boxed(Box::new(BoxedSet::Large(Box::new(sorted))))
     }
 
     pub(crate) fn as_ref(&self) -> SetRef<'_> {

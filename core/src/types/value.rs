@@ -33,6 +33,8 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 32;
 /// Estimated bytes per tree entry for its length prefix and its share of the nodes.
 const ENTRY_OVERHEAD_BYTES: usize = 4;
+/// Estimated bytes for the hash and the length that precede an entry in an index.
+const KEY_PREFIX_BYTES: usize = 5;
 /// Estimated bytes for the handle and allocation of a value that is not stored inline.
 const EXTERNAL_OVERHEAD_BYTES: usize = 48;
 /// Estimated bytes for the roots and counters of a tree-based collection.
@@ -373,10 +375,16 @@ impl Value {
             Content::Bytes(bytes) if InlineValue::of(self).is_some() => bytes.len(),
             Content::Bytes(bytes) => EXTERNAL_OVERHEAD_BYTES + bytes.len(),
             Content::Entries { tree, second_tree, .. } => {
-                let size = |tree: &Tree| tree.bytes() + ENTRY_OVERHEAD_BYTES * tree.len();
+                // Lists and streams grow at their ends, so their leaves are large and full.
+                let has_full_leaves = matches!(self, Self::List(_) | Self::Stream(_));
+                let size = |tree: &Tree| {
+                    let split_bytes = if has_full_leaves { 0 } else { tree.split_overhead_bytes() };
+                    tree.bytes() + split_bytes.max(ENTRY_OVERHEAD_BYTES * tree.len())
+                };
                 let (first_copies, second_copies) = self.type_name().tree_copies();
                 TREES_OVERHEAD_BYTES
                     + first_copies * size(tree)
+                    + first_copies.saturating_sub(1) * KEY_PREFIX_BYTES * tree.len()
                     + second_tree.map_or(0, |second_tree| {
                         second_copies * (INDEX_OVERHEAD_BYTES + size(second_tree))
                     })

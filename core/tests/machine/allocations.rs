@@ -47,30 +47,37 @@ thread_local! {
 
 struct CountingAllocator;
 
-fn count(bytes: i64) {
+/// Records that a block has changed its size. A size of 0 means that there is no block.
+fn count(old: usize, new: usize) {
     let (now, peak) = ALLOCATED.get();
-    ALLOCATED.set((now + bytes, peak.max(now + bytes)));
+    let now = now + heap_bytes(new) - heap_bytes(old);
+    ALLOCATED.set((now, peak.max(now)));
+}
+
+/// Returns the size of a block with glibc's header and alignment.
+fn heap_bytes(size: usize) -> i64 {
+    if size == 0 { 0 } else { (size + 8).next_multiple_of(16).max(32) as i64 }
 }
 
 // SAFETY: every method passes its arguments to the system allocator unchanged.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size() as i64);
+        count(0, layout.size());
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size() as i64);
+        count(0, layout.size());
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(size as i64 - layout.size() as i64);
+        count(layout.size(), size);
         unsafe { System.realloc(pointer, layout, size) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count(-(layout.size() as i64));
+        count(layout.size(), 0);
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -357,4 +364,57 @@ fn a_long_invalid_rule_or_setting_is_refused_without_a_copy() {
 #[ignore = "takes several minutes"]
 fn long_commands_allocate_what_they_were_charged() {
     check_all_commands(200, TestRunner::default().new_rng());
+}
+
+/// The server's memory plan allows a tenth more than the estimate.
+#[test]
+fn stored_values_need_little_more_than_their_estimate() {
+    let each = |count: usize, part: &dyn Fn(usize) -> String| (0..count).map(part).collect();
+    let mut shapes: Vec<String> = vec![
+        format!("SADD @{}", each(130, &|at| format!(" {}", 100_000 * at)) as String),
+        "XADD @ * field value".to_owned(),
+        "HSET @ one 1 two 2;HEXPIRE @ 1000 FIELDS 1 one".to_owned(),
+    ];
+    for (count, length) in [
+        (3, 20),
+        (200, 10),
+        (20, 70),
+        (200, 30),
+        (60, 100),
+        (10, 600),
+        (5, 200),
+        (6, 200),
+        (40, 300),
+        (3, 1500),
+    ] {
+        let text = "x".repeat(length);
+        shapes.extend([
+            format!("SET @ {text} EX 1000"),
+            format!("JSON.SET @ $ [1{}]", "0".repeat(length.min(15))),
+            each(count, &|at| format!("HSET @ field{at} {text};")),
+            each(count, &|at| format!("HSET @ field{at} {text};")) + "HEXPIRE @ 99 FIELDS 1 field0",
+            each(count, &|at| format!("SADD @ {at}{text};")),
+            each(count, &|at| format!("ZADD @ {at} {at}{text};")),
+            each(count, &|_| format!("RPUSH @ {text};")),
+            each(count, &|_| format!("XADD @ * field {text};")),
+        ]);
+    }
+    let mut failures = Vec::new();
+    for shape in shapes {
+        let mut world = World::new();
+        let mut store = |numbers: std::ops::Range<usize>| {
+            for number in numbers {
+                let commands = shape.replace('@', &format!("{{tag}}:{number:05}"));
+                let commands: Vec<Argv> = commands.split_terminator(';').map(split_args).collect();
+                assert!(!world.run(0, &commands).replies().iter().any(|it| it.starts_with('-')));
+            }
+            (world.machine.used_bytes() as i64, ALLOCATED.get().0)
+        };
+        let (before, after) = (store(0..100), store(100..600));
+        let percent = 100 * (after.1 - before.1) / (after.0 - before.0);
+        if percent > 110 {
+            failures.push(format!("{percent}% for {} bytes of {shape:.40}", shape.len()));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -114,11 +114,11 @@ impl Leaf {
     }
 
     /// Replaces the byte range `old`, which must cover whole entries, with `new`. A reallocation
-    /// reserves an eighth of the size as spare capacity, or more if `spare` requests it.
+    /// reserves up to a sixteenth of the size as spare capacity, or more if `spare` requests it.
     pub(super) fn splice(&mut self, old: Range<usize>, new: Option<&[u8]>, spare: SpareCapacity) {
         let new_end = old.start + new.map_or(0, |entry| size_of_entry(entry.len()));
         let size = new_end + self.size - old.end;
-        let spare_bytes = spare.bytes.clamp(size / 8, size);
+        let spare_bytes = spare.bytes.clamp(size / 16, size);
         let write = |bytes: &mut [u8]| {
             if let Some(entry) = new {
                 write_entry(&mut bytes[old.start..new_end], entry);
@@ -134,7 +134,9 @@ impl Leaf {
             self.size = size;
             return;
         }
-        let capacity = (size + spare_bytes).min(spare.size_max).max(size);
+        // Round down to a multiple of this change's size. The rest would probably stay unused.
+        let step = size.saturating_sub(self.size).max(1);
+        let capacity = size + spare_bytes.min(spare.size_max.saturating_sub(size)) / step * step;
         *self = Self::build(size, capacity, |bytes| {
             bytes[..old.start].copy_from_slice(&self.bytes()[..old.start]);
             bytes[new_end..].copy_from_slice(&self.bytes()[old.end..]);

@@ -213,6 +213,12 @@ impl Tree {
         self.bytes
     }
 
+    /// Estimates the bytes that the leaves need besides their entries, if they were split in half
+    /// as the tree grew. The estimate does not depend on the tree's layout.
+    pub(crate) fn split_overhead_bytes(&self) -> usize {
+        self.bytes.min(self.count * LEAF_BYTES_MAX).saturating_sub(LEAF_BYTES_MAX) / 10
+    }
+
     /// Returns the number of changes since the tree was created. This is not part of the replicated
     /// state.
     pub(crate) const fn edits(&self) -> u64 {
