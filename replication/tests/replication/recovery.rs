@@ -664,8 +664,8 @@ fn snapshot_frees_space_on_full_disk() {
     });
 }
 
-/// Appends that waited for disk space are written in groups of bounded size, each with its own sync
-/// and event. The writer can therefore make progress as soon as one group fits, and no segment
+/// Appends that waited for disk space are written in batches of bounded size, each with its own
+/// sync and event. The writer can therefore make progress as soon as one group fits, and no segment
 /// grows to the size of the whole backlog.
 #[test]
 fn backlog_is_written_in_bounded_groups() {

@@ -18,8 +18,8 @@ use crate::types::{EntryRange, LogEntry};
 
 /// The size of one read from a segment, unless a record is longer.
 const WINDOW_BYTES: usize = 256 << 10;
-/// A batch of entries is returned once its payload reaches this size.
-const BATCH_BYTES: usize = 1 << 20;
+/// A batch of entries is returned once its payload reaches this size, which one full group does.
+const BATCH_BYTES: usize = 512 << 10;
 
 /// An iterator over batches of log entries on disk, in order. It ends after the first error.
 pub type EntryBatches = Box<dyn Iterator<Item = Result<Vec<LogEntry>, StoreError>> + Send>;

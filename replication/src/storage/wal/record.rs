@@ -13,7 +13,7 @@
 //! entry          = index u64 · term u64 · kind u8 · length u32 · payload
 //! ```
 //!
-//! A record holds one *group*: the data that was written and synced together. Groups are numbered
+//! A record holds one *group*: up to 1 MiB of entries, or a single larger one. Groups are numbered
 //! consecutively across all segments. `synced` is the last group that was durable when the record
 //! was written, which lets recovery distinguish a torn tail from damage. The record header has its
 //! own checksum, so `synced` is usable even if the body is torn. That checksum covers the storage

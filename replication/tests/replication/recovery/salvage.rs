@@ -204,3 +204,26 @@ fn an_interrupted_creation_never_starts() {
         assert!(refused > 10);
     });
 }
+
+/// A follower that catches up gets entries that are already committed.
+#[test]
+fn log_that_ends_within_a_batch_is_complete() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), SMALL_SEGMENTS).await.expect("a new log should open");
+        disk.set_capacity(Some(3 << 20));
+        for index in 1..=24 {
+            let hard_state = HardState { term: 1, vote: 1, commit: index };
+            harness.append(vec![entry(index, 1, 250 << 10)], Some(hard_state)).await;
+        }
+        while harness.no_space_events == 0 {
+            harness.event().await.expect("the log writer should keep running");
+        }
+        let partial = salvage(disk.files());
+        assert!(partial.is_complete() && (1..24).contains(&partial.end().index));
+        disk.set_capacity(None);
+        assert!(harness.settle().await, "{:?}", harness.fatal);
+        assert_eq!(salvage(disk.after_power_cut(|| false).files()).committed(), 24);
+    });
+}

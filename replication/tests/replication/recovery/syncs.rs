@@ -8,6 +8,7 @@ use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{
     Fsync, HistoryPolicy, LogConfig, LogEvent, LogRequest, StorageWorkers, open, write_loop,
 };
+use steadfast_replication::types::HardState;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
@@ -225,5 +226,31 @@ fn a_log_does_not_outlive_its_workers() {
             let event = timeout(Duration::from_secs(10), done.recv()).await;
             assert!(matches!(event, Ok(Some(LogEvent::Fatal(_)))), "{syncer_is_lost}: {event:?}");
         }
+    });
+}
+
+/// A reader holds a whole group in memory, so groups are small. That must not cost more syncs.
+#[test]
+fn large_append_is_synced_once_and_read_in_small_batches() {
+    const SYNC_TIME: Duration = Duration::from_secs(2);
+    run(async {
+        let (disk, config) =
+            (MemoryDisk::default(), LogConfig { segment_bytes: 16 << 20, ..SMALL_SEGMENTS });
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
+        tokio::time::sleep(SYNC_TIME).await;
+        disk.set_sync_time(SYNC_TIME);
+        let (started, committed) = (Instant::now(), HardState { term: 1, vote: 1, commit: 24 });
+        let entries = (1..=24).map(|index| entry(index, 1, 250 << 10)).collect();
+        harness.append(entries, Some(committed)).await;
+        assert!(harness.settle().await);
+        assert_eq!(started.elapsed().as_secs(), SYNC_TIME.as_secs());
+        let config = LogConfig { cached_entry_bytes: 0, ..config };
+        let (store, recovered) = open(Arc::new(disk.after_power_cut(|| false)), config)
+            .await
+            .expect("the log should recover");
+        let batches = store.entries(&recovered.span).expect("the segment should open");
+        let counts: Vec<usize> = batches.map(|it| it.expect("the group is intact").len()).collect();
+        assert_eq!(counts, [4; 6]);
     });
 }

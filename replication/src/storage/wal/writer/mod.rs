@@ -1,5 +1,5 @@
 //! The log writer's loop. It drains the request queue, writes the appends as one group (or several,
-//! after a backlog), syncs, and reports completion.
+//! if they are large), syncs, and reports completion.
 //!
 //! The writer is an OS thread in production, so that `fdatasync` blocks nothing else. In the
 //! simulator it is a task. Requests are executed in order. On a full disk, appends are buffered and
@@ -36,8 +36,11 @@ use crate::types::{HardState, LogEntry, SnapshotMeta, WriteOrder};
 const SEAL_AFTER: Duration = Duration::from_millis(200);
 /// The pause between retries on a full disk.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum size of a group, unless it consists of a single entry.
-const GROUP_BYTES_MAX: usize = 8 << 20;
+/// The maximum size of a group, unless it consists of a single entry. The writer and each reader
+/// hold a whole group in memory.
+const GROUP_BYTES_MAX: usize = 1 << 20;
+/// The maximum size of the groups that are synced and reported together.
+const BATCH_BYTES_MAX: usize = 8 << 20;
 /// The number of log readers cached for lagging peers, so that each batch can continue without
 /// another seek.
 const READERS_MAX: usize = 4;
@@ -235,13 +238,13 @@ impl LogWriter {
                     self.bytes += entries.iter().map(entry_size).sum::<usize>();
                     self.buffer_append(number, entries);
                     self.hard_state = hard_state.or(self.hard_state);
-                    if self.bytes > GROUP_BYTES_MAX {
+                    if self.bytes > BATCH_BYTES_MAX {
                         self.write().await?;
                     }
                 }
                 LogRequest::RecordDigests(digests) => self.store.record_digests(digests),
                 other => {
-                    // A trim arrives every second. If each one ended the group, a disk with slower
+                    // A trim arrives every second. If each one ended the batch, a disk with slower
                     // syncs would fall further and further behind.
                     if !matches!(other, LogRequest::TrimHistory(_)) {
                         self.write().await?;
@@ -332,13 +335,13 @@ impl LogWriter {
         Ok(true)
     }
 
-    /// Writes the buffered appends in groups of bounded size. Each group is synced according to the
-    /// mode and then reported. Entries that do not fit on the disk stay buffered.
+    /// Writes the buffered appends in batches of bounded size. Each batch is synced according to
+    /// the mode and then reported. Entries that do not fit on the disk stay buffered.
     async fn write(&mut self) -> Result<(), StoreError> {
         if !self.run_pending_install().await? || self.unreported.is_empty() {
             return Ok(());
         }
-        let must_sync = self.hard_state.is_some_and(|new| {
+        let mut must_sync = self.hard_state.is_some_and(|new| {
             let old = self.store.hard_state;
             self.must_sync
                 || new.term != old.term
@@ -362,20 +365,19 @@ impl LogWriter {
         }
         let mut rest = std::mem::take(&mut self.entries);
         loop {
-            let remaining = rest.split_off(group_end(&rest));
-            let needs_sync =
-                must_sync && self.hard_state.is_some() || rest.iter().any(|e| e.kind != 0);
-            if !self.write_group(self.hard_state, &rest).await? {
-                rest.extend(remaining);
+            let Some(count) = self.write_groups(leading(&rest, BATCH_BYTES_MAX)).await? else {
                 self.entries = rest;
                 return Ok(());
-            }
+            };
+            let remaining = rest.split_off(count);
+            let needs_sync = must_sync || rest.iter().any(|e| e.kind != 0);
             if needs_sync || self.store.config.fsync == Fsync::Always {
                 self.store.sync().await?;
                 // A seal right after a slow sync would delay the client's next write.
                 self.last_write = Instant::now();
             }
-            (self.hard_state, self.must_sync) = (None, false);
+            (must_sync, self.must_sync) = (false, false);
+            self.hard_state.take_if(|_| remaining.is_empty());
             self.bytes = self.bytes.saturating_sub(rest.iter().map(entry_size).sum());
             let last_index = rest.last().filter(|_| !remaining.is_empty()).map(|last| last.index);
             self.report_appended(last_index.unwrap_or(u64::MAX)).await;
@@ -386,6 +388,25 @@ impl LogWriter {
             }
             rest = remaining;
         }
+    }
+
+    /// Writes the buffered hard state and `entries`, until the disk is full. Returns the number of
+    /// entries that were written, or `None` if no group fits.
+    async fn write_groups(&mut self, entries: &[LogEntry]) -> Result<Option<usize>, StoreError> {
+        let mut written = None;
+        while written != Some(entries.len()) {
+            let start = written.unwrap_or(0);
+            let group = leading(&entries[start..], GROUP_BYTES_MAX);
+            // A commit index beyond the end of the log would mean that entries are missing.
+            let last_index = group.last().map_or(u64::MAX, |last| last.index);
+            let hard_state =
+                self.hard_state.map(|it| HardState { commit: it.commit.min(last_index), ..it });
+            if !self.write_group(hard_state, group).await? {
+                break;
+            }
+            written = Some(start + group.len());
+        }
+        Ok(written)
     }
 
     /// Reports the appends that end at or before the given index.
@@ -635,14 +656,14 @@ fn entry_size(entry: &LogEntry) -> usize {
     entry.payload.len() + 32
 }
 
-/// Returns how many of the leading entries fit in one group. The first entry is always included,
-/// even if it exceeds the limit.
-fn group_end(entries: &[LogEntry]) -> usize {
+/// Returns the leading entries that fit in `bytes_max`. The first entry is always included, even if
+/// it exceeds the limit.
+fn leading(entries: &[LogEntry], bytes_max: usize) -> &[LogEntry] {
     let mut bytes = 0;
     let fits = entries.iter().take_while(|entry| {
         let first = bytes == 0;
         bytes += entry_size(entry);
-        first || bytes <= GROUP_BYTES_MAX
+        first || bytes <= bytes_max
     });
-    fits.count()
+    &entries[..fits.count()]
 }
