@@ -80,9 +80,10 @@ impl MemoryPlan {
         self.clients
     }
 
-    /// Returns how much of the log may be in memory. Older entries are read from disk.
+    /// Returns how much of the log is cached. Older entries are read from disk when a follower
+    /// needs them, into the other half of the log's share.
     pub(crate) const fn log_bytes(self) -> u64 {
-        self.log
+        self.log / 2
     }
 
     const fn snapshot_bytes(self) -> u64 {

@@ -27,8 +27,10 @@ use super::allocator::release_memory;
 
 /// The minimum number of bytes that a thread allocates between two measurements of resident memory.
 const MEASURE_INTERVAL_BYTES: usize = 128 << 10;
-/// The number of bytes spilled to the file between two attempts to return free pages to the OS.
-/// Each attempt takes milliseconds.
+/// Free pages are returned to the OS before anything spills, which takes milliseconds. If less than
+/// `RELEASE_GAIN_BYTES` are free afterwards, the next attempt waits until `RELEASE_INTERVAL_BYTES`
+/// have spilled, or until four times `RELEASE_GAIN_BYTES` have been free.
+const RELEASE_GAIN_BYTES: usize = 2 << 20;
 const RELEASE_INTERVAL_BYTES: usize = 16 << 20;
 /// The file grows and shrinks in steps of this size.
 const FILE_STEP_BYTES: usize = 1 << 20;
@@ -84,8 +86,8 @@ struct SpillHeap {
     /// The target upper bound on the process's resident anonymous memory, in bytes.
     resident_max: usize,
     statm: File,
-    /// Bytes spilled since free pages were last returned to the OS.
-    since_release: AtomicUsize,
+    /// Bytes that may spill before free pages are returned to the OS again.
+    until_release: AtomicUsize,
 }
 
 impl SpillingAllocator {
@@ -114,12 +116,12 @@ impl SpillingAllocator {
         self.length.store(file.capacity, Relaxed);
         let mut heap = Dlmalloc::new_with_allocator(file);
         heap.set_granularity(FILE_STEP_BYTES);
-        let since_release = AtomicUsize::new(0);
+        let until_release = AtomicUsize::new(0);
         self.spill.get_or_init(|| SpillHeap {
             heap: Mutex::new(heap),
             resident_max: bytes,
             statm,
-            since_release,
+            until_release,
         });
         HAS_FILE.store(true, Relaxed);
         MEMORY_CREDIT.set(0);
@@ -179,14 +181,14 @@ impl SpillHeap {
         if !is_decided && self.fits(bytes) {
             return false;
         }
-        if self.since_release.fetch_add(bytes, Relaxed).saturating_add(bytes)
-            < RELEASE_INTERVAL_BYTES
+        if self.until_release.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
         {
             return true;
         }
-        self.since_release.store(0, Relaxed);
         release_memory();
-        !self.fits(bytes)
+        let has_gained = self.fits(bytes.saturating_add(RELEASE_GAIN_BYTES));
+        self.until_release.store(if has_gained { 0 } else { RELEASE_INTERVAL_BYTES }, Relaxed);
+        !has_gained && !self.fits(bytes)
     }
 
     /// Measures resident memory and resets this thread's credits. Returns whether an allocation of
@@ -194,6 +196,9 @@ impl SpillHeap {
     fn fits(&self, bytes: usize) -> bool {
         let left = self.resident_max.saturating_sub(self.anonymous_bytes());
         let after = left.checked_sub(bytes);
+        if left >= 4 * RELEASE_GAIN_BYTES && after.is_some() {
+            self.until_release.store(0, Relaxed);
+        }
         // Claim only a fraction of the remaining memory, because other threads allocate too.
         MEMORY_CREDIT.set(after.map_or(0, |after| (after / 8).max(MEASURE_INTERVAL_BYTES)));
         FILE_CREDIT.set(if left == 0 { MEASURE_INTERVAL_BYTES } else { 0 });
