@@ -3,8 +3,8 @@
 
 Suites:
 
-    turnover  fills the cache, and replaces all of its keys five times. Reports the keys, the CPU time per write of the first and the
-              last turnover, and the peaks of anonymous memory and of the data directory. Fails if a node has spilled to disk.
+    turnover  fills the cache, and replaces all of its keys five times. Reports the keys, the CPU time per key in each turnover, the
+              ratio of the last to the first, and the peaks of anonymous memory and of the data directory. Fails if a node has spilled.
     disk      overwrites 70 MB of data while another process keeps reading the data directory, and reports its peak size
     restart   stops and kills a full node that has a quarter of a core, and compares the time until it serves again with the peer's"""
 
@@ -22,7 +22,6 @@ from common import Client, CpuCgroup, MemoryCgroup, Node, Processes, RedisServer
 
 MEMORY_BYTES = 256 << 20
 FLAGS = ["--appendonly", "yes", "--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru", "--save", 900, 1, "--save", 300, 10]
-TURNOVERS = 5
 KEY = "__prefix__:__unit__"
 FIELDS = " ".join(f"field{at} __data__" for at in range(5))
 MEMBERS = " ".join(f"member:{at}:__data__" for at in range(10))
@@ -37,6 +36,13 @@ WORKLOADS = {
     "set": (f"SADD {KEY} {MEMBERS}", 5),
     "zset-ttl": (f"ZADD {KEY} {SCORES} ; EXPIRE {KEY} 86400", 5),
     "list-ttl": (f"RPUSH {KEY} {MEMBERS} ; EXPIRE {KEY} 86400", 5),
+    "stream-ttl": (f"XADD {KEY} * {FIELDS} ; EXPIRE {KEY} 86400", 20),
+    "growing-hash": (" ; ".join(f"HSET {KEY} field{at} __data__" for at in range(6)), 200),
+    "wide-hash": (" ; ".join(f"HSET {KEY} field{at} __data__" for at in range(40)), 300),
+    "wide-zset-ttl": (" ; ".join([*(f"ZADD {KEY} {at} {at}__data__" for at in range(200)), f"EXPIRE {KEY} 86400"]), 30),
+    "integer-set": (f"SADD {KEY} {' '.join(str(100_000 * at) for at in range(200))}", 800),
+    "json": (f'JSON.SET {KEY} $ {{"user":"__unit__","text":"{"x" * 200}"}}', 200),
+    "mixed": (" | ".join(f"SET {KEY} {'__data__' * copies}" for copies in (1, 3, 7, 20, 75)), 40),
 }
 
 
@@ -93,6 +99,7 @@ def write(options, servers, workload, prefix, count):
     command, size = WORKLOADS[workload]
     shape = ("--connections", 50, "--pipeline", 16) if size <= 6000 else ("--connections", 10 if size <= 100_000 else 2)
     flags = ["--fill", "--units", count, "--keys", count, "--digits", 8, "--bytes", size, *shape]
+    flags += ["--weights", ",".join("1" for _ in command.split("|"))]
     before = cpu_seconds(*servers)
     common.run_load(options.load, ",".join(str(server.port) for server in servers), command.replace("__prefix__", prefix), *flags)
     return 1e6 * (cpu_seconds(*servers) - before) / count
@@ -100,7 +107,8 @@ def write(options, servers, workload, prefix, count):
 
 def fill(options, servers, workload):
     """Writes until keys are evicted. Returns the number of keys."""
-    client, step = Client(servers[0].port), (32 << 20) // (WORKLOADS[workload][1] + 200)
+    command, size = WORKLOADS[workload]
+    client, step = Client(servers[0].port), (32 << 20) // (size * max(command.count("__data__"), 1) + 200)
     for number in itertools.count():
         write(options, servers, workload, f"f{number:03}", step)
         if client.info("evicted_keys") != "0":
@@ -109,15 +117,15 @@ def fill(options, servers, workload):
 
 
 def turnover(options):
-    print(f"{'':15} nodes {'keys':>8} {'first us':>9} {'last us':>9} ratio  memory MiB  disk MB  spilled MiB")
+    print(f"{'':15} nodes {'keys':>8} {'microseconds per key':>{8 * options.turnovers - 1}} ratio  memory MiB  disk MB  spilled MiB")
     has_spilled = False
     for count, workload in itertools.product(options.nodes, options.workloads):
         with containers(options, count) as servers, Peaks(servers) as peaks:
             keys = fill(options, servers, workload)
-            costs = [write(options, servers, workload, f"t{number:03}", keys) for number in range(TURNOVERS)]
+            costs = [write(options, servers, workload, f"t{number:03}", keys) for number in range(options.turnovers)]
             spilled = max(int(Client(server.port).info("used_memory_spilled_peak")) for server in servers)
         has_spilled |= spilled > 0
-        print(f"{workload:15} {count:5} {keys:8} {costs[0]:9.2f} {costs[-1]:9.2f} {costs[-1] / costs[0]:5.2f} "
+        print(f"{workload:15} {count:5} {keys:8} {' '.join(f'{cost:7.1f}' for cost in costs)} {costs[-1] / costs[0]:5.2f} "
               f"{peaks.memory / 2**20:11.0f} {peaks.disk / 1e6:8.0f} {spilled / 2**20:12.1f}", flush=True)
     assert not has_spilled, "a node has spilled to disk"
 
@@ -185,6 +193,7 @@ def main():
     parser.add_argument("--nodes", nargs="+", type=int, choices=(1, 3), default=(1, 3), help="cluster sizes (default: 1 3)")
     parser.add_argument("--workloads", nargs="+", choices=list(WORKLOADS), default=list(WORKLOADS), metavar="NAME",
                         help="value sizes and types: %(choices)s")
+    common.add_count(parser, "--turnovers", 5, "how often the suite `turnover` replaces all keys")
     common.add_count(parser, "--overwrites", 40, "how often the suite `disk` writes its data")
     common.add_count(parser, "--rounds", 5, "restarts per server")
     options = parser.parse_args()
