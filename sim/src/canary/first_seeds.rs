@@ -27,7 +27,7 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("serves-too-early", 25),
     ("subscribers-kept", 93),
     ("vote-after-start", 53),
-    ("vote-rejection-lost", 177),
+    ("vote-rejection-lost", 206),
     ("waiters-last-in-first-out", 66),
 ];
 

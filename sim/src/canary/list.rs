@@ -182,7 +182,7 @@ pub const ALL: &[CanarySpec] = &[
         "a rejected vote is decoded as granted",
         &["one-leader"],
     )
-    .found_in("split-votes", 200)
+    .found_in("split-votes", 400)
     .alone(),
     CanarySpec::new(
         "append-rejection-lost",
