@@ -59,7 +59,12 @@ fn unauthenticated_requests_have_small_limits() {
     let node = Node::start(dir.path(), &["--requirepass", "secret"]);
     let large = "x".repeat(16_385);
     let ping = format!("*2\r\n$4\r\nPING\r\n$16385\r\n{large}\r\n");
-    let mut client = wait_for("the node accepts connections", || Client::connect(node.port).ok());
+    let mut client = wait_for("the node is ready", || {
+        let mut client = Client::connect(node.port).ok()?;
+        let is_ready = client.call(&["AUTH", "secret"]).ok()? == Reply::Ok
+            && client.call(&["PING"]).ok()? == Reply::status("PONG");
+        is_ready.then(|| Client::connect(node.port).expect("the node is ready"))
+    });
     client.send_raw(b"*1\rX$4\rXPING\r\n").expect("send request");
     assert!(
         matches!(client.receive(), Ok(Reply::Error(_))),
