@@ -178,17 +178,23 @@ fn large_groups_skip_zero_fill() {
     });
 }
 
+const SYNC_TIME: Duration = Duration::from_secs(2);
+
+/// Opens a new log. Once it is idle, makes each sync take `SYNC_TIME`.
+async fn start_on_slow_disk(config: LogConfig) -> LogHarness {
+    let (harness, _) =
+        LogHarness::start(MemoryDisk::default(), config).await.expect("a new log should open");
+    tokio::time::sleep(SYNC_TIME).await;
+    harness.disk.set_sync_time(SYNC_TIME);
+    harness
+}
+
 /// Time is simulated, so the durations count syncs.
 #[test]
 fn appends_on_a_slow_disk_wait_for_no_needless_sync() {
-    const SYNC_TIME: Duration = Duration::from_secs(2);
     run(async {
-        let (disk, config) =
-            (MemoryDisk::default(), LogConfig { segment_bytes: 1 << 20, ..SMALL_SEGMENTS });
-        let (mut harness, _) =
-            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
-        tokio::time::sleep(SYNC_TIME).await;
-        disk.set_sync_time(SYNC_TIME);
+        let config = LogConfig { segment_bytes: 1 << 20, ..SMALL_SEGMENTS };
+        let mut harness = start_on_slow_disk(config).await;
         for indexes in [1..=5, 6..=6] {
             let started = Instant::now();
             for index in indexes {
@@ -232,21 +238,16 @@ fn a_log_does_not_outlive_its_workers() {
 /// A reader holds a whole group in memory, so groups are small. That must not cost more syncs.
 #[test]
 fn large_append_is_synced_once_and_read_in_small_batches() {
-    const SYNC_TIME: Duration = Duration::from_secs(2);
     run(async {
-        let (disk, config) =
-            (MemoryDisk::default(), LogConfig { segment_bytes: 16 << 20, ..SMALL_SEGMENTS });
-        let (mut harness, _) =
-            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
-        tokio::time::sleep(SYNC_TIME).await;
-        disk.set_sync_time(SYNC_TIME);
+        let config = LogConfig { segment_bytes: 16 << 20, ..SMALL_SEGMENTS };
+        let mut harness = start_on_slow_disk(config).await;
         let (started, committed) = (Instant::now(), HardState { term: 1, vote: 1, commit: 24 });
         let entries = (1..=24).map(|index| entry(index, 1, 250 << 10)).collect();
         harness.append(entries, Some(committed)).await;
         assert!(harness.settle().await);
         assert_eq!(started.elapsed().as_secs(), SYNC_TIME.as_secs());
         let config = LogConfig { cached_entry_bytes: 0, ..config };
-        let (store, recovered) = open(Arc::new(disk.after_power_cut(|| false)), config)
+        let (store, recovered) = open(Arc::new(harness.disk.after_power_cut(|| false)), config)
             .await
             .expect("the log should recover");
         let batches = store.entries(&recovered.span).expect("the segment should open");
