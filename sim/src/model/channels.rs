@@ -62,7 +62,16 @@ impl Channels {
 
     /// Removes a node's subscriptions, after a restart or when its session expires.
     pub(super) fn forget_node(&mut self, node: u64) {
-        self.subscriptions.retain(|connection, _| connection.node != node);
+        let removed = self.subscriptions.extract_if(.., |connection, _| connection.node == node);
+        for (connection, _) in removed.collect::<Vec<_>>() {
+            self.end_period(connection);
+        }
+    }
+
+    fn end_period(&mut self, connection: ConnectionId) {
+        if let Some(period) = self.periods.get_mut(&connection).and_then(|all| all.last_mut()) {
+            period.end.get_or_insert(self.published.len());
+        }
     }
 
     /// Returns the messages that a connection must have received.
@@ -115,18 +124,17 @@ impl Channels {
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE", [text]) => {
                 subscribed.remove(&(is_pattern, text.to_vec()));
-                if let Some(period) = self.periods.get_mut(&caller).and_then(|all| all.last_mut()) {
-                    period.end = Some(self.published.len());
-                }
+                self.end_period(caller);
             }
             (b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" | b"SUNSUBSCRIBE", []) => {
                 // these three are always logged together, and no client receives the reply
                 subscribed.clear();
+                self.end_period(caller);
                 return Value::Nil;
             }
             _ => return error("ERR unsupported by the model"),
         }
-        let count = subscribed.len() as i64;
+        let count = self.subscriptions[&caller].len() as i64;
         let text = args.first().map_or(Value::Nil, |text| bulk(text));
         Value::Array(vec![bulk(&name.to_ascii_lowercase()), text, Value::Int(count)])
     }
@@ -149,5 +157,29 @@ impl Channels {
             }
         }
         Value::Int(receivers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An equal message after the end of the connection must not be taken for the early one.
+    #[test]
+    fn early_message_is_counted_if_it_repeats_after_a_disconnect() {
+        let connection = ConnectionId { node: 1, incarnation: 1, client: 1 };
+        for is_node_gone in [false, true] {
+            let mut channels = Channels::default();
+            channels.publish(b"news", b"same", &[]);
+            channels.command(Some(connection), b"SUBSCRIBE", &[b"news"], &[]);
+            if is_node_gone {
+                channels.forget_node(1);
+            } else {
+                channels.command(Some(connection), b"UNSUBSCRIBE", &[], &[]);
+            }
+            channels.publish(b"news", b"same", &[]);
+            let received = Value::Array([&b"message"[..], b"news", b"same"].map(bulk).to_vec());
+            assert_eq!(channels.count_early(connection, 0, &[received]), 1);
+        }
     }
 }
