@@ -17,21 +17,19 @@ impl LogStore {
     /// Selects the files that the retained snapshots make obsolete: older snapshots, and segments
     /// with no entry above `compact_to`.
     ///
-    /// The second-newest snapshot is kept until the next call. The log is also kept, starting at
-    /// the last group that was written before that snapshot was saved. This lets recovery fall back
-    /// to the older snapshot if the newest is damaged, and ensures that the retained log still
-    /// contains the hard state. On a full disk only the newest snapshot is kept, because the log
-    /// may be what is filling the disk.
+    /// The newest `kept_max` snapshots are kept. The log is also kept, starting at the last group
+    /// that was written before the oldest of them was saved. This lets recovery fall back to an
+    /// older snapshot if the newest is damaged, and ensures that the retained log still contains
+    /// the hard state.
     ///
     /// Returns the index up to which entries are compacted, and the names of the obsolete files, in
     /// removal order. The history may keep some of them.
     pub(super) fn compact(
         &mut self,
         compact_to: u64,
-        full: bool,
+        kept_max: usize,
     ) -> Result<(u64, Vec<String>), StoreError> {
         let (mut removed, mut obsolete) = (Vec::new(), Vec::new());
-        let kept_max = if full { 1 } else { 2 };
         while self.snapshots.len() > kept_max {
             let header = self.snapshots.remove(0);
             self.history.add_snapshot(&header);

@@ -328,3 +328,22 @@ fn endless_reader_does_not_fill_the_disk() {
         assert!(disk.files().iter().all(|(name, bytes)| !bytes.is_empty() || name == "reserve"));
     });
 }
+
+/// A node assumes that a backup is running when it starts, and may be killed before it knows better.
+#[test]
+fn crash_loop_with_a_reader_does_not_fill_the_disk() {
+    run(async {
+        let config = LogConfig { backup_bytes: 0, ..SMALL_SEGMENTS };
+        let (mut disk, mut sizes) = (MemoryDisk::default(), Vec::new());
+        for _ in 0..12 {
+            disk.set_read_since(Some(Instant::now()));
+            let mut harness =
+                LogHarness::start(disk.clone(), config).await.expect("the log opens").0;
+            rounds(&mut harness, 1).await;
+            assert!(harness.execute(&LogOp::Idle).await);
+            sizes.push(bytes(&disk, ""));
+            disk = MemoryDisk::with_files(disk.files());
+        }
+        assert!(sizes[11] < sizes[5] + 5000, "{sizes:?}");
+    });
+}

@@ -8,6 +8,9 @@ use crate::storage::snapshot::worker::WorkerJob;
 use crate::storage::wal::segment::AppendError;
 use crate::storage::{HistoryPolicy, StoreError};
 
+/// The newest snapshot, and one to fall back to.
+const SNAPSHOTS_KEPT: usize = 2;
+
 /// A purge that is waiting for a snapshot.
 pub(super) struct PendingPurge {
     ticket: u64,
@@ -26,7 +29,15 @@ impl LogWriter {
         newest_only: bool,
     ) -> Result<u64, StoreError> {
         self.readers.clear(); // an open file's disk space is not freed
-        let (compacted_to, names) = self.store.compact(compact_to, self.no_space || newest_only)?;
+        if self.store.snapshots.len() > SNAPSHOTS_KEPT + 1 {
+            // An earlier process has left these files. They must not count as the latest ones, which
+            // are kept for a backup at any size.
+            let (_, names) = self.store.compact(compact_to, SNAPSHOTS_KEPT + 1)?;
+            self.obsolete.add(&*self.store.disk, names, false);
+        }
+        // The log may be what is filling the disk.
+        let kept = if self.no_space || newest_only { 1 } else { SNAPSHOTS_KEPT };
+        let (compacted_to, names) = self.store.compact(compact_to, kept)?;
         // Trim first, so that the files of this compaction are the last to be removed.
         let trimmed = self.store.trim_history();
         self.obsolete.add(&*self.store.disk, trimmed, false);
@@ -112,7 +123,7 @@ impl LogWriter {
             return Ok(None);
         };
         self.readers.clear();
-        let (compacted_to, names) = self.store.compact(header.meta.index, true)?;
+        let (compacted_to, names) = self.store.compact(header.meta.index, 1)?;
         self.store.remove_old_files().await?;
         self.obsolete.add(&*self.store.disk, names, false); // removes their placeholders later
         self.report_history().await;
