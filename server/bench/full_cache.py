@@ -5,6 +5,8 @@ Suites:
 
     turnover  fills the cache, and replaces all of its keys five times. Reports the keys, the CPU time per key in each turnover, the
               ratio of the last to the first, and the peaks of anonymous memory and of the data directory. Fails if a node has spilled.
+    shift     fills the cache with each workload, and replaces its keys with values of 6 kB and then of 100 kB. Reports the peaks of
+              anonymous and of spilled memory.
     disk      overwrites 70 MB of data while another process keeps reading the data directory, and reports its peak size
     restart   stops and kills a full node that has a quarter of a core, and compares the time until it serves again with the peer's"""
 
@@ -48,6 +50,10 @@ WORKLOADS = {
 
 def anonymous_bytes(server):
     return int(re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{server.process.pid}/status").read_text())[1]) * 1024
+
+
+def spilled_bytes(servers):
+    return max(int(Client(server.port).info("used_memory_spilled_peak")) for server in servers)
 
 
 def directory_bytes(server, names):
@@ -123,11 +129,21 @@ def turnover(options):
         with containers(options, count) as servers, Peaks(servers) as peaks:
             keys = fill(options, servers, workload)
             costs = [write(options, servers, workload, f"t{number:03}", keys) for number in range(options.turnovers)]
-            spilled = max(int(Client(server.port).info("used_memory_spilled_peak")) for server in servers)
+            spilled = spilled_bytes(servers)
         has_spilled |= spilled > 0
         print(f"{workload:15} {count:5} {keys:8} {' '.join(f'{cost:7.1f}' for cost in costs)} {costs[-1] / costs[0]:5.2f} "
               f"{peaks.memory / 2**20:11.0f} {peaks.disk / 1e6:8.0f} {spilled / 2**20:12.1f}", flush=True)
     assert not has_spilled, "a node has spilled to disk"
+
+
+def shift(options):
+    print(f"{'':15} nodes  memory MiB  spilled MiB")
+    for count, workload in itertools.product(options.nodes, options.workloads):
+        with containers(options, count) as servers, Peaks(servers) as peaks:
+            fill(options, servers, workload)
+            for size in (6000, 100_000):
+                write(options, servers, str(size), f"s{size}", MEMORY_BYTES // size)
+            print(f"{workload:15} {count:5} {peaks.memory / 2**20:11.0f} {spilled_bytes(servers) / 2**20:12.1f}", flush=True)
 
 
 def disk(options):
@@ -184,7 +200,7 @@ def restart(options):
         print(f"{workload:15} mean start after a kill: {starts['steadfast'] / starts['peer']:.2f} of the peer's", flush=True)
 
 
-SUITES = {"turnover": turnover, "disk": disk, "restart": restart}
+SUITES = {"turnover": turnover, "shift": shift, "disk": disk, "restart": restart}
 
 
 def main():

@@ -276,6 +276,25 @@ impl Arena {
         self.segments[number] = Segment { bytes, ..Segment::default() };
     }
 
+    /// Moves every `step`th shared segment, starting at `first`, to a new allocation. Appends the
+    /// old buffers to `old`, and returns their size.
+    pub(crate) fn reallocate(
+        &mut self,
+        first: usize,
+        step: usize,
+        old: &mut Vec<Vec<u8>>,
+    ) -> usize {
+        let segments = self.segments.iter_mut().skip(first).step_by(step);
+        let mut moved = 0;
+        for segment in segments.filter(|segment| segment.bytes.capacity() == SEGMENT_BYTES) {
+            let mut copy = Vec::with_capacity(SEGMENT_BYTES);
+            copy.extend_from_slice(&segment.bytes);
+            old.push(core::mem::replace(&mut segment.bytes, copy));
+            moved += SEGMENT_BYTES;
+        }
+        moved
+    }
+
     /// Frees one segment of a discarded arena. Returns false if there are no segments left.
     pub(crate) fn free_step(&mut self) -> bool {
         self.segments.pop().is_some()

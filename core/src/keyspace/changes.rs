@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::changed_keys::KeyChange;
 use super::database::{ItemClass, MemoryUsage};
+use super::defrag::size_class;
 use super::expiry_index::{ExpiryEntry, ExpiryIndex};
 use super::slot::{Removal, SlotMut};
 use super::{Database, Keyspace, Location};
@@ -25,6 +26,7 @@ struct Contribution {
     digest: u128,
     used_bytes: u64,
     class: ItemClass,
+    size_class: usize,
     hashed_bytes: usize,
 }
 
@@ -38,13 +40,14 @@ impl Contribution {
             digest: key_term(scratch, *item).wrapping_add(chunk_terms(item.key, value, from, to)),
             used_bytes: item.used_bytes(),
             class: ItemClass::of(&item.record),
+            size_class: size_class(item.record.value.content()),
             hashed_bytes: value.len().min(to).saturating_sub(from),
         }
     }
 
     #[inline]
     fn account(&self, usages: [&mut MemoryUsage; 2], is_added: bool) {
-        MemoryUsage::account_item(usages, self.class, self.used_bytes, is_added);
+        MemoryUsage::account_item(usages, (self.class, self.size_class), self.used_bytes, is_added);
     }
 }
 

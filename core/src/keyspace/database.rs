@@ -5,6 +5,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::cow::FrozenDatabase;
+use super::defrag::SIZE_CLASSES;
 use super::expiry_index::ExpiryIndex;
 use super::locks::{LockLike, LockUsage};
 use super::slot_groups::Slots;
@@ -21,6 +22,8 @@ pub(super) struct MemoryUsage {
     pub(super) item_bytes: u64,
     /// The part of `item_bytes` that belongs to each [`ItemClass`].
     class_bytes: [u64; 3],
+    /// The part of `item_bytes` that belongs to each size class.
+    bytes_by_size: [u64; SIZE_CLASSES],
     /// The memory charged for slot tables (`slot_tables.rs`).
     pub(super) table_bytes: u64,
     pub(super) locks: LockUsage,
@@ -55,16 +58,29 @@ impl MemoryUsage {
         self.class_bytes[class as usize]
     }
 
-    /// Adds the bytes of an item, or subtracts them. `usages` holds the database's usage and the
-    /// total usage, and both are updated.
+    pub(super) const fn bytes_by_size(&self) -> &[u64; SIZE_CLASSES] {
+        &self.bytes_by_size
+    }
+
+    /// Adds the bytes of an item of the given class and size class, or subtracts them. `usages`
+    /// holds the database's usage and the total usage, and both are updated.
     #[inline]
     pub(super) fn account_item(
         usages: [&mut Self; 2],
-        class: ItemClass,
+        (class, size): (ItemClass, usize),
         bytes: u64,
         is_added: bool,
     ) {
-        usages.into_iter().for_each(|usage| usage.account(class as usize, bytes, is_added));
+        for usage in usages {
+            usage.account(class as usize, bytes, is_added);
+            usage.account_size(size, bytes, is_added);
+        }
+    }
+
+    #[inline]
+    const fn account_size(&mut self, size: usize, bytes: u64, is_added: bool) {
+        let of_size = &mut self.bytes_by_size[size];
+        *of_size = if is_added { *of_size + bytes } else { *of_size - bytes };
     }
 
     #[inline]
@@ -82,6 +98,9 @@ impl MemoryUsage {
     pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
         for (class, bytes) in database.class_bytes.into_iter().enumerate() {
             self.account(class, bytes, is_added);
+        }
+        for (size, bytes) in database.bytes_by_size.into_iter().enumerate() {
+            self.account_size(size, bytes, is_added);
         }
         if is_added {
             self.table_bytes += database.table_bytes;

@@ -9,8 +9,9 @@
 //! items of 256 adjacent slots share an arena (`arena.rs`), which also holds short strings and
 //! small hashes, sets and sorted sets. Other values are stored outside the arena.
 //!
-//! Four things differ between replicas, and no result may depend on them: the layout of the arenas,
-//! each key's LRU word, the prefetch cache, and the copies for a snapshot in progress (`cow.rs`).
+//! Four things differ between replicas, and no result may depend on them: the layout of the arenas
+//! and the heap (`defrag.rs`), each key's LRU word, the prefetch cache, and the copies for a
+//! snapshot in progress (`cow.rs`).
 
 mod arena;
 pub(crate) mod changed_keys;
@@ -18,6 +19,7 @@ mod changes;
 pub(crate) mod cow;
 mod database;
 mod databases;
+mod defrag;
 pub(crate) mod expiry_index;
 mod freeze;
 pub(crate) mod locks;
@@ -37,6 +39,7 @@ pub(crate) use databases::{Databases, is_charged};
 
 use changed_keys::ChangedKeys;
 use database::MemoryUsage;
+use defrag::Defragmenter;
 use expiry_index::ExpiryEntry;
 use locks::LockUsage;
 use prefetch::PrefetchCache;
@@ -67,6 +70,7 @@ pub(crate) struct Keyspace {
     /// A reusable buffer for computing digest terms.
     scratch: Vec<u8>,
     changed: ChangedKeys,
+    defragmenter: Defragmenter,
     prefetched: RefCell<PrefetchCache>,
     /// An item that a lookup could not decode.
     unreadable: Cell<Option<Location>>,

@@ -49,6 +49,11 @@ impl Slots {
         group.get_or_insert_default().at_mut(number)
     }
 
+    /// Returns the group of a slot, if it is allocated.
+    pub(super) fn group_mut(&mut self, number: u16) -> Option<&mut SlotGroup> {
+        self.groups.get_mut(usize::from(number) / GROUP_SLOTS)?.as_deref_mut()
+    }
+
     /// Frees a group if none of its slots has a key or a recorded deletion.
     pub(crate) fn free_if_unused(&mut self, group: usize) {
         if let Some(group) = self.groups.get_mut(group) {

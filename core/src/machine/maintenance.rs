@@ -80,6 +80,13 @@ impl StateMachine {
         self.state.reclaim(keys)
     }
 
+    /// Moves small values to new allocations, so that the gaps between them merge. Call it
+    /// regularly: the work is proportional to the larger values that have replaced smaller ones
+    /// since the last call. Returns the number of bytes copied.
+    pub fn defragment(&mut self) -> u64 {
+        self.state.defragment()
+    }
+
     /// The number of databases and tree nodes that are queued for [`Self::reclaim`].
     pub fn unfreed(&self) -> usize {
         self.state.unfreed()

@@ -325,6 +325,20 @@ impl Default for Value {
 }
 
 impl Value {
+    /// Returns a copy in new allocations. Parts that are already shared with another value, such as
+    /// one that a snapshot needs, stay shared.
+    pub(crate) fn deep_copy(&self) -> Self {
+        if let Self::Json(json) = self {
+            return Self::Json(json.deep_copy());
+        }
+        let trees = self.trees().map(|tree| tree.map(Tree::deep_copy));
+        let mut copy = self.clone();
+        for (to, from) in copy.trees_mut().into_iter().flatten().zip(trees.into_iter().flatten()) {
+            *to = from;
+        }
+        copy
+    }
+
     pub(crate) fn string(bytes: &[u8]) -> Self {
         if bytes.len() <= SHORT_BYTES_MAX {
             let mut short = [0; SHORT_BYTES_MAX];

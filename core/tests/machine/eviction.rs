@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_retire;
+use steadfast_core::machine::StateMachine;
+use steadfast_core::snapshot::SnapshotDecoder;
 use steadfast_core::state::eviction::{self, Victim};
 
 use crate::world::{Argv, NODE, World, split_args};
@@ -390,4 +392,36 @@ fn hit_rate_is_close_to_exact_lru() {
         }
     }
     assert!(hits * 100 > exact_hits * 97, "{hits} of {exact_hits}");
+}
+
+/// Also checks that the copies leave the state and a snapshot in progress unchanged.
+#[test]
+fn values_are_defragmented_only_when_larger_ones_replace_them() {
+    let mut world = configured_world("maxmemory 2mb maxmemory-policy allkeys-lru");
+    let write = |world: &mut World, numbers: std::ops::Range<usize>, bytes: usize| {
+        let (value, mut copied) = ("v".repeat(bytes), 0);
+        for number in numbers {
+            world.query(&match number % 3 {
+                0 => format!("SET key:{number} {value}"),
+                1 => format!("HSET key:{number} field {value}"),
+                _ => format!("JSON.SET key:{number} $ [1{}]", ",2".repeat(bytes / 2)),
+            });
+            evict_to_limit(world);
+            let digest = world.machine.digest();
+            copied += world.machine.defragment();
+            assert_eq!(world.machine.digest(), digest);
+        }
+        copied
+    };
+    assert_eq!(write(&mut world, 0..3000, 1200), 0);
+    let digest = world.machine.digest();
+    world.machine.begin_snapshot();
+    assert!(write(&mut world, 3000..3060, 6000) > 0);
+    let mut decoder = SnapshotDecoder::default();
+    while let Some(step) = world.machine.step_snapshot(usize::MAX) {
+        decoder.feed(&step.expect("the state is intact").0).expect("the snapshot is valid");
+    }
+    assert_eq!(StateMachine::from(decoder.finish().expect("it is complete")).digest(), digest);
+    assert!(write(&mut world, 3060..3300, 6000) > 2 << 20);
+    while !world.machine.step_scrub(usize::MAX).expect("the state is intact") {}
 }

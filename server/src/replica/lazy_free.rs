@@ -19,8 +19,9 @@ impl Replica {
     }
 
     /// Frees some deleted values, and leaves the rest to the task that waits for
-    /// [`Self::has_garbage`].
+    /// [`Self::has_garbage`]. Also merges the gaps that the freed values have left.
     pub(crate) fn begin_freeing(&mut self) {
+        self.machine.defragment();
         if !self.free_step() {
             self.has_garbage.notify_one();
         }

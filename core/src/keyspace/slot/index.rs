@@ -60,6 +60,12 @@ impl SlotIndex {
         self.words[word_at(position)] = address;
     }
 
+    /// Moves a small index to a new allocation, and returns the old one. Leaves a large index alone.
+    pub(super) fn reallocate(&mut self) -> Option<Self> {
+        let words = self.table.is_none().then(|| moved(&mut self.words))?;
+        Some(core::mem::replace(self, Self { words, table: None }))
+    }
+
     /// Prefetches the memory that `find` reads first.
     pub(crate) fn prefetch(&self) {
         match &self.table {
@@ -217,6 +223,13 @@ pub(super) fn fit_capacity<T>(vector: &mut Vec<T>, length: usize) {
     if length > vector.capacity() {
         vector.reserve_exact(capacity_for::<T>(length) - vector.len());
     }
+}
+
+/// Moves the elements to a new vector of the same capacity. `vector` keeps its allocation.
+pub(super) fn moved<T>(vector: &mut Vec<T>) -> Vec<T> {
+    let mut moved = Vec::with_capacity(vector.capacity());
+    moved.append(vector);
+    moved
 }
 
 /// Shrinks a vector of a slot if much of it is unused. The number of keys in a slot fluctuates, so

@@ -22,7 +22,7 @@ pub(crate) use encoding::size_and_key;
 pub(crate) use removed::{Removal, Removals};
 
 use encoding::EncodedItem;
-use index::{SlotIndex, fit_capacity, release_capacity};
+use index::{SlotIndex, fit_capacity, moved, release_capacity};
 
 use super::arena::Arena;
 use crate::base::budget::grow;
@@ -64,6 +64,13 @@ pub(crate) struct SlotGroup {
     pub(crate) arena: Arena,
     /// The number of leading slots that have yet to be freed while the group is being discarded.
     unfreed_slots: usize,
+}
+
+/// The allocations that [`SlotGroup::reallocate`] has replaced. Dropping this frees them.
+#[derive(Debug, Default)]
+pub(super) struct OldAllocations {
+    slots: Vec<(SlotIndex, Slot)>,
+    segments: Vec<Vec<u8>>,
 }
 
 /// A shared reference to a slot in its group.
@@ -113,6 +120,26 @@ impl SlotGroup {
     pub(crate) fn is_unused(&self) -> bool {
         self.indexes.iter().all(|index| index.len() == 0)
             && self.slots.iter().all(|slot| slot.deleted_at == 0)
+    }
+
+    /// Returns a slot's external value with this number, which is empty if the number is unused.
+    pub(super) fn external_mut(&mut self, slot: u16, number: u32) -> Option<&mut Value> {
+        self.slots[usize::from(slot as u8)].external.as_mut()?.values.get_mut(number as usize)
+    }
+
+    /// Moves a slot's vectors and its share of the arena to new allocations, and adds the old ones
+    /// to `old`. Returns the bytes that were moved in the arena.
+    pub(super) fn reallocate(&mut self, slot: u16, old: &mut OldAllocations) -> usize {
+        let number = usize::from(slot as u8);
+        let (index, slot) = (&mut self.indexes[number], &mut self.slots[number]);
+        if let Some(old_index) = index.reallocate() {
+            let external = slot.external.as_mut().map(|it| {
+                Box::new(ExternalValues { values: moved(&mut it.values), free: it.free.clone() })
+            });
+            let new = Slot { external, lru_words: moved(&mut slot.lru_words), ..*slot };
+            old.slots.push((old_index, core::mem::replace(slot, new)));
+        }
+        self.arena.reallocate(number, GROUP_SLOTS, &mut old.segments)
     }
 
     /// Discards a slot, and moves its external values to the free queue. All earlier slots must

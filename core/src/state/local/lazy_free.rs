@@ -135,6 +135,11 @@ impl State {
         self.local.lazy_free.step(keys)
     }
 
+    /// Defragments the heap if there is a memory limit. Returns the number of bytes copied.
+    pub(crate) fn defragment(&mut self) -> u64 {
+        self.memory_limit().map_or(0, |limit| self.replicated.keyspace.defragment(limit))
+    }
+
     /// The number of tree nodes, databases and indexes that are queued.
     pub(crate) fn unfreed(&self) -> usize {
         let LazyFree { free_queue, databases, indexes, .. } = &self.local.lazy_free;

@@ -135,6 +135,17 @@ impl Child {
 }
 
 impl Node {
+    fn deep_copy(&self) -> Self {
+        match self {
+            Self::Leaf(leaf) => Self::Leaf(leaf.deep_copy()),
+            Self::Inner(children) if Rc::strong_count(children) > 1 => self.clone(),
+            Self::Inner(children) => {
+                let copy = |child: &Child| Child { node: child.node.deep_copy(), ..*child };
+                Self::Inner(children.iter().map(copy).collect())
+            }
+        }
+    }
+
     /// Returns the prefix of the first entry. The node must not be empty.
     fn prefix(&self) -> u64 {
         match self {
@@ -203,6 +214,18 @@ fn child_for_key(children: &[Child], key: &[u8], prefix: u64) -> (usize, usize) 
 }
 
 impl Tree {
+    /// Estimates the size of a leaf, within a factor of two.
+    #[inline]
+    pub(crate) fn typical_leaf_bytes(&self) -> usize {
+        (self.bytes >> self.count.max(1).ilog2()).max(LEAF_BYTES_MAX)
+    }
+
+    /// Like `clone`, but copies every node that is not shared with another tree already.
+    pub(crate) fn deep_copy(&self) -> Self {
+        let root = self.root.deep_copy();
+        Self { root, attachment: None, finger: Cell::new(None), ..*self }
+    }
+
     /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.count

@@ -66,6 +66,11 @@ impl Default for Json {
 }
 
 impl Json {
+    /// Returns a copy in a new allocation, unless the text is already shared.
+    pub(super) fn deep_copy(&self) -> Self {
+        if Rc::strong_count(&self.0) > 1 { self.clone() } else { Self(Rc::from(&*self.0)) }
+    }
+
     /// Prints a tree.
     ///
     /// # Errors
