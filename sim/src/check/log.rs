@@ -139,6 +139,9 @@ fn matches(operation: &Operation, request: &ExecutedRequest) -> Result<(), &'sta
     match (&operation.outcome, &request.reply) {
         (Outcome::Reply(actual), Some(expected)) if is_expected_reply(actual, expected) => {}
         (Outcome::Unknown(_), _) | (Outcome::NotApplied(_), None) => {}
+        // The state machine discards a transaction while memory is full.
+        (Outcome::NotApplied(text), Some(Value::Error(logged)))
+            if text == logged && logged.starts_with("EXECABORT") => {}
         (Outcome::NotApplied(_), Some(_)) => return Err("not-applied"),
         (Outcome::Reply(_), _) => return Err("replies"),
     }

@@ -62,8 +62,9 @@ impl Channels {
 
     /// Removes a node's subscriptions, after a restart or when its session expires.
     pub(super) fn forget_node(&mut self, node: u64) {
-        let removed = self.subscriptions.extract_if(.., |connection, _| connection.node == node);
-        for (connection, _) in removed.collect::<Vec<_>>() {
+        let of_node = self.subscriptions.keys().filter(|connection| connection.node == node);
+        for connection in of_node.copied().collect::<Vec<_>>() {
+            self.subscriptions.remove(&connection);
             self.end_period(connection);
         }
     }
