@@ -128,8 +128,13 @@ pub fn log_recover(input: &[u8]) {
 fn example_log() -> BTreeMap<String, Vec<u8>> {
     use steadfast_replication::storage::memory::example_log_files;
     use steadfast_replication::storage::{LogConfig, NodeMeta};
-    use steadfast_replication::types::LogEntry;
-    let entry = |index| LogEntry { index, term: 1, kind: 0, payload: vec![index as u8; 40].into() };
+    use steadfast_replication::types::{EntryKind, LogEntry};
+    let entry = |index| LogEntry {
+        index,
+        term: 1,
+        kind: EntryKind::Normal,
+        payload: vec![index as u8; 40].into(),
+    };
     let meta = NodeMeta { node_id: 1, storage_id: 77, incarnation: 1, ..NodeMeta::default() };
     let config = LogConfig { segment_bytes: 1024, ..LogConfig::default() };
     example_log_files(meta, config, (1..=30).map(entry))

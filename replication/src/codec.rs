@@ -1,29 +1,22 @@
-//! Reads the little-endian integers of the stored formats from bytes that may be truncated.
+//! The protobuf form of a 128-bit integer, which protobuf lacks.
 
-/// A cursor over bytes. Each method consumes what it returns, and returns `None` if too few bytes
-/// are left.
-pub(crate) struct ByteCursor<'a>(pub(crate) &'a [u8]);
+/// A `u128` in a protobuf message. Its encoding has the same size for every value.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Uint128 {
+    #[prost(fixed64, required, tag = "1")]
+    low: u64,
+    #[prost(fixed64, required, tag = "2")]
+    high: u64,
+}
 
-impl<'a> ByteCursor<'a> {
-    pub(crate) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(head)
+impl From<u128> for Uint128 {
+    fn from(value: u128) -> Self {
+        Self { low: value as u64, high: (value >> 64) as u64 }
     }
+}
 
-    pub(crate) fn u8(&mut self) -> Option<u8> {
-        self.take(1)?.first().copied()
-    }
-
-    pub(crate) fn u32(&mut self) -> Option<u32> {
-        self.take(4)?.try_into().ok().map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self) -> Option<u64> {
-        self.take(8)?.try_into().ok().map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn u128(&mut self) -> Option<u128> {
-        self.take(16)?.try_into().ok().map(u128::from_le_bytes)
+impl From<Uint128> for u128 {
+    fn from(value: Uint128) -> Self {
+        Self::from(value.high) << 64 | Self::from(value.low)
     }
 }

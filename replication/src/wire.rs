@@ -15,8 +15,8 @@ use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
 use crate::ports::Clock;
 use crate::types::{
-    Checkpoint, ClockReading, Hold, HoldReport, LogEntry, ReportKind, SnapshotMeta, StateReport,
-    TimeSample,
+    Checkpoint, ClockReading, EntryKind, Hold, HoldReport, LogEntry, ReportKind, SnapshotMeta,
+    StateReport, TimeSample,
 };
 
 /// Mirror of the raft-rs log entry type.
@@ -544,23 +544,18 @@ impl RaftEntry {
     }
 
     fn into_raft(self) -> Option<eraftpb::Entry> {
-        let kind = u8::try_from(self.entry_type).ok()?;
+        let kind = EntryKind::from_number(self.entry_type)?;
         let entry = LogEntry { index: self.index, term: self.term, kind, payload: self.data };
         let changes = || ConfChange::from_bytes(entry.payload.clone()).is_some();
-        (kind == ENTRY || kind == CHANGE_ENTRY && changes()).then(|| raft_entry(entry))
+        (kind == EntryKind::Normal || changes()).then(|| raft_entry(entry))
     }
 }
-
-/// The kind of a normal entry for the state machine.
-pub const ENTRY: u8 = eraftpb::EntryType::EntryNormal as u8;
-/// The kind of a membership change entry. The older single-change format is not used.
-pub const CHANGE_ENTRY: u8 = eraftpb::EntryType::EntryConfChangeV2 as u8;
 
 /// Converts a stored entry to the raft-rs type.
 pub(crate) fn raft_entry(entry: LogEntry) -> eraftpb::Entry {
     let entry_type = match entry.kind {
-        CHANGE_ENTRY => eraftpb::EntryType::EntryConfChangeV2,
-        _ => eraftpb::EntryType::EntryNormal,
+        EntryKind::ConfChange => eraftpb::EntryType::EntryConfChangeV2,
+        EntryKind::Normal => eraftpb::EntryType::EntryNormal,
     };
     eraftpb::Entry {
         entry_type,
@@ -576,7 +571,8 @@ pub(crate) fn log_entry(entry: &eraftpb::Entry) -> LogEntry {
     LogEntry {
         index: entry.index,
         term: entry.term,
-        kind: entry.entry_type as u8,
+        kind: EntryKind::from_number(entry.entry_type as i32)
+            .expect("no node proposes or accepts the older format of a membership change"),
         payload: entry.data.clone(),
     }
 }
@@ -665,8 +661,12 @@ mod tests {
         (native.to, native.from, native.term, native.index) = (1, 2, 3, 4);
         (native.log_term, native.commit, native.reject_hint) = (5, 6, 7);
         native.context = Bytes::from_static(b"context");
-        let entry =
-            LogEntry { index: 5, term: 3, kind: 0, payload: Bytes::from_static(b"payload") };
+        let entry = LogEntry {
+            index: 5,
+            term: 3,
+            kind: EntryKind::Normal,
+            payload: Bytes::from_static(b"payload"),
+        };
         native.mut_entries().push(raft_entry(entry));
         let wire = RaftMessage::from_raft(native.clone());
         let bytes = native.write_to_bytes().expect("the message encodes");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::EntryError;
 use steadfast_core::state::scrub::Corruption;
+use steadfast_replication::types::DigestError;
 use tokio::sync::Notify;
 
 /// An error that stops a running node. The message states what happened, which data is safe, and
@@ -38,6 +39,12 @@ pub(crate) enum FatalError {
          has seen their results, and nothing was lost. Restart this node to rebuild its state."
     )]
     RanCancelledRequests { index: u64 },
+    #[error(
+        "{0}. The log was altered, this release applies it differently, or the memory was faulty \
+         before the restart. The node has served no client. Start the release that wrote the log, \
+         or restore a backup. To use the log as it is, run `steadfast recover` with --accept-loss."
+    )]
+    ReplayDiffers(DigestError),
     #[error(
         "{0}: this machine's memory is faulty, or this is a bug. The log and the newest snapshot \
          on disk are intact and contain every acknowledged write. Test the machine's memory, then \

@@ -100,6 +100,7 @@ pub async fn run<N: Listeners>(
     let origin = Origin { node: opened.node_id(), incarnation: opened.incarnation() };
     let (cancellations, hold) = opened.plan_replay(observer.opened(origin.incarnation));
     let skipped = SkippedRequests::new(cancellations, hold);
+    let digests = opened.expected_digests();
     let status = Arc::new(Status::default());
     observer.driver_starting(&status);
     let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
@@ -118,7 +119,7 @@ pub async fn run<N: Listeners>(
     let env = Env::new(config, clock, process);
     let raft = RaftHandle::new(&env, status, request_sender, origin);
     let event_loop =
-        Rc::new(RefCell::new(EventLoop::new(env, raft, observer, skipped, rdb_directory)));
+        Rc::new(RefCell::new(EventLoop::new(env, raft, observer, skipped, digests, rdb_directory)));
     let stopped = event_loop.borrow().stopped();
     let mut tasks = JoinSet::new();
     if let Some(import) = initial_import {

@@ -1,14 +1,17 @@
-//! Decodes snapshots. The decoder validates all input, never panics, and never allocates more than
-//! the input's size.
+//! Decodes snapshots. The decoder validates all input and never panics.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use prost::Message;
+
 use super::jobs::{QueueJobs, UnwrittenJobs};
+use super::sections::{
+    DatabaseRecord, DeletionsRecord, GatewayRecord, MachineRecord, Section, SubscriptionRecord,
+    WaiterRecord,
+};
 use super::value::{INVALID_VALUE, ValueDecoder};
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
@@ -79,6 +82,7 @@ fn is_incomplete() -> bool {
 /// The size of a section's length and checksum.
 const SECTION_HEADER_BYTES: usize = 12;
 const OUT_OF_ORDER: SnapshotError = SnapshotError::Damaged("sections are out of order");
+const INVALID_RECORD: SnapshotError = SnapshotError::Damaged("a section is malformed");
 const MISPLACED: SnapshotError = SnapshotError::Damaged("a key is duplicated or in the wrong slot");
 const LENGTH_MISMATCH: SnapshotError =
     SnapshotError::Damaged("a section's length does not match its content");
@@ -251,9 +255,10 @@ impl SnapshotDecoder {
     }
 
     fn section(&mut self, mut body: SectionReader<'_>) -> Result<(), SnapshotError> {
-        let kind = body.number(1)?;
-        if (kind == 1) != (self.stage == DecodeStage::MachineSection)
-            || self.partial.is_some() != (kind == 7)
+        let kind = Section::try_from(body.number(1)? as i32);
+        let kind = kind.map_err(|_| SnapshotError::Damaged("unknown section kind"))?;
+        if (kind == Section::Machine) != (self.stage == DecodeStage::MachineSection)
+            || self.partial.is_some() != (kind == Section::Continuation)
         {
             return Err(OUT_OF_ORDER);
         }
@@ -261,9 +266,11 @@ impl SnapshotDecoder {
         let mut items =
             ItemSink { state: &mut self.state, dumped: self.dumped.as_mut(), jobs: &mut self.jobs };
         match kind {
-            5 => self.partial = slot_section(&mut items, &mut body)?,
-            7 => self.partial = continuation_section(&mut items, self.partial.take(), body.0)?,
-            6 => {
+            Section::Slot => self.partial = slot_section(&mut items, &mut body)?,
+            Section::Continuation => {
+                self.partial = continuation_section(&mut items, self.partial.take(), body.0)?;
+            }
+            Section::End => {
                 let digest = body.number(16)?;
                 body.end()?;
                 // in dump mode, only the section checksums are verified
@@ -274,51 +281,48 @@ impl SnapshotDecoder {
                 items.dump_remaining_jobs();
                 self.stage = DecodeStage::End;
             }
-            20 => row_section(&mut items, &mut body)?,
-            // gateways, scripts, subscriptions, waiters and start records
-            2 | 3 | 8 | 10 | 13 | 16 | 19 if items.dumped.is_some() => {}
-            kind => small_section(items.state, kind, &mut body)?,
+            Section::Row => row_section(&mut items, &mut body)?,
+            Section::Machine => restore_machine(items.state, decode(body.0)?)?,
+            Section::Database => {
+                let DatabaseRecord { db, swapped_at, flushed_at } = decode(body.0)?;
+                items.state.keyspace.restore_database(database_number(db)?, swapped_at, flushed_at);
+            }
+            Section::Deletions => {
+                let DeletionsRecord { known_from, latest } = decode(body.0)?;
+                items.state.tombstones =
+                    Tombstones::from_snapshot(known_from, pairs(&latest)?.collect());
+            }
+            Section::Settings => settings_section(items.state, &body)?,
+            Section::Users => users_section(items.state, &body)?,
+            Section::Library => library_section(items.state, &body)?,
+            _ if items.dumped.is_some() => {} // a dump has none of the following
+            Section::Gateway => restore_gateway(items.state, body.0)?,
+            Section::Subscription => restore_subscription(items.state, &decode(body.0)?)?,
+            Section::Waiter => restore_waiter(items.state, decode(body.0)?)?,
+            Section::LoadedScript | Section::EvaledScript => {
+                let (scripts, is_evaled) =
+                    (&mut items.state.scripts, kind == Section::EvaledScript);
+                if scripts.can_fit(body.0) {
+                    while scripts.evict_for(body.0, is_evaled).is_some() {}
+                    scripts.add(sha1_hex(body.0), body.0, is_evaled);
+                }
+            }
         }
         Ok(())
     }
 }
 
-/// Decodes a section that contains no keys.
-fn small_section(
-    state: &mut Replicated,
-    kind: u128,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
-    match kind {
-        1 => machine_section(state, body)?,
-        2 => gateway_section(state, body)?,
-        3 | 13 => {
-            let (scripts, is_evaled) = (&mut state.scripts, kind == 13);
-            if scripts.can_fit(body.0) {
-                while scripts.evict_for(body.0, is_evaled).is_some() {}
-                scripts.add(sha1_hex(body.0), body.0, is_evaled);
-            }
-        }
-        4 => database_section(state, body)?,
-        8 => subscription_section(state, body)?,
-        9 => {
-            state.waiters.set_next_number(body.u64()?);
-            body.end()?;
-        }
-        10 | 16 => waiter_section(state, body, kind == 16)?,
-        11 => settings_section(state, body)?,
-        12 => deletions_section(state, body)?,
-        14 => users_section(state, body)?,
-        15 => library_section(state, body)?,
-        19 => {
-            let node = body.u64()?;
-            if !state.gateways.set_start_record(node, body.0.to_vec()) {
-                return Err(OUT_OF_ORDER);
-            }
-        }
-        _ => return Err(SnapshotError::Damaged("unknown section kind")),
-    }
-    Ok(())
+fn decode<M: Message + Default>(body: &[u8]) -> Result<M, SnapshotError> {
+    M::decode(body).map_err(|_| INVALID_RECORD)
+}
+
+fn pairs(numbers: &[u64]) -> Result<impl Iterator<Item = (u64, u64)>, SnapshotError> {
+    let (pairs, []) = numbers.as_chunks() else { return Err(INVALID_RECORD) };
+    Ok(pairs.iter().map(|&[first, second]| (first, second)))
+}
+
+fn database_number(db: u32) -> Result<usize, SnapshotError> {
+    u16::try_from(db).map(usize::from).map_err(|_| INVALID_RECORD)
 }
 
 fn check_header(header: &[u8]) -> Result<(), SnapshotError> {
@@ -329,23 +333,19 @@ fn check_header(header: &[u8]) -> Result<(), SnapshotError> {
     }
 }
 
-fn machine_section(
-    state: &mut Replicated,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
-    state.applied = body.u64()?;
-    let (time, seed) = (UnixMillis(body.u64()?), body.u64()?);
-    state.stamp = Stamp { time, seed, wall_offset: WallOffset(body.u64()? as i64) };
-    state.cluster_id = body.number(16)?;
-    let revision = body.u64()?;
-    state.revision = if is_injected(Canary::SnapshotLacksTokens) { 0 } else { revision };
-    state.keyspace.set_hash_key([body.u64()?, body.u64()?]);
-    let level = body.number(4)? as u32;
+fn restore_machine(state: &mut Replicated, record: MachineRecord) -> Result<(), SnapshotError> {
     if !is_injected(Canary::SnapshotLacksLevel) {
-        state.level = level;
+        state.level = record.level;
     }
-    state.exhausted_at = body.u64()?;
-    body.end()
+    let (time, wall_offset) = (UnixMillis(record.time), WallOffset(record.wall_offset));
+    state.stamp = Stamp { time, seed: record.seed, wall_offset };
+    state.cluster_id =
+        u128::from_le_bytes(record.cluster_id.try_into().map_err(|_| INVALID_RECORD)?);
+    state.keyspace.set_hash_key(record.hash_key.try_into().map_err(|_| INVALID_RECORD)?);
+    state.revision = if is_injected(Canary::SnapshotLacksTokens) { 0 } else { record.revision };
+    (state.applied, state.exhausted_at) = (record.applied, record.exhausted_at);
+    state.waiters.set_next_number(record.next_waiter);
+    Ok(())
 }
 
 fn settings_section(state: &mut Replicated, body: &SectionReader<'_>) -> Result<(), SnapshotError> {
@@ -369,67 +369,35 @@ fn library_section(state: &mut Replicated, body: &SectionReader<'_>) -> Result<(
     Ok(())
 }
 
-fn deletions_section(
-    state: &mut Replicated,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
-    let (known_from, mut latest) = (body.u64()?, VecDeque::new());
-    while !body.0.is_empty() {
-        latest.push_back((body.u64()?, body.u64()?));
-    }
-    state.tombstones = Tombstones::from_snapshot(known_from, latest);
-    Ok(())
-}
-
-fn gateway_section(
-    state: &mut Replicated,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
-    let node = body.u64()?;
-    let (incarnation, last_applied) = (body.u64()?, body.u64()?);
-    let (flags, capacity_bytes) = (body.number(1)?, body.u64()?);
-    let unreachable_since = if flags & 2 == 0 { None } else { Some(UnixMillis(body.u64()?)) };
-    let length = body.number(4)? as usize;
-    let announced = core::str::from_utf8(body.read_bytes(length)?)
-        .map_err(|_| SnapshotError::Damaged("an address is not valid UTF-8"))?;
-    let (announced, joined) = (String::from(announced), body.0.to_vec());
-    let dropped = DropReason::from_flags(flags as u8);
+fn restore_gateway(state: &mut Replicated, mut body: &[u8]) -> Result<(), SnapshotError> {
+    let record = GatewayRecord::decode_length_delimited(&mut body).map_err(|_| INVALID_RECORD)?;
+    let dropped = record.dropped.map(DropReason::try_from).transpose();
     let gateway = Gateway {
-        capacity_bytes,
-        is_too_small: flags & 8 != 0,
-        is_deleting: flags & 16 != 0,
-        joined,
-        dropped,
-        unreachable_since,
-        ..Gateway::new(GatewayState { incarnation, last_applied }, announced)
+        state: GatewayState { incarnation: record.incarnation, last_applied: record.last_applied },
+        announced: record.announced,
+        capacity_bytes: record.capacity_bytes,
+        is_too_small: record.is_too_small,
+        start_record: record.start_record,
+        joined: body.to_vec(),
+        is_deleting: record.is_deleting,
+        dropped: dropped.map_err(|_| INVALID_RECORD)?,
+        unreachable_since: record.unreachable_since.map(UnixMillis),
     };
-    state.gateways.insert(node, gateway);
+    state.gateways.insert(record.node, gateway);
     Ok(())
 }
 
-fn waiter_section(
-    state: &mut Replicated,
-    body: &mut SectionReader<'_>,
-    has_retry_time: bool,
-) -> Result<(), SnapshotError> {
-    let retry_at = if has_retry_time { body.u64()? } else { NEVER };
-    let number = body.u64()?;
-    let (node, incarnation) = (body.u64()?, body.u64()?);
-    let (sequence, client) = (body.u64()?, body.u64()?);
-    let position = body.number(4)? as u32;
+fn restore_waiter(state: &mut Replicated, record: WaiterRecord) -> Result<(), SnapshotError> {
+    let WaiterRecord { number, node, incarnation, sequence, position, client, .. } = record;
     let source = RequestSource { node, incarnation, sequence, position, client };
-    let deadline = body.u64()?;
-    let db = database(body)?;
-    let (keys, argv) = (strings(body)?, strings(body)?);
-    let user = Some(core::mem::take(&mut body.0)).filter(|user| !user.is_empty());
     let number = if is_injected(Canary::WaitersReversed) { u64::MAX / 2 - number } else { number };
-    let handler = argv.first().and_then(|name| TABLE.get(name)).map(|spec| spec.handler);
+    let handler = record.argv.first().and_then(|name| TABLE.get(name)).map(|spec| spec.handler);
     let Some(Handler::Block { awaits, .. }) = handler else {
         return Err(SnapshotError::Damaged("a waiter has a non-blocking command"));
     };
-    let mut waiter = Waiter::new(source, db, &argv, deadline, &keys, awaits);
-    waiter.user = user.map(Box::from);
-    waiter.retry_at = retry_at;
+    let db = database_number(record.db)?;
+    let mut waiter = Waiter::new(source, db, &record.argv, record.deadline, &record.keys, awaits);
+    (waiter.user, waiter.retry_at) = (record.user.map(Box::from), record.retry_at);
     if state.waiters.restore(number, waiter) {
         Ok(())
     } else {
@@ -473,41 +441,14 @@ fn row_section(
     }
 }
 
-fn strings(body: &mut SectionReader<'_>) -> Result<Vec<Box<[u8]>>, SnapshotError> {
-    let count = body.number(4)?;
-    let mut strings = Vec::new();
-    for _ in 0..count {
-        let length = body.number(4)? as usize;
-        strings.push(body.read_bytes(length)?.into());
-    }
-    Ok(strings)
-}
-
-fn database(body: &mut SectionReader<'_>) -> Result<usize, SnapshotError> {
-    Ok(body.number(2)? as usize)
-}
-
-fn database_section(
+fn restore_subscription(
     state: &mut Replicated,
-    body: &mut SectionReader<'_>,
+    record: &SubscriptionRecord,
 ) -> Result<(), SnapshotError> {
-    let db = database(body)?;
-    state.keyspace.restore_database(db, body.u64()?, body.u64()?);
-    body.end()
-}
-
-fn subscription_section(
-    state: &mut Replicated,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
-    let kind = body.number(1)? as usize;
-    let kind = SubscriptionKind::ALL.get(kind).copied();
+    let kind = SubscriptionKind::ALL.get(record.kind as usize).copied();
     let kind = kind.ok_or(SnapshotError::Damaged("unknown subscription kind"))?;
-    let length = body.number(4)? as usize;
-    let name = body.read_bytes(length)?;
-    while !body.0.is_empty() {
-        let subscriber = Subscriber { node: body.u64()?, client: body.u64()? };
-        if state.subscriptions.add(kind, name, subscriber).is_none() {
+    for (node, client) in pairs(&record.subscribers)? {
+        if state.subscriptions.add(kind, &record.name, Subscriber { node, client }).is_none() {
             return Err(SnapshotError::Damaged("duplicate subscription"));
         }
     }
@@ -670,7 +611,7 @@ fn slot_section(
     items: &mut ItemSink<'_>,
     body: &mut SectionReader<'_>,
 ) -> Result<Option<PartialItem>, SnapshotError> {
-    let db = database(body)?;
+    let db = body.number(2)? as usize;
     let slot = body.number(2)? as u16;
     if usize::from(slot) >= SLOTS {
         return Err(SnapshotError::Damaged("slot number out of range"));

@@ -6,17 +6,24 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use prost::Message;
+
+use super::sections::{
+    DatabaseRecord, DeletionsRecord, GatewayRecord, MachineRecord, Section, SubscriptionRecord,
+    WaiterRecord,
+};
 use super::{CHUNK_BYTES, MAGIC, VERSION};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
-use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_64;
 use crate::keyspace::Database;
 use crate::keyspace::cow::{FrozenDatabase, WriteProgress};
+use crate::state::gateways::Gateway;
 use crate::state::pubsub::SubscriptionChunk;
 use crate::state::scrub::Corruption;
 use crate::state::tables::{Row, TableId};
+use crate::state::waiters::{RequestSource, Waiter};
 use crate::state::{Replicated, State};
 use crate::types::digest::deletion_term;
 use crate::types::value::{Content, Item, ItemRef, TtlClass};
@@ -37,7 +44,7 @@ pub(crate) struct SnapshotEncoder {
     /// The small sections, which are encoded up front.
     preamble: Vec<u8>,
     /// Scripts and libraries, as `(section kind, body)`.
-    scripts: vec::IntoIter<(u8, Arc<[u8]>)>,
+    scripts: vec::IntoIter<(Section, Arc<[u8]>)>,
     subscriptions: vec::IntoIter<SubscriptionChunk>,
     rows: vec::IntoIter<(TableId, Arc<[u8]>, Row)>,
     /// The size of the values in `rows`, and `SystemTables::removed_bytes` when they were
@@ -99,11 +106,11 @@ impl SnapshotEncoder {
         let mut scripts = Vec::new();
         if !is_injected(Canary::SnapshotLacksScripts) {
             let [loaded, evaled] = state.scripts.bodies();
-            scripts.extend(loaded.into_iter().map(|body| (3, body)));
-            scripts.extend(evaled.into_iter().map(|body| (13, body)));
+            scripts.extend(loaded.into_iter().map(|body| (Section::LoadedScript, body)));
+            scripts.extend(evaled.into_iter().map(|body| (Section::EvaledScript, body)));
         }
         let libraries = state.libraries.iter();
-        scripts.extend(libraries.map(|library| (15, Arc::clone(library.record()))));
+        scripts.extend(libraries.map(|library| (Section::Library, Arc::clone(library.record()))));
         let is_lost = |db: usize| is_injected(Canary::SnapshotLacksHighDatabases) && db > 15;
         let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
         let rows = state.tables.rows().filter(|_| !is_injected(Canary::SnapshotLacksTables));
@@ -167,13 +174,13 @@ impl SnapshotEncoder {
         while out.len() < budget
             && let Some(part) = self.subscriptions.next()
         {
-            section(&mut out, 8, |body| put_subscription(body, &part));
+            message_section(&mut out, Section::Subscription, &subscription_record(&part));
         }
         while out.len() < budget
             && let Some((table, key, row)) = self.rows.next()
         {
             self.row_bytes.0 -= row.value.len() as u64;
-            section(&mut out, 20, |body| put_row(body, table, &key, &row));
+            section(&mut out, Section::Row, |body| put_row(body, table, &key, &row));
         }
         let mut visited_slots = 0;
         let mut current = view(self.cursor.db);
@@ -194,7 +201,9 @@ impl SnapshotEncoder {
             }
         }
         if self.pending.is_empty() && out.len() < budget && !self.is_finished {
-            section(&mut out, 6, |body| body.extend_from_slice(&self.digest.to_le_bytes()));
+            section(&mut out, Section::End, |body| {
+                body.extend_from_slice(&self.digest.to_le_bytes());
+            });
             self.is_finished = true;
         }
         Ok(out)
@@ -221,7 +230,7 @@ impl SnapshotEncoder {
         }
         let (mut sum, scratch) = (self.sum, &mut self.scratch);
         if progress.is_start() {
-            section(out, 5, |body| {
+            section(out, Section::Slot, |body| {
                 body.extend_from_slice(&(db as u16).to_le_bytes());
                 body.extend_from_slice(&(slot as u16).to_le_bytes());
                 put(body, &[deleted_at]);
@@ -244,7 +253,7 @@ impl SnapshotEncoder {
                 Some(())
             })?;
         } else {
-            section(out, 7, |body| {
+            section(out, Section::Continuation, |body| {
                 let part =
                     read_chunk(view.item(slot, item)?, progress, budget, scratch, Some(body));
                 sum = sum.wrapping_add(part.terms);
@@ -293,62 +302,87 @@ impl DatabaseView<'_> {
 fn encode_preamble(state: &Replicated) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.push(VERSION);
-    section(&mut out, 1, |body| {
-        let stamp = state.stamp;
-        put(body, &[state.applied, stamp.time.0, stamp.seed, stamp.wall_offset.0 as u64]);
-        body.extend_from_slice(&state.cluster_id.to_le_bytes());
-        put(body, &[state.revision, state.keyspace.hash_key()[0], state.keyspace.hash_key()[1]]);
-        body.extend_from_slice(&state.level.to_le_bytes());
-        put(body, &[state.exhausted_at]);
-    });
-    section(&mut out, 11, |body| state.settings().write(body));
+    message_section(&mut out, Section::Machine, &machine_record(state));
+    section(&mut out, Section::Settings, |body| state.settings().write(body));
     if state.users().digest() != 0 {
-        section(&mut out, 14, |body| state.users().write(body));
+        section(&mut out, Section::Users, |body| state.users().write(body));
     }
-    section(&mut out, 12, |body| {
-        state.tombstones.snapshot_values().for_each(|number| put(body, &[number]));
-    });
+    let mut values = state.tombstones.snapshot_values();
+    let known_from = values.next().expect("the first value is always present");
+    let deletions = DeletionsRecord { known_from, latest: values.collect() };
+    message_section(&mut out, Section::Deletions, &deletions);
     let gateways = state.gateways.iter();
     for (node, gateway) in gateways.filter(|_| !is_injected(Canary::SnapshotLacksGateways)) {
-        section(&mut out, 2, |body| {
-            put(body, &[node, gateway.state.incarnation, gateway.state.last_applied]);
-            body.push(gateway.flags());
-            put(body, &[gateway.capacity_bytes]);
-            gateway.unreachable_since.inspect(|since| put(body, &[since.0]));
-            body.extend_from_slice(&(gateway.announced.len() as u32).to_le_bytes());
-            body.extend_from_slice(gateway.announced.as_bytes());
-            if !is_injected(Canary::SnapshotLacksParts) {
-                if !gateway.joined.is_empty() {
-                    coverage::reached(Mark::SnapshotWithParts);
-                }
+        section(&mut out, Section::Gateway, |body| {
+            body.extend(gateway_record(node, gateway).encode_length_delimited_to_vec());
+            // The batch can be large, and a field of the message would be a copy of it.
+            if !gateway.joined.is_empty() && !is_injected(Canary::SnapshotLacksParts) {
+                coverage::reached(Mark::SnapshotWithParts);
                 body.extend_from_slice(&gateway.joined);
             }
         });
-        if !gateway.start_record.is_empty() && !is_injected(Canary::SnapshotLacksStartRecords) {
-            section(&mut out, 19, |body| {
-                put(body, &[node]);
-                body.extend_from_slice(&gateway.start_record);
-            });
-        }
     }
-    let waiters = &state.waiters;
-    if !is_injected(Canary::SnapshotLacksWaiters) {
-        section(&mut out, 9, |body| put(body, &[waiters.next_number()]));
-        for (number, waiter) in waiters.iter() {
-            coverage::reached(Mark::SnapshotWithWaiters);
-            let kind = if waiter.retry_at == NEVER { 10 } else { 16 };
-            section(&mut out, kind, |body| {
-                waiter.encode(number, &mut |part| body.extend_from_slice(part));
-            });
-        }
+    let waiters = state.waiters.iter();
+    for (number, waiter) in waiters.filter(|_| !is_injected(Canary::SnapshotLacksWaiters)) {
+        coverage::reached(Mark::SnapshotWithWaiters);
+        message_section(&mut out, Section::Waiter, &waiter_record(number, waiter));
     }
     for (db, database) in state.keyspace.databases().replicated() {
-        section(&mut out, 4, |body| {
-            body.extend_from_slice(&(db as u16).to_le_bytes());
-            put(body, &[database.swapped_at(), database.flushed_at()]);
-        });
+        let (swapped_at, flushed_at) = (database.swapped_at(), database.flushed_at());
+        let record = DatabaseRecord { db: db as u32, swapped_at, flushed_at };
+        message_section(&mut out, Section::Database, &record);
     }
     out
+}
+
+fn machine_record(state: &Replicated) -> MachineRecord {
+    let has_waiters = !is_injected(Canary::SnapshotLacksWaiters);
+    MachineRecord {
+        level: state.level,
+        applied: state.applied,
+        time: state.stamp.time.0,
+        seed: state.stamp.seed,
+        wall_offset: state.stamp.wall_offset.0,
+        cluster_id: state.cluster_id.to_le_bytes().to_vec(),
+        revision: state.revision,
+        hash_key: state.keyspace.hash_key().to_vec(),
+        exhausted_at: state.exhausted_at,
+        next_waiter: if has_waiters { state.waiters.next_number() } else { 0 },
+    }
+}
+
+fn gateway_record(node: u64, gateway: &Gateway) -> GatewayRecord {
+    let has_start_record = !is_injected(Canary::SnapshotLacksStartRecords);
+    GatewayRecord {
+        node,
+        incarnation: gateway.state.incarnation,
+        last_applied: gateway.state.last_applied,
+        announced: gateway.announced.clone(),
+        capacity_bytes: gateway.capacity_bytes,
+        is_too_small: gateway.is_too_small,
+        is_deleting: gateway.is_deleting,
+        dropped: gateway.dropped.map(i32::from),
+        unreachable_since: gateway.unreachable_since.map(|since| since.0),
+        start_record: if has_start_record { gateway.start_record.clone() } else { Vec::new() },
+    }
+}
+
+fn waiter_record(number: u64, waiter: &Waiter) -> WaiterRecord {
+    let RequestSource { node, incarnation, sequence, position, client } = waiter.source;
+    WaiterRecord {
+        number,
+        node,
+        incarnation,
+        sequence,
+        position,
+        client,
+        deadline: waiter.deadline,
+        retry_at: waiter.retry_at,
+        db: waiter.db as u32,
+        keys: waiter.keys().iter().map(|key| key.to_vec()).collect(),
+        argv: waiter.argv.iter().map(|argument| argument.to_vec()).collect(),
+        user: waiter.user.as_deref().map(<[u8]>::to_vec),
+    }
 }
 
 fn put_row(body: &mut Vec<u8>, table: TableId, key: &[u8], row: &Row) {
@@ -359,14 +393,9 @@ fn put_row(body: &mut Vec<u8>, table: TableId, key: &[u8], row: &Row) {
     body.extend_from_slice(&row.value);
 }
 
-fn put_subscription(body: &mut Vec<u8>, chunk: &SubscriptionChunk) {
-    body.push(chunk.kind as u8);
-    body.extend_from_slice(&(chunk.name.len() as u32).to_le_bytes());
-    body.extend_from_slice(&chunk.name);
-    chunk
-        .subscribers
-        .iter()
-        .for_each(|subscriber| put(body, &[subscriber.node, subscriber.client]));
+fn subscription_record(chunk: &SubscriptionChunk) -> SubscriptionRecord {
+    let subscribers = chunk.subscribers.iter().flat_map(|it| [it.node, it.client]).collect();
+    SubscriptionRecord { kind: chunk.kind as u32, name: chunk.name.to_vec(), subscribers }
 }
 
 /// Writes an item's metadata and key, which precede its value.
@@ -387,10 +416,14 @@ fn put_item_header(body: &mut Vec<u8>, item: ItemRef<'_>) {
     body.extend_from_slice(item.key);
 }
 
-fn section<T>(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+fn message_section(out: &mut Vec<u8>, kind: Section, message: &impl Message) {
+    section(out, kind, |body| message.encode(body)).expect("a vector grows as needed");
+}
+
+fn section<T>(out: &mut Vec<u8>, kind: Section, body: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let start = out.len();
     out.extend_from_slice(&[0; 12]);
-    out.push(kind);
+    out.push(kind as u8);
     let result = body(out);
     let covered = &out[start + 12..];
     let length = u32::try_from(covered.len()).expect("a section is far below 4 GiB");

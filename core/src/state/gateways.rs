@@ -49,23 +49,12 @@ pub(crate) enum OutOfSequence {
 }
 
 /// Why the parts of a request were discarded.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 pub(crate) enum DropReason {
     /// The gateway's session expired.
-    Expired,
+    Expired = 1,
     /// The request did not fit into memory.
-    TooLarge,
-}
-
-impl DropReason {
-    /// Reads the reason from [`Gateway::flags`].
-    pub(crate) const fn from_flags(flags: u8) -> Option<Self> {
-        match flags & 0b101 {
-            0 => None,
-            1 => Some(Self::Expired),
-            _ => Some(Self::TooLarge),
-        }
-    }
+    TooLarge = 2,
 }
 
 /// A gateway and its partially received batch.
@@ -142,8 +131,7 @@ impl Gateway {
         Ok(Cow::Owned(joined))
     }
 
-    /// Encodes the drop reason, the reachability and the other flags as bits, for the digest and
-    /// snapshots.
+    /// Encodes the drop reason, the reachability and the other flags as bits, for the digest.
     pub(crate) fn flags(&self) -> u8 {
         let dropped = match self.dropped {
             None => 0,

@@ -130,8 +130,8 @@ impl Waiter {
         &self.keys
     }
 
-    /// Passes the waiter to `out` in parts, in the snapshot format.
-    pub(crate) fn encode(&self, number: u64, out: &mut dyn FnMut(&[u8])) {
+    /// Passes the waiter to `out` in parts, for the digest.
+    fn encode(&self, number: u64, out: &mut dyn FnMut(&[u8])) {
         let source = &self.source;
         if self.retry_at != NEVER {
             out(&self.retry_at.to_le_bytes());

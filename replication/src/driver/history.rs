@@ -26,8 +26,10 @@ pub(super) struct HistoryState {
 }
 
 impl HistoryState {
-    pub(super) fn new(limits: HistoryLimits) -> Self {
-        Self { limits, ..Self::default() }
+    /// `recorded_index` is that of the last state digest in the log. A replay must not record
+    /// earlier ones: it has not been confirmed until it reaches that digest.
+    pub(super) fn new(limits: HistoryLimits, recorded_index: u64) -> Self {
+        Self { limits, recorded_index, ..Self::default() }
     }
 }
 

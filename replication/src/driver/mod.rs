@@ -151,6 +151,8 @@ pub struct Driver {
     /// See the fields of `NodeConfig` with these names.
     hold: Option<Hold>,
     cancelled_at: u64,
+    /// The index of the last state digest in the log, or 0.
+    recorded_index: u64,
     /// The chunks of the latest snapshot. `replay` holds the subsequent entries, which are applied
     /// without Raft.
     restore: Option<mpsc::Receiver<Bytes>>,
@@ -264,7 +266,7 @@ impl Driver {
             outbound: EventQueue::new(event_sender),
             status,
             commit_latency: CommitLatencyTracker::new(),
-            history: HistoryState::new(self.config.log.history),
+            history: HistoryState::new(self.config.log.history, self.recorded_index),
             snapshot_messages: BTreeMap::new(),
             chunks: None,
             shutdown_ticks: None,

@@ -22,7 +22,10 @@ use crate::storage::{
     self, CopyPolicy, DamagePolicy, EntryBatches, FenceReason, LogEvent, LogRequest, LogStore,
     NodeMeta, Recovered, RejoinState, StorageWorkers, StoreError, WorkerHandle, write_loop,
 };
-use crate::types::{Checkpoint, EarlierRuns, HardState, Hold, LogEntry, SnapshotMeta, stamp_of};
+use crate::types::{
+    Checkpoint, EarlierRuns, HardState, Hold, LogDigests, LogEntry, RecordedDigests, SnapshotMeta,
+    stamp_of,
+};
 
 /// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +96,7 @@ pub struct RecoveredNode {
     /// The gateways found in the log, as (node, incarnation).
     incarnations: Vec<(u64, u64)>,
     cancellations: Cancellations,
+    digests: RecordedDigests,
     hold: Option<Hold>,
 }
 
@@ -180,7 +184,7 @@ async fn recover_node(
         store.save_meta(meta.clone()).await.map_err(store_error)?;
     }
     store.refill_reserve().await.map_err(store_error)?;
-    let Recovered { hard_state, snapshot, span, entries, cancellations, .. } = recovered;
+    let Recovered { hard_state, snapshot, span, entries, cancellations, digests, .. } = recovered;
     let snapshot = snapshot.map(|(meta, _)| meta);
     let replayed = span.last().map(|last| {
         let (terms, bytes) = (span.terms().clone(), span.bytes());
@@ -201,6 +205,7 @@ async fn recover_node(
         entries,
         incarnations,
         cancellations,
+        digests,
         hold: None,
     })
 }
@@ -259,7 +264,7 @@ impl LogSummary {
 fn store_error(error: StoreError) -> OpenError {
     coverage::reached(match &error {
         StoreError::Damaged { .. } => Mark::StartRefusedDamaged,
-        StoreError::Io { .. } => Mark::StartRefusedByDisk,
+        StoreError::Io { .. } | StoreError::NewerFormat { .. } => Mark::StartRefusedByDisk,
         StoreError::Copied { .. }
         | StoreError::PartialRestore { .. }
         | StoreError::FilesReplaced { .. } => Mark::StartRefusedCopy,
@@ -383,6 +388,16 @@ impl RecoveredNode {
         self.meta.node_id
     }
 
+    /// Returns the digests that the replay of the log must reach. There are none if the node has
+    /// peers: they compare their states, and repair one that differs.
+    pub fn expected_digests(&self) -> LogDigests {
+        let mut digests = LogDigests::default();
+        if !self.meta.has_peers() {
+            digests.add(self.digests);
+        }
+        digests
+    }
+
     /// Decides which requests the state machine must skip. Returns the committed cancellations and,
     /// if the node starts on hold, the request from which it skips all others (`node/hold.rs`).
     pub fn plan_replay(
@@ -447,6 +462,7 @@ impl RecoveredNode {
             start,
             hold: self.hold,
             cancelled_at: self.cancellations.last_index(),
+            recorded_index: self.digests.state.map_or(0, |digest| digest.index),
             restore,
             replay,
             incarnations: self.incarnations,

@@ -145,6 +145,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+    use crate::types::EntryKind;
     use crate::types::LogEntry;
 
     /// Returns ten one-entry chunks starting at index 5, and a counter of the chunks read.
@@ -153,7 +154,7 @@ mod tests {
         let count = Arc::clone(&read);
         let chunks = (5..15).map(move |index| {
             count.fetch_add(1, Ordering::Relaxed);
-            Ok(vec![LogEntry { index, term: 1, kind: 0, payload: Bytes::new() }])
+            Ok(vec![LogEntry { index, term: 1, kind: EntryKind::Normal, payload: Bytes::new() }])
         });
         (Box::new(chunks), read)
     }

@@ -19,10 +19,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 
+use prost::Message as _;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
 use super::{LearnerGoal, Member, MemberList};
+use crate::codec::Uint128;
 use crate::secret::HOW_TO_PROVIDE;
 
 /// Part of the status message of a node that has lost its disk. `steadfast cluster status` looks
@@ -54,32 +56,39 @@ impl BootstrapRecord {
     /// Returns the id that identifies the cluster in handshakes. Equal records have equal ids. The
     /// id is never 0.
     pub fn id(&self) -> u64 {
-        let hash = self.encode().chunks(8).fold(0x5F5F_F0F0_u64, |hash, chunk| {
-            let mut word = [0; 8];
-            word.iter_mut().zip(chunk).for_each(|(to, from)| *to = *from);
-            (hash ^ u64::from_le_bytes(word)).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29)
+        let members = self.members.iter();
+        let words = members.flat_map(|(node, disk)| [*node, *disk as u64, (disk >> 64) as u64]);
+        let hash = words.fold(0x5F5F_F0F0_u64, |hash, word| {
+            (hash ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29)
         });
         hash | 1
     }
 
-    /// Encodes the record as `(node u64 · storage id u128)*`, sorted by node id.
+    /// Encodes the record as a protobuf message.
     pub fn encode(&self) -> Vec<u8> {
-        let pairs = self.members.iter();
-        pairs
-            .flat_map(|(node, storage)| [&node.to_le_bytes()[..], &storage.to_le_bytes()].concat())
-            .collect()
+        let members = self.members.iter().map(|(node, disk)| (*node, (*disk).into())).collect();
+        BootstrapMessage { members }.encode_to_vec()
     }
 
-    /// Decodes a record. Returns `None` if the bytes are malformed or empty.
+    /// Decodes a record. Returns `None` if the bytes are malformed or list no member.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut members = BTreeMap::new();
-        for pair in bytes.chunks(24) {
-            let (node, storage) = pair.split_at_checked(8)?;
-            let node = u64::from_le_bytes(node.try_into().ok()?);
-            members.insert(node, u128::from_le_bytes(storage.try_into().ok()?));
-        }
-        (!members.is_empty()).then_some(Self { members })
+        let members = BootstrapMessage::decode(bytes).ok()?.members.into_iter();
+        let record: Self = members.map(|(node, disk)| (node, disk.into())).collect();
+        (!record.members.is_empty()).then_some(record)
     }
+}
+
+/// Collects `(node id, storage id)` pairs.
+impl FromIterator<(u64, u128)> for BootstrapRecord {
+    fn from_iter<I: IntoIterator<Item = (u64, u128)>>(members: I) -> Self {
+        Self { members: members.into_iter().collect() }
+    }
+}
+
+#[derive(prost::Message)]
+struct BootstrapMessage {
+    #[prost(btree_map = "uint64, message", tag = "1")]
+    members: BTreeMap<u64, Uint128>,
 }
 
 /// The status of an authenticated peer, as seen by a forming node.

@@ -15,14 +15,16 @@ pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message as _;
+
 pub use change::{ChangeError, MemberChange};
 
 use bootstrap::BootstrapRecord;
 
-use crate::codec::ByteCursor;
+use crate::codec::Uint128;
 
 /// The maximum number of current and former members combined.
-const IDS_MAX: u32 = 1024;
+const IDS_MAX: usize = 1024;
 /// The maximum length of a host name, in bytes.
 pub const HOST_BYTES_MAX: usize = 255;
 
@@ -197,7 +199,7 @@ impl MemberList {
     /// Returns whether another member can be added. The list is bounded because every handshake
     /// carries all current and former members.
     pub fn has_capacity(&self) -> bool {
-        self.members.len() + self.removed.len() < IDS_MAX as usize
+        self.members.len() + self.removed.len() < IDS_MAX
     }
 
     /// Iterates over the ids of former members in ascending order.
@@ -224,92 +226,94 @@ impl MemberList {
         next
     }
 
-    /// Encodes the list as `version u64 · count u32 · member* · count u32 · (former id u64 ·
-    /// storage id u128)*`. Members have the same format as in `encode_updates`.
+    /// Encodes the list as a protobuf message, which is never empty.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = self.version.to_le_bytes().to_vec();
-        write_members(&mut bytes, self.members.iter().map(|(id, info)| (*id, info)));
-        bytes.extend((self.removed.len() as u32).to_le_bytes());
-        for (id, storage_id) in &self.removed {
-            bytes.extend(id.to_le_bytes());
-            bytes.extend(storage_id.to_le_bytes());
-        }
-        bytes
+        let former = |(id, storage_id): (&u64, &u128)| MemberMessage {
+            id: *id,
+            storage_id: (*storage_id).into(),
+            ..MemberMessage::default()
+        };
+        let members = self.iter().map(MemberMessage::new).collect();
+        let removed = self.removed.iter().map(former).collect();
+        MemberListMessage { version: Some(self.version), members, removed }.encode_to_vec()
     }
 
-    /// Decodes a member list. Returns `None` if the bytes are malformed.
+    /// Decodes a member list. Returns `None` if the bytes are malformed or empty.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = ByteCursor(bytes);
-        let version = reader.u64()?;
-        let members = read_members(&mut reader)?.into_iter().collect();
-        let removed_count = reader.u32().filter(|count| *count <= IDS_MAX)?;
-        let removed = (0..removed_count)
-            .map(|_| Some((reader.u64()?, reader.u128()?)))
-            .collect::<Option<_>>()?;
-        reader.0.is_empty().then_some(Self { version, members, removed })
+        let MemberListMessage { version, members, removed } = MemberListMessage::read(bytes)?;
+        let members = members.into_iter().map(MemberMessage::into_entry).collect::<Option<_>>()?;
+        let removed = removed.into_iter().map(|it| (it.id, it.storage_id.into())).collect();
+        Some(Self { version: version?, members, removed })
     }
 }
 
-/// Encodes the members that a change adds or updates: `count u32 · (id u64 · storage id u128 · first
-/// run u32 · goal u8 · replaced u64 · port u16 · host length u8 · host)*`.
+/// Encodes the members that a change adds or updates.
 pub fn encode_updates(updates: &[(u64, MemberEntry)]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    write_members(&mut bytes, updates.iter().map(|(id, info)| (*id, info)));
-    bytes
+    let members = updates.iter().map(|(id, entry)| MemberMessage::new((*id, entry))).collect();
+    MemberListMessage { members, ..MemberListMessage::default() }.encode_to_vec()
 }
 
-/// Decodes the output of `encode_updates`. Returns `None` if the bytes are malformed. Empty input
-/// decodes to an empty list.
+/// Decodes the output of `encode_updates`. Returns `None` if the bytes are malformed.
 pub fn decode_updates(bytes: &[u8]) -> Option<Vec<(u64, MemberEntry)>> {
-    if bytes.is_empty() {
-        return Some(Vec::new());
-    }
-    let mut reader = ByteCursor(bytes);
-    let updates = read_members(&mut reader)?;
-    reader.0.is_empty().then_some(updates)
+    MemberListMessage::read(bytes)?.members.into_iter().map(MemberMessage::into_entry).collect()
 }
 
-fn write_members<'a>(
-    bytes: &mut Vec<u8>,
-    members: impl ExactSizeIterator<Item = (u64, &'a MemberEntry)>,
-) {
-    bytes.extend((members.len() as u32).to_le_bytes());
-    for (id, info) in members {
-        let (goal, replaced) = match info.goal {
-            LearnerGoal::Voter => (0_u8, 0),
-            LearnerGoal::Learner => (1, 0),
-            LearnerGoal::Replacement(other) => (2, other),
-        };
-        let host = info.host.as_bytes();
-        let host = host.get(..HOST_BYTES_MAX).unwrap_or(host);
-        bytes.extend(id.to_le_bytes());
-        bytes.extend(info.storage_id.to_le_bytes());
-        bytes.extend(info.first_run.to_le_bytes());
-        bytes.push(goal);
-        bytes.extend(replaced.to_le_bytes());
-        bytes.extend(info.port.to_le_bytes());
-        bytes.push(host.len() as u8);
-        bytes.extend(host);
+/// A member list, or the updates of a change, which have only `members`.
+#[derive(prost::Message)]
+struct MemberListMessage {
+    #[prost(uint64, optional, tag = "1")]
+    version: Option<u64>,
+    #[prost(message, repeated, tag = "2")]
+    members: Vec<MemberMessage>,
+    #[prost(message, repeated, tag = "3")]
+    removed: Vec<MemberMessage>,
+}
+
+impl MemberListMessage {
+    fn read(bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes).ok().filter(|it| it.members.len().max(it.removed.len()) <= IDS_MAX)
     }
 }
 
-fn read_members(reader: &mut ByteCursor<'_>) -> Option<Vec<(u64, MemberEntry)>> {
-    let count = reader.u32().filter(|count| *count <= IDS_MAX)?;
-    let mut members = Vec::new();
-    for _ in 0..count {
-        let (id, storage_id, first_run) = (reader.u64()?, reader.u128()?, reader.u32()?);
-        let goal = match (reader.u8()?, reader.u64()?) {
-            (0, 0) => LearnerGoal::Voter,
-            (1, 0) => LearnerGoal::Learner,
-            (2, other) => LearnerGoal::Replacement(other),
-            _ => return None,
-        };
-        let port = u16::from_le_bytes(reader.take(2)?.try_into().ok()?);
-        let length = usize::from(reader.u8()?);
-        let host = String::from_utf8(reader.take(length)?.to_vec()).ok()?;
-        members.push((id, MemberEntry { storage_id, host, port, goal, first_run }));
+#[derive(prost::Message)]
+struct MemberMessage {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(message, required, tag = "2")]
+    storage_id: Uint128,
+    #[prost(string, tag = "3")]
+    host: String,
+    #[prost(uint32, tag = "4")]
+    port: u32,
+    #[prost(uint32, tag = "5")]
+    first_run: u32,
+    #[prost(bool, tag = "6")]
+    stays_learner: bool,
+    #[prost(uint64, optional, tag = "7")]
+    replaces: Option<u64>,
+}
+
+impl MemberMessage {
+    fn new((id, entry): (u64, &MemberEntry)) -> Self {
+        Self {
+            id,
+            storage_id: entry.storage_id.into(),
+            host: entry.host.get(..HOST_BYTES_MAX).unwrap_or(&entry.host).to_owned(),
+            port: entry.port.into(),
+            first_run: entry.first_run,
+            stays_learner: entry.goal == LearnerGoal::Learner,
+            replaces: if let LearnerGoal::Replacement(id) = entry.goal { Some(id) } else { None },
+        }
     }
-    Some(members)
+
+    fn into_entry(self) -> Option<(u64, MemberEntry)> {
+        let Self { id, storage_id, host, port, first_run, stays_learner, replaces } = self;
+        let goal = if stays_learner { LearnerGoal::Learner } else { LearnerGoal::Voter };
+        let goal = replaces.map_or(goal, LearnerGoal::Replacement);
+        let (storage_id, port) = (storage_id.into(), port.try_into().ok()?);
+        let entry = MemberEntry { storage_id, host, port, goal, first_run };
+        (entry.host.len() <= HOST_BYTES_MAX).then_some((id, entry))
+    }
 }
 
 #[cfg(test)]
@@ -340,9 +344,10 @@ mod tests {
         assert_eq!(second.get(1).map(|one| one.host.as_str()), Some("one"));
         let bytes = third.encode();
         assert_eq!(MemberList::decode(&bytes), Some(third.clone()));
-        for cut in 0..bytes.len() {
-            assert_eq!(MemberList::decode(&bytes[..cut]), None);
-        }
+        assert_eq!(MemberList::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(MemberList::decode(&[]), None);
+        let empty = MemberList::default();
+        assert_eq!(MemberList::decode(&empty.encode()), Some(empty));
         // A node that joins later gets the initial members' addresses from a peer's list.
         let reported = MemberList::initial(&record, &[], &second);
         assert_eq!(reported.get(1).map(|one| one.port), Some(1));

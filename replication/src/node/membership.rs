@@ -333,8 +333,7 @@ impl Node {
             0 | 1 => ConfChangeTransition::Auto,
             _ => ConfChangeTransition::Explicit,
         };
-        let context =
-            if updates.is_empty() { Vec::new() } else { membership::encode_updates(updates) };
+        let context = membership::encode_updates(updates);
         let single = |(kind, id): &SingleChange| ConfChangeSingle {
             change_type: *kind as i32,
             node_id: *id,

@@ -2,7 +2,6 @@
 //! of unsynced sectors and directory operations. The simulator has its own, more detailed disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,8 +10,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{LogConfig, NodeMeta, Recovered, StoreError, open};
+use super::config::LogConfig;
+use super::error::StoreError;
 use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::storage::format::meta::NodeMeta;
+use crate::storage::recovery::open::{Recovered, open};
 use crate::types::{HardState, LogEntry};
 
 const SECTOR_BYTES: usize = 512;

@@ -460,8 +460,7 @@ mod tests {
 
     #[test]
     fn invalid_hellos_are_rejected() {
-        let record =
-            BootstrapRecord::decode(&[&1_u64.to_le_bytes()[..], &1_u128.to_le_bytes()].concat());
+        let record = Some(BootstrapRecord::single_node(1, 1));
         let (one, two) = (identity(1, record.clone()), identity(2, None));
         let hello = one.hello(2, StreamPurpose::Messages);
         assert!(matches!(two.check(&hello, 5), Ok(PeerStatus::Formed { .. })));
@@ -485,8 +484,7 @@ mod tests {
     /// A node that has missed the registration of a new disk learns of it from the handshake.
     #[test]
     fn newest_list_determines_a_members_disk() {
-        let pair = |id: u64| [&id.to_le_bytes()[..], &u128::from(id).to_le_bytes()].concat();
-        let record = BootstrapRecord::decode(&[pair(1), pair(2)].concat());
+        let record = Some(BootstrapRecord::from_iter([(1, 1), (2, 2)]));
         let (mut one, old) = (identity(1, record.clone()), identity(2, record));
         let entry =
             crate::membership::MemberEntry { storage_id: 77, first_run: 9, ..Default::default() };

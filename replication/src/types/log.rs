@@ -15,17 +15,36 @@ pub struct LogEntry {
     pub index: u64,
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// Raft's entry type: 0 for the state machine, 1 or 2 for a membership change.
-    pub kind: u8,
+    /// Whom the payload is for.
+    pub kind: EntryKind,
     /// The payload (`steadfast_base::entry`), which may be empty.
     pub payload: Bytes,
+}
+
+/// Raft's entry type. The numbers are stored and sent, and are those of `eraftpb::EntryType`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EntryKind {
+    /// An entry for the state machine.
+    Normal = 0,
+    /// A membership change (`ConfChangeV2`).
+    ConfChange = 2,
+}
+
+impl EntryKind {
+    /// Returns the kind with this number, or `None` if there is none.
+    pub(crate) fn from_number(number: i32) -> Option<Self> {
+        [Self::Normal, Self::ConfChange].into_iter().find(|kind| *kind as i32 == number)
+    }
 }
 
 impl LogEntry {
     /// Returns the payload for the state machine. It is empty for a membership change, whose payload
     /// is for Raft.
     pub fn state_machine_payload(&self) -> &[u8] {
-        if self.kind == 0 { &self.payload } else { &[] }
+        match self.kind {
+            EntryKind::Normal => &self.payload,
+            EntryKind::ConfChange => &[],
+        }
     }
 
     /// Returns the entry's Unix time in milliseconds. Raft's own entries have none.

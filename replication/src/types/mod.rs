@@ -3,6 +3,7 @@
 
 mod checkpoint;
 mod crashes;
+mod digests;
 mod log;
 mod progress;
 mod write_order;
@@ -15,8 +16,9 @@ pub use checkpoint::{
     is_checkpoint,
 };
 pub use crashes::{EarlierRuns, Hold, HoldReport};
+pub use digests::{DigestError, LogDigests};
 pub(crate) use log::stamp_of;
-pub use log::{CommittedEntry, EntryRange, HardState, LogEntry, SnapshotMeta};
+pub use log::{CommittedEntry, EntryKind, EntryRange, HardState, LogEntry, SnapshotMeta};
 pub use progress::{Progress, UNAVAILABLE_AFTER, Unavailability};
 pub(crate) use write_order::WriteOrder;
 

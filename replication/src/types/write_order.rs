@@ -93,6 +93,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::types::EntryKind;
 
     /// A log that ends at entry 10, in term 2, and is committed up to entry 8.
     fn log() -> WriteOrder {
@@ -100,7 +101,12 @@ mod tests {
     }
 
     fn entries(list: &[(u64, u64)]) -> Vec<LogEntry> {
-        let entry = |&(index, term)| LogEntry { index, term, kind: 0, payload: Bytes::new() };
+        let entry = |&(index, term)| LogEntry {
+            index,
+            term,
+            kind: EntryKind::Normal,
+            payload: Bytes::new(),
+        };
         list.iter().map(entry).collect()
     }
 

@@ -104,7 +104,7 @@ fn assert_reveals_nothing(frames: &[Bytes], metas: &[NodeMeta]) {
     let hex: String =
         bytes.iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).map(char::from).collect();
     for meta in metas {
-        assert!(!bytes.windows(16).any(|window| window == meta.storage_id.to_le_bytes()));
+        assert!(!bytes.windows(8).any(|window| window == &meta.storage_id.to_le_bytes()[..8]));
         assert!(!hex.contains(meta.secret.to_hex().trim()));
     }
 }

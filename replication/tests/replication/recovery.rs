@@ -6,6 +6,8 @@ mod log_harness;
 
 mod copies;
 
+mod formats;
+
 mod history;
 
 mod restores;

@@ -29,8 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a record in which nodes 1 and 2 have the storage ids 11 and 22.
 fn record() -> BootstrapRecord {
-    let pair = |node: u64, disk: u128| [&node.to_le_bytes()[..], &disk.to_le_bytes()].concat();
-    BootstrapRecord::decode(&[pair(1, 11), pair(2, 22)].concat()).expect("record should decode")
+    BootstrapRecord::from_iter([(1, 11), (2, 22)])
 }
 
 fn identity(node_id: u64) -> NodeIdentity {
@@ -150,7 +149,7 @@ fn excluded(reason: ExclusionReason) -> Option<PeerStatus> {
 fn assert_reveals_no_storage_id(welcome: &Welcome) {
     let bytes = welcome.to_bytes();
     for storage in [11_u128, 22] {
-        let revealed = bytes.windows(16).any(|window| window == storage.to_le_bytes());
+        let revealed = bytes.windows(8).any(|window| window == &storage.to_le_bytes()[..8]);
         assert!(!revealed, "{welcome:?}");
     }
 }

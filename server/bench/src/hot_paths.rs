@@ -14,7 +14,7 @@ use steadfast_core::entry::{
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
-use steadfast_replication::types::LogEntry;
+use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::os::SpillingAllocator;
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_server::resp::{Decoded, Decoder, Protocol, RequestLimits, encode, encode_command};
@@ -170,7 +170,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         "encode" => encode_entries(times, &value),
         "log" => {
             let payload: bytes::Bytes = vec![7; 100 * BATCH].into();
-            let entry = |index| LogEntry { index, term: 1, kind: 0, payload: payload.clone() };
+            let entry = |index| LogEntry {
+                index,
+                term: 1,
+                kind: EntryKind::Normal,
+                payload: payload.clone(),
+            };
             let entries = (1..=(times / BATCH) as u64).map(entry);
             let meta =
                 NodeMeta { node_id: 1, storage_id: 5, incarnation: 1, ..NodeMeta::default() };

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message as _;
 use steadfast_core::acl::{AclPart, Users, hash_password, hex};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::state::settings::Settings;
@@ -10,11 +11,6 @@ use steadfast_core::state::settings::Settings;
 use super::Config;
 use super::error::ConfigError;
 use super::secret::Secret;
-
-/// The key of the start record line that holds the writer's incarnation.
-const INCARNATION: &str = "incarnation";
-/// The key of the start record lines that list the entries of `StartRecord::only_saved`.
-const ONLY_SAVED: &str = "only-saved";
 
 /// Replicated values by name: every setting and every `AclPart` of the users.
 pub(crate) type ReplicatedValues = BTreeMap<&'static str, Vec<u8>>;
@@ -61,28 +57,27 @@ pub(crate) struct StartRecord {
     only_saved: BTreeSet<String>,
 }
 
+#[derive(prost::Message)]
+struct StartMessage {
+    #[prost(uint64, required, tag = "1")]
+    incarnation: u64,
+    #[prost(btree_map = "string, string", tag = "2")]
+    hashes: BTreeMap<String, String>,
+    #[prost(string, repeated, tag = "3")]
+    only_saved: Vec<String>,
+}
+
 impl StartRecord {
     /// Reads a stored record. Returns `None` if the node has stored none.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let text = String::from_utf8_lossy(bytes);
-        let mut record = Self::default();
-        for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
-            match name {
-                INCARNATION => {}
-                ONLY_SAVED => _ = record.only_saved.insert(value.to_owned()),
-                _ => _ = record.hashes.insert(name.to_owned(), value.to_owned()),
-            }
-        }
-        (!bytes.is_empty()).then_some(record)
+        let message = StartMessage::decode(bytes).ok().filter(|_| !bytes.is_empty())?;
+        Some(Self { hashes: message.hashes, only_saved: message.only_saved.into_iter().collect() })
     }
 
-    /// Writes one `name hash` line for each value. The incarnation lets a node recognize the record
-    /// of its current run.
+    /// Encodes the record. The incarnation lets a node recognize the record of its current run.
     pub(crate) fn encode(&self, incarnation: u64) -> Vec<u8> {
-        let lines = self.hashes.iter().map(|(name, hash)| format!("{name} {hash}\n"));
-        let first = format!("{INCARNATION} {incarnation}\n");
-        let saved = self.only_saved.iter().map(|name| format!("{ONLY_SAVED} {name}\n"));
-        std::iter::once(first).chain(lines).chain(saved).collect::<String>().into_bytes()
+        let only_saved = self.only_saved.iter().cloned().collect();
+        StartMessage { incarnation, hashes: self.hashes.clone(), only_saved }.encode_to_vec()
     }
 
     /// Returns whether the node specified no values.

@@ -32,6 +32,7 @@ use std::rc::Rc;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::types::LogDigests;
 use tokio::sync::Notify;
 
 use backpressure::Backpressure;
@@ -88,10 +89,11 @@ impl EventLoop {
         raft: RaftHandle,
         observer: Rc<dyn Observer>,
         skipped: SkippedRequests,
+        expected_digests: LogDigests,
         rdb_directory: Option<RdbDirectory>,
     ) -> Self {
         let now = env.now();
-        let replica = Replica::new(&env, raft, observer, skipped);
+        let replica = Replica::new(&env, raft, observer, skipped, expected_digests);
         Self {
             startup: Startup::default(),
             deferred_commands: DeferredCommands::default(),

@@ -2,24 +2,31 @@
 //! command-line tools and the simulator use it; a node does not.
 //!
 //! [`History::open`] scans the log once, to find the ranges that can be replayed and the digests
-//! that the node has recorded. `point` names an entry in those ranges. `replay` streams a snapshot
-//! and the entries after it, and fails at the first digest that does not match.
+//! that the node has recorded. `point` names an entry in those ranges. `past` rebuilds the state
+//! there. `replay` streams a snapshot and the entries after it, and reports each digest that does
+//! not match.
 
+mod past;
 mod point;
 mod replay;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use steadfast_core::entry::cancel::Cancellations;
-use steadfast_core::entry::{EntryError, SEMANTICS_LEVEL};
+use steadfast_core::entry::{DIGEST_VERSION, EntryError};
+use steadfast_core::snapshot::{END_SECTION_BYTES, recorded_digest};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
-use steadfast_replication::types::{LogEntry, RecordedDigest};
+use steadfast_replication::types::{
+    DigestError, LogDigests, LogEntry, RecordedDigest, RecordedDigests,
+};
 
+pub use past::PastState;
 pub use point::{Point, Position, format_time};
-pub use replay::{NoClients, PastState, Replay};
+pub use replay::{NoClients, OnProgress, Progress, Replay, ReplayContext, ReplaySource};
+
+use replay::Stream;
 
 /// An error from reading or replaying the history. Nothing is changed by either.
 #[derive(Debug, thiserror::Error)]
@@ -56,16 +63,8 @@ pub enum HistoryError {
     Trimmed(u64),
     #[error("cannot apply entry {index}: {source}. Use the release that wrote it")]
     Apply { index: u64, source: EntryError },
-    #[error(
-        "digest mismatch at entry {0}: the replayed state differs from the state that the node had. \
-         Use the release that wrote the history, or the directory of another node"
-    )]
-    Mismatch(u64),
-    #[error(
-        "the digest at entry {0} was recorded by a release with another digest algorithm, so the \
-         replay cannot be checked. Use that release"
-    )]
-    DigestVersion(u64),
+    #[error("{0}. Use the release that wrote the log, or the directory of another node")]
+    Digest(#[from] DigestError),
     /// The caller's progress function has ended the work, for this reason.
     #[error("{0}")]
     Stopped(String),
@@ -100,42 +99,16 @@ impl fmt::Display for Range {
     }
 }
 
-/// The step that a long operation has reached.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
-    /// The log is being read, and this is the index of the current entry.
-    Reading(u64),
-    /// A snapshot is being loaded.
-    Loading {
-        /// The snapshot's index.
-        index: u64,
-        /// How much of it has been loaded.
-        percent: u64,
-    },
-    /// The entry with this index is being applied.
-    Replaying(u64),
-}
-
-/// Called for each entry and each chunk of a snapshot. An error ends the operation with
-/// [`HistoryError::Stopped`].
-pub type OnProgress<'a> = &'a dyn Fn(Progress) -> Result<(), String>;
-
 /// The past states that a data directory or an archive can provide.
 pub struct History<'a> {
     reader: HistoryReader<'a>,
-    on_progress: OnProgress<'a>,
-    supported_level: u32,
+    context: ReplayContext<'a>,
     ranges: Vec<Range>,
-    cancellations: Cancellations,
-    state_digests: BTreeMap<u64, RecordedDigest>,
-    flush_digests: BTreeMap<u64, RecordedDigest>,
     /// The highest index at which the node has recorded a flush, or cannot rule one out.
     flush_bound: u64,
     /// The current Unix time in milliseconds if a node is running on the directory, or 0.
     current_until_ms: u64,
     warnings: Vec<String>,
-    /// The start of the latest replay, and the last index at which it matched a digest.
-    verified: Cell<(u64, u64)>,
 }
 
 /// What a scan has learned about the entries.
@@ -161,26 +134,27 @@ impl<'a> History<'a> {
         let mut history = Self {
             warnings: reader.damage().to_vec(),
             reader,
-            on_progress,
-            supported_level: SEMANTICS_LEVEL,
+            context: ReplayContext::new(
+                Cancellations::default(),
+                LogDigests::default(),
+                on_progress,
+            ),
             ranges: Vec::new(),
-            cancellations: Cancellations::default(),
-            state_digests: BTreeMap::new(),
-            flush_digests: BTreeMap::new(),
             flush_bound: 0,
             current_until_ms: 0,
-            verified: Cell::default(),
         };
         let entries = history.scan()?;
         history.find_ranges(&entries);
+        history.add_snapshot_digests();
         Ok(history)
     }
 
     /// Sets the highest supported semantics level. The simulator uses this to emulate other
     /// releases.
     #[must_use]
-    pub fn with_supported_level(self, supported_level: u32) -> Self {
-        Self { supported_level, ..self }
+    pub fn with_supported_level(mut self, supported_level: u32) -> Self {
+        self.context.supported_level = supported_level;
+        self
     }
 
     /// Declares that a node is running on the directory, so that its newest state is also the state
@@ -192,7 +166,8 @@ impl<'a> History<'a> {
 
     /// Reads every snapshot, and returns a description of each damaged one.
     pub fn verify_snapshots(&self) -> Vec<String> {
-        let results = self.reader.snapshots().iter().map(|it| self.reader.verify_snapshot(*it));
+        let results =
+            self.reader.snapshots().iter().map(|it| self.reader.verify_snapshot(it.index));
         results.filter_map(Result::err).map(|error| error.without_advice()).collect()
     }
 
@@ -206,10 +181,6 @@ impl<'a> History<'a> {
         &self.warnings
     }
 
-    fn report(&self, progress: Progress) -> Result<(), HistoryError> {
-        (self.on_progress)(progress).map_err(HistoryError::Stopped)
-    }
-
     fn scan(&mut self) -> Result<ScannedEntries, HistoryError> {
         let (mut found, mut end) = (ScannedEntries::default(), 0);
         let mut damaged_after = None;
@@ -217,23 +188,15 @@ impl<'a> History<'a> {
         for record in self.reader.records_after(0) {
             match record? {
                 LogRecord::Entry(entry) => {
-                    self.report(Progress::Reading(entry.index))?;
+                    self.context.report(Progress::Reading(entry.index))?;
                     end = entry.index;
-                    self.cancellations.append(end, entry.state_machine_payload());
+                    self.context.cancellations.append(end, entry.state_machine_payload());
                     let is_snapshot = snapshots.binary_search_by_key(&end, |it| it.index).is_ok();
                     found.add(&entry, is_snapshot);
                 }
-                // If an entry was applied again after a restart, its first digest is the original.
                 LogRecord::Digests(digests) => {
-                    if let Some(state) = digests.state {
-                        self.state_digests.entry(state.index).or_insert(state);
-                    }
-                    if let Some(flush) = digests.flush {
-                        self.flush_bound = self.flush_bound.max(flush.index);
-                        if flush != RecordedDigest::unknown_flush(flush.index) {
-                            self.flush_digests.entry(flush.index).or_insert(flush);
-                        }
-                    }
+                    self.context.digests.add(digests);
+                    self.flush_bound = self.flush_bound.max(digests.flush.map_or(0, |it| it.index));
                 }
                 LogRecord::Damage(damage) => {
                     self.warnings.push(damage);
@@ -246,10 +209,7 @@ impl<'a> History<'a> {
                 }
             }
         }
-        // A process that never served may have run requests before they were cancelled.
-        for digests in [&mut self.state_digests, &mut self.flush_digests] {
-            digests.retain(|index, _| self.cancellations.covering(*index).is_none());
-        }
+        self.context.digests.remove_cancelled(&self.context.cancellations);
         let recorded = self.reader.recorded_end();
         if end.max(snapshots.last().map_or(0, |newest| newest.index)) < recorded {
             self.warnings.push(format!("the log entries up to {recorded} are missing"));
@@ -266,7 +226,8 @@ impl<'a> History<'a> {
         let snapshots = self.reader.snapshots();
         let newest = snapshots.last().map_or(0, |newest| newest.index);
         let start = found.runs.first().filter(|run| run.first == 0).map(|run| (0, run.first_ms));
-        let usable = snapshots.iter().filter(|it| self.cancellations.covering(it.index).is_none());
+        let usable =
+            snapshots.iter().filter(|it| self.context.cancellations.covering(it.index).is_none());
         for (base, saved_ms) in start.into_iter().chain(usable.map(|it| (it.index, it.saved_ms))) {
             if let Some(range) = self.ranges.last_mut().filter(|range| base <= range.last) {
                 range.bases.push(base);
@@ -277,7 +238,9 @@ impl<'a> History<'a> {
             let (last, last_ms) = run.map_or((base, first_ms), |run| (run.last, run.last_ms));
             // A snapshot from the leader may have replaced a state that had diverged unnoticed. The
             // older snapshots are therefore used only if the voters have confirmed a later state.
-            if base == 0 || newest <= last || self.state_digests.range(base..=last).next().is_some()
+            if base == 0
+                || newest <= last
+                || self.context.digests.states_in(base..=last).next().is_some()
             {
                 let (last, last_ms) =
                     if newest <= last { (last, last_ms) } else { self.last_recorded(base, last) };
@@ -290,9 +253,9 @@ impl<'a> History<'a> {
     /// Returns the index and the time of the last entry up to `last` that has a digest, or `base` if
     /// there is none. The requests after it may have been cancelled by an entry that is missing here.
     fn last_recorded(&self, base: u64, last: u64) -> (u64, u64) {
-        let digests =
-            [&self.state_digests, &self.flush_digests].map(|it| it.range(base..=last).next_back());
-        let index = digests.into_iter().flatten().map(|(index, _)| *index).max().unwrap_or(base);
+        let digests = &self.context.digests;
+        let state = digests.states_in(base..=last).next_back();
+        let index = state.max(digests.flushes_in(base..=last).next_back()).unwrap_or(base);
         let entries = self.entries_after(index.saturating_sub(1)).map_while(Result::ok);
         (index, entries.take_while(|it| it.index <= last).find_map(|it| it.wall_ms()).unwrap_or(0))
     }
@@ -306,13 +269,30 @@ impl<'a> History<'a> {
         HistoryError::Unreachable { point, ranges: self.ranges.clone() }
     }
 
-    /// Streams the committed entries after `index`.
-    fn entries_after(&self, index: u64) -> impl Iterator<Item = Result<LogEntry, StoreError>> {
-        self.reader.records_after(index).filter_map(move |record| match record {
+    /// Makes a replay compare its state with each snapshot that it passes.
+    fn add_snapshot_digests(&mut self) {
+        for &index in self.ranges.iter().flat_map(|range| &range.bases) {
+            let ends = self.reader.snapshot_ends(index, END_SECTION_BYTES);
+            let digest = ends.and_then(|[start, end]| recorded_digest(&start, &end));
+            let state =
+                digest.map(|digest| RecordedDigest { index, digest, version: DIGEST_VERSION });
+            self.context.digests.add(RecordedDigests { state, flush: None });
+        }
+    }
+}
+
+impl ReplaySource for History<'_> {
+    fn state(&self, index: u64) -> Result<(u64, Stream<'_, Vec<u8>>), StoreError> {
+        let (bytes, chunks) = self.reader.snapshot(index)?;
+        Ok((bytes, Box::new(chunks)))
+    }
+
+    fn entries_after(&self, index: u64) -> Stream<'_, LogEntry> {
+        Box::new(self.reader.records_after(index).filter_map(move |record| match record {
             Ok(LogRecord::Entry(entry)) if entry.index > index => Some(Ok(entry)),
             Ok(_) => None,
             Err(error) => Some(Err(error)),
-        })
+        }))
     }
 }
 

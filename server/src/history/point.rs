@@ -8,7 +8,7 @@ use steadfast_core::entry::Request;
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_core::state::local::tracking::TrackedKeys;
 
-use super::{History, HistoryError, Progress};
+use super::{History, HistoryError, Progress, ReplaySource as _};
 
 /// A past state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,7 +136,7 @@ impl History<'_> {
 
     /// Returns the index of the last flush before `position` that the node has recorded.
     pub fn earlier_flush(&self, position: Position) -> Option<u64> {
-        let mut earlier = self.flush_digests.range(..=position.index).map(|(index, _)| *index);
+        let mut earlier = self.context.digests.flushes_in(0..=position.index);
         earlier.rfind(|index| self.range_of(index.saturating_sub(1)).is_ok())
     }
 
@@ -161,7 +161,7 @@ impl History<'_> {
             if entry.index != index {
                 return Err(HistoryError::Trimmed(index));
             }
-            self.report(Progress::Reading(index))?;
+            self.context.report(Progress::Reading(index))?;
         }
         Ok(index)
     }

@@ -14,10 +14,13 @@ use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::Replicated;
+use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
 use steadfast_core::txn::{Handler, Sandbox};
-use steadfast_replication::types::{Checkpoint, CommittedEntry, is_checkpoint};
+use steadfast_replication::types::{
+    Checkpoint, CommittedEntry, DigestError, LogDigests, is_checkpoint,
+};
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
 use super::early_messages::EarlyMessages;
@@ -92,15 +95,15 @@ impl Replica {
     /// Applies committed entries. Returns the denials for the ACL log and the changes to users.
     ///
     /// # Errors
-    /// Fails if an entry cannot be applied. The node must then stop.
+    /// Fails if an entry cannot be applied, or gives another state than before a restart. The node
+    /// must then stop.
     pub(crate) fn apply(
         &mut self,
         cx: ApplyContext<'_>,
         sandbox: &mut dyn Sandbox,
         entries: &[CommittedEntry],
     ) -> Result<(Vec<Denial>, UserEvents), FatalError> {
-        let (budget, now, work) =
-            (cx.clients.budget(), cx.env.now(), self.machine.work_instructions());
+        let (now, work) = (cx.env.now(), self.machine.work_instructions());
         self.prepare_machine(&cx);
         let (_guard, was_on_hold) = (ExitOnPanic(cx.env), self.skipped.is_on_hold());
         let mut sink = ClientSink {
@@ -144,8 +147,8 @@ impl Replica {
             if self.machine.expired() != expired {
                 sink.record_expiry_latency(started);
             }
-            budget.set_queue_bytes(sink.proposals.memory_bytes());
-            budget.grow_data(self.machine.stored_bytes());
+            sink.cx.clients.budget().set_queue_bytes(sink.proposals.memory_bytes());
+            sink.cx.clients.budget().grow_data(self.machine.stored_bytes());
             self.observer.applied(index, term, payload, &self.machine);
             if skip.is_some() {
                 continue; // the digests would be wrong if the requests are not cancelled
@@ -153,6 +156,7 @@ impl Replica {
             if is_checkpoint(index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
+            check_replay(&self.expected_digests, &self.machine, flushed)?;
             if let Some(removed) = self.machine.flushed_keys().since(flushed) {
                 last_flush = Some(Checkpoint { index, digest: removed.digest });
                 let is_flushall = self.machine.flushes() != flushall_count;
@@ -185,6 +189,21 @@ impl Replica {
     pub(crate) fn take_transactions(&mut self) -> Vec<AppliedTransaction> {
         std::mem::take(&mut self.transactions)
     }
+}
+
+/// Compares the entry that was just applied with the digests that an earlier process has recorded.
+fn check_replay(
+    expected: &LogDigests,
+    machine: &StateMachine,
+    flushed_before: FlushedKeys,
+) -> Result<(), FatalError> {
+    let flushed = machine.flushed_keys().since(flushed_before).map_or(0, |it| it.digest);
+    match expected.check(machine.applied_index(), flushed, || machine.digest()) {
+        Err(error @ DigestError::Mismatch(_)) => return Err(FatalError::ReplayDiffers(error)),
+        Err(error @ DigestError::OtherVersion(_)) => tracing::info!("{error}"),
+        Ok(_) => {}
+    }
+    Ok(())
 }
 
 /// An injected bug: keys expire by this node's wall clock.

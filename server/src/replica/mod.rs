@@ -48,7 +48,7 @@ use steadfast_core::machine::script_reads::{ScriptRead, ScriptReadOutcome};
 use steadfast_core::state::gateways::GatewayState;
 use steadfast_core::txn::Sandbox;
 use steadfast_replication::api::{DriverRequest, Status};
-use steadfast_replication::types::StateHealth;
+use steadfast_replication::types::{LogDigests, StateHealth};
 use tokio::sync::Notify;
 
 pub(crate) use apply::{AppliedTransaction, ApplyContext, UserEvents};
@@ -82,6 +82,8 @@ pub(crate) struct Replica {
     machine: StateMachine,
     observer: Rc<dyn Observer>,
     skipped: SkippedRequests,
+    /// The digests that the replay at startup must reach.
+    expected_digests: LogDigests,
     /// Whether clients may see the state (`divergence.rs`).
     health: StateHealth,
     raft: RaftHandle,
@@ -106,12 +108,14 @@ impl Replica {
         raft: RaftHandle,
         observer: Rc<dyn Observer>,
         skipped: SkippedRequests,
+        expected_digests: LogDigests,
     ) -> Self {
         let machine = StateMachine::new().with_supported_level(env.config().semantics_level);
         Self {
             machine: machine.expect("a new state is at the first semantics level"),
             observer,
             skipped,
+            expected_digests,
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),

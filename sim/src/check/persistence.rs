@@ -259,7 +259,7 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use steadfast_replication::types::{HardState, LogEntry};
+    use steadfast_replication::types::{EntryKind, HardState, LogEntry};
     use steadfast_replication::wire::{RaftEntry, RaftMessage};
 
     fn frame(msg_type: i32, term: u64, index: u64) -> Vec<u8> {
@@ -325,7 +325,7 @@ mod tests {
             let entry = |(index, term): &(u64, u64)| LogEntry {
                 index: *index,
                 term: *term,
-                kind: 0,
+                kind: EntryKind::Normal,
                 payload: Bytes::new(),
             };
             Recovered {

@@ -109,7 +109,7 @@ mod tests {
     use steadfast_replication::ports::Disk;
     use steadfast_replication::storage::memory::example_log_files;
     use steadfast_replication::storage::{LogConfig, NodeMeta};
-    use steadfast_replication::types::LogEntry;
+    use steadfast_replication::types::{EntryKind, LogEntry};
     use steadfast_server::replica::sandbox::LuaSandbox;
 
     use super::super::observer::LogRecord;
@@ -119,7 +119,7 @@ mod tests {
     fn wrong_state_and_lost_segment_are_detected() {
         let entries = (1..=30).map(|index| {
             let payload = encode_entry(Stamp::new(UnixMillis(index), 0), [&encode_tick()[..]]);
-            LogEntry { index, term: 1, kind: 0, payload: payload.into() }
+            LogEntry { index, term: 1, kind: EntryKind::Normal, payload: payload.into() }
         });
         let (mut observations, mut machine) = (Observations::default(), StateMachine::new());
         for LogEntry { index, payload, .. } in entries.clone() {

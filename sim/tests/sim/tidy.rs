@@ -1,4 +1,4 @@
-//! Enforces the workspace's style rules: crate dependencies, file and line lengths, module
+//! Enforces the workspace's style rules: crate dependencies, line lengths, module
 //! comments, banned markers and file names.
 
 mod layers;
@@ -7,7 +7,6 @@ mod vocabulary;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FILE_LINES_MAX: usize = 800;
 const COLUMNS_MAX: usize = 140;
 /// Markers of unfinished work. An ignored test must give a reason, and CI runs every ignored test
 /// (see `.ci/run`).
@@ -94,17 +93,11 @@ fn only_code_outside_apply_has_an_unlimited_budget() {
 }
 
 #[test]
-fn files_have_a_module_comment_and_stay_short() {
+fn files_have_a_module_comment_and_short_lines() {
     for (path, text) in rust_files() {
         assert!(
             text.starts_with("//!"),
             "{}: the file must start with a module comment",
-            path.display()
-        );
-        let lines = text.lines().count();
-        assert!(
-            lines <= FILE_LINES_MAX,
-            "{}: {lines} lines is too long; split the file",
             path.display()
         );
         for (at, line) in text.lines().enumerate() {

@@ -12,42 +12,37 @@
 //!
 //! Once a copy is adopted, its files belong to the directory even though their creation times do
 //! not match. They are listed in an *adoption record*: a file named `adopted-<16 hex digits>`,
-//! where the digits are its own creation time. Its format is `magic "SFADOP\0\1" · creation time of
-//! the copy's origin u64 · (creation time of a file u64)* · crc32 u32 (of all preceding bytes)`.
+//! where the digits are its own creation time.
 //! Creation times identify files permanently, so the record stays valid even if it is copied. A
 //! record for the copy that is currently being opened is not trusted, because a crash may have
 //! interrupted the adoption.
 
 use std::collections::BTreeSet;
 
-use super::Origin;
-use crate::codec::ByteCursor;
-use crate::ports::Disk;
-use crate::storage::dir::meta::{self, NodeMeta};
-use crate::storage::dir::obsolete::is_local_placeholder;
-use crate::storage::dir::{creation_time, read_file, read_prefix, remove_if_exists};
-use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
-use crate::storage::wal::segment::segment_of;
-use crate::storage::{IoContext, StoreError, backup, history, snapshot};
+use prost::Message as _;
 
-const MAGIC: &[u8; 8] = b"SFADOP\0\x01";
-const PREFIX: &str = "adopted-";
+use crate::ports::Disk;
+use crate::storage::dir::files::{create_file, remove_if_exists};
+use crate::storage::dir::obsolete::is_local_placeholder;
+use crate::storage::dir::origin::Origin;
+use crate::storage::error::{IoContext, StoreError};
+use crate::storage::format::envelope::Format;
+use crate::storage::format::headers::AdoptionRecord;
+use crate::storage::format::names::{
+    META_NAME, ORIGIN_NAME, adoption_name, from_history_name, is_adoption_record, is_log_file,
+    replaced_name,
+};
+use crate::storage::read::file::{OpenFile, creation_time, list, read_provenance};
+
 const TEMP_NAME: &str = "adopted.part";
-const REPLACED_PREFIX: &str = "replaced-";
-const BYTES_MAX: u64 = 8 << 20;
 
 /// The file names of a directory, split into current and replaced files.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct FileSet {
+pub(crate) struct FileSet {
     /// Files that belong to the restored copy.
-    pub(in crate::storage) current: Vec<String>,
+    pub(crate) current: Vec<String>,
     /// Segments and snapshots that were in the directory before the copy was unpacked.
-    pub(in crate::storage) replaced: Vec<String>,
-}
-
-/// Returns whether `name` belongs to an old file that was replaced by a restored copy.
-pub(in crate::storage) fn is_replaced(name: &str) -> bool {
-    name.starts_with(REPLACED_PREFIX)
+    pub(crate) replaced: Vec<String>,
 }
 
 /// Whether a file was created in this directory or copied into it.
@@ -74,17 +69,17 @@ struct AdoptedFiles {
 impl AdoptedFiles {
     fn read(disk: &dyn Disk, names: &[String]) -> Result<Self, StoreError> {
         let mut adopted = Self::default();
-        let has_origin = names.iter().any(|name| name == backup::NAME);
-        let current_origin_time = if has_origin { creation_time(disk, backup::NAME)? } else { 0 };
-        for name in names.iter().filter(|name| name.starts_with(PREFIX)) {
-            match decode(&read_file(disk, name, BYTES_MAX)?) {
-                Some((origin_time, _)) if origin_time == current_origin_time => {
+        let has_origin = names.iter().any(|name| name == ORIGIN_NAME);
+        let current_origin_time = if has_origin { creation_time(disk, ORIGIN_NAME)? } else { 0 };
+        for name in names.iter().filter(|name| is_adoption_record(name)) {
+            match OpenFile::open(disk, name)?.message(0, Format::ADOPTION)? {
+                Some(AdoptionRecord { origin_time, .. }) if origin_time == current_origin_time => {
                     adopted.is_in_progress = true;
                 }
-                Some((_, creation_times)) => adopted.creation_times.extend(creation_times),
+                Some(record) => adopted.creation_times.extend(record.creation_times),
                 // Only a locally written record counts as lost. A copied record may just be partly
                 // unpacked.
-                None if *name == name_of(creation_time(disk, name)?) => {
+                None if *name == adoption_name(creation_time(disk, name)?) => {
                     adopted.unreadable_file = Some(name.clone());
                 }
                 None => {}
@@ -112,20 +107,20 @@ impl AdoptedFiles {
 }
 
 /// Returns an error if the directory holds a partly unpacked copy.
-pub(in crate::storage) fn check_complete(
+pub(crate) fn check_complete(
     disk: &dyn Disk,
     names: &[String],
     origin: Origin,
 ) -> Result<(), StoreError> {
     let adopted = AdoptedFiles::read(disk, names)?;
-    for name in names {
+    for name in names.iter().filter(|name| is_log_file(name) || *name == META_NAME) {
         let provenance = match read_provenance(disk, name) {
             Err(StoreError::Damaged { .. }) => None, // the file may not be needed
             written => written?,
         };
         let Some((_, recorded_time)) = provenance else { continue };
         let (file_origin, is_meta) =
-            (adopted.file_origin(disk, name, recorded_time)?, name == meta::NAME);
+            (adopted.file_origin(disk, name, recorded_time)?, name == META_NAME);
         let is_mismatched = if origin == Origin::Copy {
             is_meta && file_origin == FileOrigin::Local && !adopted.is_in_progress
         } else {
@@ -139,7 +134,7 @@ pub(in crate::storage) fn check_complete(
 }
 
 /// Separates the files of a copy from the files that were in the directory before it was unpacked.
-pub(in crate::storage) fn classify(
+pub(crate) fn classify_files(
     disk: &dyn Disk,
     storage_id: u128,
     names: &[String],
@@ -152,9 +147,9 @@ pub(in crate::storage) fn classify(
     }
     let mut file_set = FileSet::default();
     for name in names.iter().filter(|name| !is_local_placeholder(disk, name)) {
-        if history::original_name(name).is_some() {
+        if from_history_name(name).is_some() {
             // Older history may come from a log that the copy never had.
-            let provenance = history::provenance(disk, name);
+            let provenance = read_provenance(disk, name).ok().flatten();
             let origin =
                 provenance.and_then(|(_, time)| adopted.file_origin(disk, name, time).ok());
             let is_copied = origin.is_some_and(|origin| origin != FileOrigin::Local);
@@ -162,7 +157,8 @@ pub(in crate::storage) fn classify(
                 .push(name.clone());
             continue;
         }
-        let was_here = match read_provenance(disk, name)?.filter(|_| name != meta::NAME) {
+        let provenance = if is_log_file(name) { read_provenance(disk, name)? } else { None };
+        let was_here = match provenance {
             None => false,
             Some((id, _)) if id != storage_id => true,
             Some((_, recorded_time)) => {
@@ -176,7 +172,7 @@ pub(in crate::storage) fn classify(
 
 /// Returns whether a file was copied into this directory, meaning that its creation time differs
 /// from the recorded one.
-pub(in crate::storage) fn is_adopted(
+pub(crate) fn is_adopted(
     disk: &dyn Disk,
     name: &str,
     recorded_time: u64,
@@ -184,55 +180,15 @@ pub(in crate::storage) fn is_adopted(
     creation_time(disk, name).map(|created_at| created_at != recorded_time)
 }
 
-/// Returns the storage id and creation time recorded in a segment, a snapshot or `meta`. Returns
-/// `None` for other files, and if the header is unreadable or belongs to another file (a
-/// misdirected write).
-fn read_provenance(disk: &dyn Disk, name: &str) -> Result<Option<(u128, u64)>, StoreError> {
-    if let Some(segment) = segment_of(name) {
-        let header = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES)?);
-        let header = header.filter(|header| header.segment == segment);
-        return Ok(header.map(|header| (header.storage_id, header.created_at)));
-    }
-    match snapshot::index_of(name) {
-        Some(_) => snapshot::read_provenance(disk, name),
-        None if name == meta::NAME => NodeMeta::read_provenance(disk),
-        None => Ok(None),
-    }
-}
-
-fn name_of(created_at: u64) -> String {
-    format!("{PREFIX}{created_at:016x}")
-}
-
-fn encode(origin: u64, creation_times: &[u64]) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend(origin.to_le_bytes());
-    creation_times.iter().for_each(|created_at| bytes.extend(created_at.to_le_bytes()));
-    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-    bytes
-}
-
-/// Returns `(creation time of the copy's origin file, creation times of the adopted files)`.
-fn decode(bytes: &[u8]) -> Option<(u64, Vec<u64>)> {
-    let (covered, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    let mut reader = ByteCursor(covered);
-    let is_valid = ByteCursor(crc).u32()? == crc32fast::hash(covered) && reader.take(8)? == MAGIC;
-    let origin = is_valid.then(|| reader.u64())??;
-    Some((origin, std::iter::from_fn(|| reader.u64()).collect()))
-}
-
 /// Renames the replaced files so that the next startup removes them. Replaced history is removed
 /// immediately, because nothing would free its space on a full disk.
-pub(in crate::storage) fn rename_replaced(
-    disk: &dyn Disk,
-    replaced: &[String],
-) -> Result<(), StoreError> {
+pub(crate) fn rename_replaced(disk: &dyn Disk, replaced: &[String]) -> Result<(), StoreError> {
     for name in replaced {
-        if history::original_name(name).is_some() {
+        if from_history_name(name).is_some() {
             remove_if_exists(disk, name)?;
             continue;
         }
-        let renamed = disk.rename(name, &format!("{REPLACED_PREFIX}{name}"));
+        let renamed = disk.rename(name, &replaced_name(name));
         renamed.context(|| format!("rename {}", disk.describe(name)))?;
     }
     Ok(())
@@ -240,20 +196,17 @@ pub(in crate::storage) fn rename_replaced(
 
 /// Durably records that all current segments and snapshots belong to this directory. Returns the
 /// name of the record.
-pub(in crate::storage) async fn adopt(disk: &dyn Disk) -> Result<String, StoreError> {
-    let names = disk.list().context(|| format!("list {}", disk.describe("")))?;
-    let is_data_file = |name: &&String| {
-        let name = history::original_name(name).unwrap_or(name);
-        segment_of(name).is_some() || snapshot::index_of(name).is_some()
-    };
+pub(crate) async fn adopt_files(disk: &dyn Disk) -> Result<String, StoreError> {
+    let names = list(disk)?;
+    let is_data_file = |name: &&String| is_log_file(name) || from_history_name(name).is_some();
     let creation_times: Result<Vec<u64>, _> =
         names.iter().filter(is_data_file).map(|name| creation_time(disk, name)).collect();
-    let origin_time = creation_time(disk, backup::NAME)?;
+    let origin_time = creation_time(disk, ORIGIN_NAME)?;
     let operation = || format!("write {}", disk.describe(TEMP_NAME));
-    remove_if_exists(disk, TEMP_NAME)?;
-    let mut file = disk.create(TEMP_NAME).context(operation)?;
-    let name = name_of(creation_time(disk, TEMP_NAME)?);
-    file.write_at(&encode(origin_time, &creation_times?), 0).context(operation)?;
+    let record = AdoptionRecord { origin_time, creation_times: creation_times? };
+    let mut file = create_file(disk, TEMP_NAME)?;
+    let name = adoption_name(creation_time(disk, TEMP_NAME)?);
+    file.write_at(&Format::ADOPTION.wrap(&record.encode_to_vec()), 0).context(operation)?;
     file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
     disk.rename(TEMP_NAME, &name).context(operation)?;
     disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)?;
@@ -261,27 +214,11 @@ pub(in crate::storage) async fn adopt(disk: &dyn Disk) -> Result<String, StoreEr
 }
 
 /// Removes all adoption records except `newest`, which supersedes them.
-pub(in crate::storage) fn remove_old_records(
+pub(crate) fn remove_old_records(
     disk: &dyn Disk,
     names: &[String],
     newest: &str,
 ) -> Result<(), StoreError> {
-    let mut earlier = names.iter().filter(|name| name.starts_with(PREFIX) && *name != newest);
+    let mut earlier = names.iter().filter(|name| is_adoption_record(name) && *name != newest);
     earlier.try_for_each(|name| remove_if_exists(disk, name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn adoption_record_round_trips_and_detects_corruption() {
-        let bytes = encode(5, &[7, 8]);
-        assert_eq!(decode(&bytes), Some((5, vec![7, 8])));
-        for at in 0..bytes.len() {
-            let mut changed = bytes.clone();
-            changed[at] ^= 4;
-            assert_eq!((decode(&changed), decode(&bytes[..at])), (None, None));
-        }
-    }
 }

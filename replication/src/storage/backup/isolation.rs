@@ -18,18 +18,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::ports::{Disk, File, LocalBoxFuture};
-use crate::storage::dir::meta;
-use crate::storage::wal::segment;
-use crate::storage::{backup, snapshot};
+use crate::storage::format::names::{META_NAME, ORIGIN_NAME, is_log_file};
 
 /// A `Disk` wrapper that hides and protects files that other processes put into the data directory.
-pub(in crate::storage) struct IsolatedDisk {
+pub(crate) struct IsolatedDisk {
     disk: Arc<dyn Disk>,
     files: Mutex<TrackedFiles>,
     /// Whether a foreign file was found that has the name of a segment, a snapshot or `meta`.
@@ -59,7 +56,7 @@ struct TrackedFile {
 
 impl IsolatedDisk {
     /// Creates a view of all files that currently exist.
-    pub(in crate::storage) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut files = BTreeMap::new();
         for name in disk.list()? {
             match disk.creation_id(&name) {
@@ -79,9 +76,9 @@ impl IsolatedDisk {
 
     /// Returns whether another process has replaced any of the log's files. If so, a restart would
     /// load the foreign files.
-    pub(in crate::storage) fn has_replaced_files(&self) -> bool {
+    pub(crate) fn has_replaced_files(&self) -> bool {
         let is_origin_replaced = || {
-            let origin_file = self.files().get(backup::NAME).cloned();
+            let origin_file = self.files().get(ORIGIN_NAME).cloned();
             origin_file.is_some_and(|origin_file| !self.is_present(&origin_file).unwrap_or(true))
         };
         self.has_name_conflict.load(Ordering::Relaxed) || is_origin_replaced()
@@ -114,9 +111,7 @@ impl IsolatedDisk {
 
     /// Records that a foreign file has this name.
     fn record_name_conflict(&self, name: &str) {
-        let is_data_file =
-            segment::segment_of(name).is_some() || snapshot::index_of(name).is_some();
-        if is_data_file || name == meta::NAME {
+        if is_log_file(name) || name == META_NAME {
             self.has_name_conflict.store(true, Ordering::Relaxed);
         }
     }
@@ -272,8 +267,8 @@ mod tests {
                     open(Arc::new(disk.clone()), LogConfig::default()).await.expect("open log");
                 store.save_meta(meta.clone()).await.expect("save metadata");
                 store.save_meta(meta.clone()).await.expect("save metadata");
-                disk.remove(backup::NAME).expect("remove file");
-                disk.create(backup::NAME).expect("create file");
+                disk.remove(ORIGIN_NAME).expect("remove file");
+                disk.create(ORIGIN_NAME).expect("create file");
                 let saved = store.save_meta(meta).await;
                 assert_eq!(matches!(saved, Err(StoreError::FilesReplaced { .. })), count > 1);
                 assert_eq!(saved.is_ok(), count == 1);

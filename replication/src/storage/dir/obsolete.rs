@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{creation_time, read_prefix};
 use crate::ports::Disk;
-use crate::storage::wal::segment::segment_of;
+use crate::storage::format::names::segment_of;
+use crate::storage::read::file::{OpenFile, creation_time};
 
 /// How often to check whether deferred files can be removed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,22 +23,23 @@ const PLACEHOLDERS_MAX: usize = 4096;
 const PLACEHOLDER_BYTES: u64 = 8;
 
 /// Returns whether `name` is the placeholder of a removed segment.
-pub(in crate::storage) fn is_placeholder(disk: &dyn Disk, name: &str) -> bool {
+pub(crate) fn is_placeholder(disk: &dyn Disk, name: &str) -> bool {
     segment_of(name).is_some()
         && disk.open(name).and_then(|file| file.len()).is_ok_and(|it| it <= PLACEHOLDER_BYTES)
 }
 
 /// Returns whether `name` is a placeholder that was created in this directory, and not copied.
-pub(in crate::storage) fn is_local_placeholder(disk: &dyn Disk, name: &str) -> bool {
+pub(crate) fn is_local_placeholder(disk: &dyn Disk, name: &str) -> bool {
     is_placeholder(disk, name)
         && creation_time(disk, name).is_ok_and(|time| {
-            let recorded = read_prefix(disk, name, PLACEHOLDER_BYTES);
+            let recorded =
+                OpenFile::open(disk, name).and_then(|it| it.read(0, PLACEHOLDER_BYTES as usize));
             time != 0 && recorded.is_ok_and(|bytes| bytes == time.to_le_bytes())
         })
 }
 
 /// Creates the placeholder of a segment that has just been removed or renamed. Logs a failure.
-pub(in crate::storage) fn create_placeholder(disk: &dyn Disk, name: &str) {
+pub(crate) fn create_placeholder(disk: &dyn Disk, name: &str) {
     match disk.create(name) {
         // On a full disk the file stays empty, and is then treated like a copied one.
         Ok(mut file) => _ = file.write_at(&creation_time(disk, name).unwrap_or(0).to_le_bytes(), 0),
@@ -64,14 +65,14 @@ struct ObsoleteFile {
 
 /// Files to remove or to move to the history.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::storage) struct Removal {
-    pub(in crate::storage) names: Vec<String>,
+pub(crate) struct Removal {
+    pub(crate) names: Vec<String>,
     /// The segments among `names` that a reader may still want, and that need a placeholder.
-    pub(in crate::storage) placeholders: Vec<String>,
+    pub(crate) placeholders: Vec<String>,
 }
 
 /// Obsolete files that have not been removed yet.
-pub(in crate::storage) struct ObsoleteFiles {
+pub(crate) struct ObsoleteFiles {
     /// Oldest first.
     files: Vec<ObsoleteFile>,
     last_check: Instant,
@@ -79,7 +80,7 @@ pub(in crate::storage) struct ObsoleteFiles {
 
 impl ObsoleteFiles {
     /// Starts with the placeholders in the directory, because a copy may outlast a restart.
-    pub(in crate::storage) fn new(disk: &dyn Disk) -> Self {
+    pub(crate) fn new(disk: &dyn Disk) -> Self {
         let (since, mut names) = (Instant::now(), disk.list().unwrap_or_default());
         names.retain(|name| is_placeholder(disk, name));
         names.sort();
@@ -88,17 +89,12 @@ impl ObsoleteFiles {
     }
 
     /// Returns the time of the next check, or `None` if no file is waiting.
-    pub(in crate::storage) fn next_check(&self) -> Option<Instant> {
+    pub(crate) fn next_check(&self) -> Option<Instant> {
         (!self.files.is_empty()).then(|| self.last_check + RECHECK_INTERVAL)
     }
 
     /// Marks files as obsolete. `is_compaction` is true if the log has used them until now.
-    pub(in crate::storage) fn add(
-        &mut self,
-        disk: &dyn Disk,
-        mut names: Vec<String>,
-        is_compaction: bool,
-    ) {
+    pub(crate) fn add(&mut self, disk: &dyn Disk, mut names: Vec<String>, is_compaction: bool) {
         names.retain(|name| self.files.iter().all(|file| file.name != *name));
         if is_compaction && !names.is_empty() {
             self.files.iter_mut().for_each(|file| file.is_latest = false);
@@ -115,7 +111,7 @@ impl ObsoleteFiles {
     /// `read_for` is how long the current reader, if any, has been reading. The files that are kept
     /// for it may use `bytes_max`, or nothing at all if that is `None`. Files in the history do not
     /// count, because they are only waiting to be renamed.
-    pub(in crate::storage) fn take_removable(
+    pub(crate) fn take_removable(
         &mut self,
         read_for: Option<Duration>,
         bytes_max: Option<u64>,
@@ -157,7 +153,7 @@ impl ObsoleteFiles {
     }
 
     /// Forgets the files for which `is_in_use` is true, because their names have been reused.
-    pub(in crate::storage) fn forget(&mut self, is_in_use: impl Fn(&str) -> bool) {
+    pub(crate) fn forget(&mut self, is_in_use: impl Fn(&str) -> bool) {
         self.files.retain(|file| !is_in_use(&file.name));
     }
 }

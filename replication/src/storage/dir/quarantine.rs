@@ -7,57 +7,42 @@
 //! rejoined. They are kept until then because, if the peers also lose an entry, these files may
 //! hold its last copy.
 
-use super::meta::{NodeMeta, RejoinState};
-use super::reserve;
+use super::files::remove_if_exists;
+use super::meta::write_meta;
+use super::reserve::retry_with_reserve;
 use crate::ports::Disk;
-use crate::storage::wal::segment::{SPARE_NAME, segment_of};
-use crate::storage::{IoContext, StoreError, dir, snapshot};
-
-const QUARANTINE_PREFIX: &str = "damaged-";
-
-/// Returns whether `name` is that of a quarantined file.
-pub(in crate::storage) fn is_quarantined(name: &str) -> bool {
-    name.starts_with(QUARANTINE_PREFIX)
-}
-
-/// Returns the original name of a quarantined file, or `None` for any other file.
-pub(in crate::storage) fn original_name(name: &str) -> Option<&str> {
-    name.strip_prefix(QUARANTINE_PREFIX)
-}
-
-fn quarantined_name(name: &str) -> String {
-    format!("{QUARANTINE_PREFIX}{name}")
-}
+use crate::storage::error::{IoContext, StoreError};
+use crate::storage::format::meta::{NodeMeta, RejoinState};
+use crate::storage::format::names::{
+    SPARE_NAME, is_log_file, is_quarantined, is_temporary, quarantined_name,
+};
+use crate::storage::read::file::list;
 
 /// Quarantines all segments and snapshots. Returns the updated metadata.
-pub(in crate::storage) async fn quarantine(
-    disk: &dyn Disk,
-    meta: &NodeMeta,
-) -> Result<NodeMeta, StoreError> {
+pub(crate) async fn quarantine(disk: &dyn Disk, meta: &NodeMeta) -> Result<NodeMeta, StoreError> {
     let save = async |rejoin| {
         let meta = NodeMeta { rejoin, ..meta.clone() };
         // Group numbers start over in the new log.
-        reserve::retry_with_reserve(disk, async || meta.save(disk, 0).await).await.map(|()| meta)
+        retry_with_reserve(disk, async || write_meta(disk, &meta, 0).await).await.map(|()| meta)
     };
-    let mut names = disk.list().context(|| format!("list {}", disk.describe("")))?;
-    names.sort();
+    let names = list(disk)?;
     // If files are damaged during a rejoin, they contain only data that was just received from
     // peers. The files from the first quarantine are more valuable, so keep those.
     let is_first = matches!(meta.rejoin, RejoinState::NotNeeded | RejoinState::Required);
     if is_first {
         for name in names.iter().filter(|name| is_quarantined(name)) {
-            dir::remove_if_exists(disk, name)?; // left over from a completed rejoin
+            remove_if_exists(disk, name)?; // left over from a completed rejoin
         }
     }
     save(RejoinState::Quarantining).await?;
     for name in &names {
         let has_quarantined_copy = names.contains(&quarantined_name(name));
-        if segment_of(name).is_none() && snapshot::index_of(name).is_none() {
-            if name == SPARE_NAME || name.as_bytes().ends_with(b".part") {
-                dir::remove_if_exists(disk, name)?;
+        if !is_log_file(name) {
+            if name == SPARE_NAME || is_temporary(name) {
+                remove_if_exists(disk, name)?;
             }
         } else if has_quarantined_copy && !is_first {
-            dir::remove_if_exists(disk, name)?;
+            remove_if_exists(disk, name)?;
         } else {
             let renamed = disk.rename(name, &quarantined_name(name));
             renamed.context(|| format!("rename {}", disk.describe(name)))?;

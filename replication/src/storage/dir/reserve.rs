@@ -7,9 +7,9 @@
 
 use steadfast_base::coverage::{self, Mark};
 
-use super::remove_if_exists;
+use super::files::remove_if_exists;
 use crate::ports::Disk;
-use crate::storage::{IoContext, StoreError};
+use crate::storage::error::{IoContext, StoreError};
 
 const NAME: &str = "reserve";
 /// The size of the reserve. This is many times the space that `meta` needs on any file system.
@@ -20,7 +20,7 @@ static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
 
 /// Fills the reserve as far as free space allows. This is best effort: the reserve is needed only
 /// to start on a full disk.
-pub(in crate::storage) async fn refill(disk: &dyn Disk) -> Result<(), StoreError> {
+pub(crate) async fn refill_reserve(disk: &dyn Disk) -> Result<(), StoreError> {
     let operation = || format!("reserve space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME).or_else(|_| disk.create(NAME)) else { return Ok(()) };
     let before = file.len().context(operation)?;
@@ -45,7 +45,7 @@ pub(in crate::storage) async fn refill(disk: &dyn Disk) -> Result<(), StoreError
 
 /// Runs `attempt`. Each time it fails for lack of space, releases a chunk of the reserve and
 /// retries.
-pub(in crate::storage) async fn retry_with_reserve<T>(
+pub(crate) async fn retry_with_reserve<T>(
     disk: &dyn Disk,
     attempt: impl AsyncFn() -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
@@ -89,7 +89,7 @@ mod tests {
     #[tokio::test]
     async fn reserve_is_released_one_chunk_at_a_time() {
         let disk = MemoryDisk::default();
-        refill(&disk).await.expect("fill reserve");
+        refill_reserve(&disk).await.expect("fill reserve");
         let attempt = async || {
             let operation = || "start".to_owned();
             let mut file = disk.create("part").context(operation)?;

@@ -7,17 +7,18 @@
 
 use std::ops::RangeInclusive;
 
-use super::files;
+use super::files::find_snapshot;
 use super::reader::{HistoryReader, HistorySnapshot};
 use super::stream::LogRecord;
 use crate::ports::{Disk, File, LocalBoxFuture};
-use crate::storage::dir::read_up_to;
-use crate::storage::wal::record::{HEADER_BYTES, Prologue, SegmentHeader, SegmentId, encode_group};
-use crate::storage::wal::segment::segment_name;
-use crate::storage::{IoContext, StoreError, snapshot};
+use crate::storage::dir::files::create_file;
+use crate::storage::error::{IoContext, StoreError};
+use crate::storage::format::headers::{HEADER_BYTES, SegmentHeader};
+use crate::storage::format::names::{archive_name, segment_name, snapshot_name};
+use crate::storage::format::record::{Prologue, SegmentId, encode_group};
+use crate::storage::read::snapshot::CHUNK_BYTES;
 use crate::types::{HardState, LogEntry, RecordedDigests};
 
-const PREFIX: &str = "archive-";
 const SEGMENT_TEMP_NAME: &str = "archive-log.part";
 const SNAPSHOT_TEMP_NAME: &str = "archive-snapshot.part";
 /// A record and a segment are closed once they have reached these sizes.
@@ -28,20 +29,6 @@ const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// The minimum time between two archived snapshots, unless the log has a gap. It limits how much
 /// log a replay needs, and lets the operator delete older files.
 const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3600 * 1000;
-
-pub(super) fn archive_name(name: &str) -> String {
-    format!("{PREFIX}{name}")
-}
-
-/// Returns the name that an archived file would have in a data directory.
-pub(super) fn original_name(name: &str) -> Option<&str> {
-    name.strip_prefix(PREFIX).filter(|name| super::is_log_file(name))
-}
-
-/// Returns whether a directory with these files holds an archive.
-pub(in crate::storage) fn is_archive(names: &[String]) -> bool {
-    names.iter().any(|name| original_name(name).is_some())
-}
 
 /// An error from updating an archive. The files that the archive already holds stay valid.
 #[derive(Debug, thiserror::Error)]
@@ -293,7 +280,7 @@ impl<'a> Archive<'a> {
         let segment = match &mut self.segment {
             Some(segment) => segment,
             none => {
-                let file = snapshot::create(self.disk, SEGMENT_TEMP_NAME)?;
+                let file = create_file(self.disk, SEGMENT_TEMP_NAME)?;
                 none.insert(OpenSegment { file, bytes: HEADER_BYTES, groups: 0, synced_bytes: 0 })
             }
         };
@@ -335,28 +322,18 @@ impl<'a> Archive<'a> {
         on_progress: &dyn Fn(u64),
         report: &mut ArchiveReport,
     ) -> Result<(), StoreError> {
-        let name = snapshot::name(snapshot.index);
-        let (from, path) = files::open(source.disk, &name)?;
-        let read = || format!("read {path}");
+        let (header, state) = find_snapshot(source.disk, source.storage_id, snapshot.index)?;
         let write = || format!("write {}", self.disk.describe(SNAPSHOT_TEMP_NAME));
-        let mut to = snapshot::create(self.disk, SNAPSHOT_TEMP_NAME)?;
-        let header = read_up_to(&*from, 0, snapshot.offset as usize).context(read)?;
-        to.write_at(&header, 0).context(write)?;
-        let mut hasher = crc32fast::Hasher::new();
-        for at in (0..snapshot.bytes).step_by(snapshot::CHUNK_BYTES) {
-            let chunk = read_up_to(&*from, snapshot.offset + at, snapshot::CHUNK_BYTES);
-            let chunk = chunk.context(read)?;
-            hasher.update(&chunk);
-            to.write_at(&chunk, snapshot.offset + at).context(write)?;
+        let mut to = create_file(self.disk, SNAPSHOT_TEMP_NAME)?;
+        to.write_at(&state.file().read(0, header.state_offset as usize)?, 0).context(write)?;
+        for (at, chunk) in (0_u64..).step_by(CHUNK_BYTES).zip(state) {
+            to.write_at(&chunk?, header.state_offset + at).context(write)?;
             if at > 0 && at.is_multiple_of(UNSYNCED_BYTES_MAX) {
                 to.sync().await.context(write)?;
             }
             on_progress(snapshot.index);
         }
-        if hasher.finalize() != snapshot.checksum {
-            return Err(StoreError::damaged(path, snapshot.offset, "state checksum mismatch"));
-        }
-        self.publish(to, SNAPSHOT_TEMP_NAME, &name).await?;
+        self.publish(to, SNAPSHOT_TEMP_NAME, &snapshot_name(snapshot.index)).await?;
         self.newest_snapshot = Some(snapshot);
         report.snapshots.push(snapshot.index);
         Ok(())

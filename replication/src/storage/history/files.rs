@@ -3,56 +3,65 @@
 
 use std::io;
 
-use super::archive::archive_name;
-use super::history_name;
-use crate::ports::{Disk, File};
+use crate::ports::Disk;
+use crate::storage::dir::files::{remove_if_exists, sync_directory};
 use crate::storage::dir::obsolete::is_placeholder;
-use crate::storage::dir::read_prefix;
-use crate::storage::snapshot::{self, SnapshotHeader};
-use crate::storage::wal::reader::SegmentCursor;
-use crate::storage::wal::record::{HEADER_BYTES, SegmentHeader};
-use crate::storage::wal::segment::segment_name;
-use crate::storage::{IoContext, StoreError};
+use crate::storage::error::{IoContext, StoreError};
+use crate::storage::format::headers::{SegmentHeader, SnapshotHeader};
+use crate::storage::format::names::{
+    archive_name, from_history_name, history_name, segment_name, snapshot_name,
+};
+use crate::storage::format::record::SegmentId;
+use crate::storage::read::file::{OpenFile, check_formats, list};
+use crate::storage::read::segment::SegmentCursor;
+use crate::storage::read::snapshot::StateReader;
 
-/// Opens the file whose original name is `name`. Returns the file and its path.
-pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<(Box<dyn File>, String), StoreError> {
+/// Opens the file whose original name is `name`.
+pub(super) fn open_anywhere(disk: &dyn Disk, name: &str) -> Result<OpenFile, StoreError> {
     for on_disk in [name.to_owned(), history_name(name), archive_name(name)] {
-        let path = disk.describe(&on_disk);
-        match disk.open(&on_disk) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        match OpenFile::open(disk, &on_disk) {
+            Err(error) if error.is_not_found() => {}
             Ok(_) if is_placeholder(disk, &on_disk) => {}
-            opened => return Ok((opened.context(|| format!("read {path}"))?, path)),
+            opened => return opened,
         }
     }
     Err(io::ErrorKind::NotFound.into()).context(|| format!("read {}", disk.describe(name)))
 }
 
-pub(super) fn open_segment(
+pub(super) fn find_segment(
     disk: &dyn Disk,
     storage_id: u128,
     segment: u64,
 ) -> Result<(SegmentCursor, SegmentHeader), StoreError> {
-    let (file, path) = open(disk, &segment_name(segment))?;
-    SegmentCursor::at_start(file, path, storage_id, segment)
+    let file = open_anywhere(disk, &segment_name(segment))?;
+    SegmentCursor::at_start(file, SegmentId { storage_id, segment })
 }
 
-pub(super) fn snapshot_header(
+pub(super) fn find_snapshot(
     disk: &dyn Disk,
     storage_id: u128,
     index: u64,
-) -> Result<SnapshotHeader, StoreError> {
-    let (file, path) = open(disk, &snapshot::name(index))?;
-    match snapshot::read_header(&*file) {
-        Some((id, header)) if (id, header.meta.index) == (storage_id, index) => Ok(header),
-        _ => Err(StoreError::damaged(path, 0, "the header is invalid or from another log")),
-    }
+) -> Result<(SnapshotHeader, StateReader), StoreError> {
+    StateReader::open(open_anywhere(disk, &snapshot_name(index))?, storage_id, index)
 }
 
-/// Returns the storage id and the creation time in the header of the segment or snapshot that has
-/// this name on disk, or `None` if there is no valid header.
-pub(in crate::storage) fn provenance(disk: &dyn Disk, name: &str) -> Option<(u128, u64)> {
-    if let Some(header) = SegmentHeader::decode(&read_prefix(disk, name, HEADER_BYTES).ok()?) {
-        return Some((header.storage_id, header.created_at));
+/// Durably removes all history files from the directory of a stopped node. Returns their number.
+///
+/// # Errors
+/// A newer release wrote the directory, a file cannot be removed, or the directory cannot be
+/// synced.
+pub async fn remove_history(disk: &dyn Disk) -> Result<usize, StoreError> {
+    check_formats(disk, &list(disk)?)?;
+    remove_history_files(disk).await
+}
+
+/// Like [`remove_history`], for a directory whose formats have been checked.
+pub(crate) async fn remove_history_files(disk: &dyn Disk) -> Result<usize, StoreError> {
+    let mut names = list(disk)?;
+    names.retain(|name| from_history_name(name).is_some());
+    names.iter().try_for_each(|name| remove_if_exists(disk, name))?;
+    if !names.is_empty() {
+        sync_directory(disk).await?;
     }
-    snapshot::read_header(&*disk.open(name).ok()?).map(|(id, header)| (id, header.created_at))
+    Ok(names.len())
 }

@@ -4,15 +4,20 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use super::files::{find_segment, find_snapshot, open_anywhere};
 use super::stream::{LogRecord, RecordStream};
-use super::{archive, files, original_name};
 use crate::ports::Disk;
-use crate::storage::backup::{self, Origin, file_set};
+use crate::storage::backup::file_set::classify_files;
+use crate::storage::dir::log_end::LogEnd;
+use crate::storage::dir::meta::load_meta;
 use crate::storage::dir::obsolete::is_placeholder;
-use crate::storage::dir::read_up_to;
-use crate::storage::wal::log_end::LogEnd;
-use crate::storage::wal::segment::{segment_name, segment_of};
-use crate::storage::{IoContext, NodeMeta, StoreError, snapshot};
+use crate::storage::dir::origin::{Origin, read_origin};
+use crate::storage::error::{IoContext, StoreError};
+use crate::storage::format::meta::NodeMeta;
+use crate::storage::format::names::{
+    from_archive_name, from_history_name, segment_name, segment_of, snapshot_of,
+};
+use crate::storage::read::file::{OpenFile, check_formats, list, read_provenance};
 
 /// A snapshot in a data directory or an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,9 +28,6 @@ pub struct HistorySnapshot {
     pub saved_ms: u64,
     /// The size of the encoded state.
     pub bytes: u64,
-    /// The offset of the state in the file.
-    pub(super) offset: u64,
-    pub(super) checksum: u32,
 }
 
 /// The snapshots and segments that a directory held when it was opened.
@@ -45,15 +47,16 @@ impl<'a> HistoryReader<'a> {
     /// holds neither a node's data nor an archive.
     ///
     /// # Errors
-    /// Returns an error if the directory is unreadable, or if its file `meta` is damaged.
+    /// Returns an error if the directory is unreadable, if its file `meta` is damaged, or if a
+    /// newer release wrote one of its files.
     pub fn open(disk: &'a dyn Disk) -> Result<Option<Self>, StoreError> {
-        let operation = || format!("list {}", disk.describe(""));
-        let mut names = disk.list().context(operation)?;
-        let meta = NodeMeta::load(disk, &names)?.map(|(meta, _)| meta);
-        let mut archived = names.iter().filter(|name| archive::original_name(name).is_some());
+        let mut names = list(disk)?;
+        check_formats(disk, &names)?;
+        let meta = load_meta(disk, &names)?.map(|(meta, _)| meta);
+        let mut archived = names.iter().filter(|name| from_archive_name(name).is_some());
         let storage_id = match &meta {
             Some(meta) => Some(meta.storage_id),
-            None => archived.find_map(|name| Some(files::provenance(disk, name)?.0)),
+            None => archived.find_map(|name| Some(read_provenance(disk, name).ok()??.0)),
         };
         let Some(storage_id) = storage_id else { return Ok(None) };
         // The end is read before the list of segments, so that it cannot be ahead of that list.
@@ -61,18 +64,18 @@ impl<'a> HistoryReader<'a> {
         if meta.is_none() {
             names = names
                 .iter()
-                .filter_map(|name| archive::original_name(name))
+                .filter_map(|name| from_archive_name(name))
                 .map(str::to_owned)
                 .collect();
-        } else if backup::read_origin(disk, Some(storage_id), &names)? == Origin::Copy {
-            names = file_set::classify(disk, storage_id, &names)?.current;
+        } else if read_origin(disk, Some(storage_id), &names)? == Origin::Copy {
+            names = classify_files(disk, storage_id, &names)?.current;
         } else {
             // A listing can miss a file that is renamed at the same time.
-            names.extend(disk.list().context(operation)?);
+            names.extend(list(disk)?);
         }
         names.retain(|name| !is_placeholder(disk, name));
         let names: BTreeSet<&str> =
-            names.iter().map(|name| original_name(name).unwrap_or(name)).collect();
+            names.iter().map(|name| from_history_name(name).unwrap_or(name)).collect();
         let mut reader = Self {
             disk,
             storage_id,
@@ -82,20 +85,18 @@ impl<'a> HistoryReader<'a> {
             recorded_end: end.map_or(0, |end| end.position().index),
             damage: Vec::new(),
         };
-        for index in names.iter().filter_map(|name| snapshot::index_of(name)) {
+        for index in names.iter().filter_map(|name| snapshot_of(name)) {
             reader.add_snapshot(index)?;
         }
         Ok(Some(reader))
     }
 
     fn add_snapshot(&mut self, index: u64) -> Result<(), StoreError> {
-        match files::snapshot_header(self.disk, self.storage_id, index) {
-            Ok(header) => self.snapshots.push(HistorySnapshot {
+        match find_snapshot(self.disk, self.storage_id, index) {
+            Ok((header, _)) => self.snapshots.push(HistorySnapshot {
                 index,
                 saved_ms: header.saved_ms,
                 bytes: header.meta.bytes,
-                offset: snapshot::header_len(&header.meta),
-                checksum: header.meta.checksum,
             }),
             Err(error @ StoreError::Damaged { .. }) => self.damage.push(error.to_string()),
             Err(error) if error.is_not_found() => {}
@@ -125,19 +126,25 @@ impl<'a> HistoryReader<'a> {
         self.meta.as_ref().is_some_and(|meta| meta.diverged_from.is_some())
     }
 
-    /// Opens a snapshot. Returns a function that reads up to `len` bytes at an offset of the
-    /// encoded state. The bytes are not verified.
+    /// Returns the size of the encoded state of the snapshot at `index`, and that state in chunks.
+    /// An error takes the place of the last chunk if the state is damaged.
     ///
     /// # Errors
-    /// Returns an error if the file cannot be opened.
-    pub fn open_snapshot(
+    /// The file cannot be opened, or its header is damaged.
+    pub fn snapshot(
         &self,
-        snapshot: HistorySnapshot,
-    ) -> Result<impl Fn(u64, usize) -> Result<Vec<u8>, StoreError> + use<>, StoreError> {
-        let (file, path) = files::open(self.disk, &snapshot::name(snapshot.index))?;
-        Ok(move |at, len| {
-            read_up_to(&*file, snapshot.offset + at, len).context(|| format!("read {path}"))
-        })
+        index: u64,
+    ) -> Result<(u64, impl Iterator<Item = Result<Vec<u8>, StoreError>> + use<>), StoreError> {
+        let (header, state) = find_snapshot(self.disk, self.storage_id, index)?;
+        Ok((header.meta.bytes, state))
+    }
+
+    /// Returns the first and the last `len` bytes of a snapshot's state, without verifying them.
+    /// Returns `None` if they cannot be read.
+    pub fn snapshot_ends(&self, index: u64, len: usize) -> Option<[Vec<u8>; 2]> {
+        let (header, state) = find_snapshot(self.disk, self.storage_id, index).ok()?;
+        let end = header.meta.bytes.checked_sub(len as u64)?;
+        Some([state.read_unverified(0, len).ok()?, state.read_unverified(end, len).ok()?])
     }
 
     /// Reads a whole snapshot and verifies its checksum. A snapshot that the node has removed since
@@ -145,20 +152,10 @@ impl<'a> HistoryReader<'a> {
     ///
     /// # Errors
     /// Returns an error if the file is unreadable or damaged.
-    pub fn verify_snapshot(&self, snapshot: HistorySnapshot) -> Result<(), StoreError> {
-        let (file, path) = match files::open(self.disk, &snapshot::name(snapshot.index)) {
-            Err(error) if error.is_not_found() => return Ok(()),
-            opened => opened?,
-        };
-        let mut hasher = crc32fast::Hasher::new();
-        for at in (0..snapshot.bytes).step_by(snapshot::CHUNK_BYTES) {
-            let chunk = read_up_to(&*file, snapshot.offset + at, snapshot::CHUNK_BYTES);
-            hasher.update(&chunk.context(|| format!("read {path}"))?);
-        }
-        if hasher.finalize() == snapshot.checksum {
-            Ok(())
-        } else {
-            Err(StoreError::damaged(path, snapshot.offset, "state checksum mismatch"))
+    pub fn verify_snapshot(&self, index: u64) -> Result<(), StoreError> {
+        match self.snapshot(index) {
+            Err(error) if error.is_not_found() => Ok(()),
+            opened => opened?.1.try_for_each(|chunk| chunk.map(drop)),
         }
     }
 
@@ -167,9 +164,9 @@ impl<'a> HistoryReader<'a> {
     pub fn records_after(&self, index: u64) -> impl Iterator<Item = Result<LogRecord, StoreError>> {
         // If a segment starts at or before `index`, every later entry is in it or after it.
         let starts_early_enough = |segment: &u64| {
-            let opened = files::open_segment(self.disk, self.storage_id, *segment).ok();
-            let first = opened.and_then(|(mut cursor, _)| cursor.read_group().ok()?);
-            first.and_then(|it| it.prologue.prev_index).is_some_and(|start| start < index)
+            let opened = find_segment(self.disk, self.storage_id, *segment).ok();
+            let first = opened.and_then(|(mut cursor, _)| cursor.next_group().ok()?);
+            first.and_then(|(_, it)| it.prologue.prev_index).is_some_and(|start| start < index)
         };
         let first = self.segments.partition_point(starts_early_enough).saturating_sub(1);
         let first =
@@ -187,7 +184,7 @@ impl<'a> HistoryReader<'a> {
         let Some(name) = self.segments.last().map(|last| segment_name(*last)) else {
             return Ok(());
         };
-        let (mut file, path) = files::open(self.disk, &name)?;
+        let OpenFile { mut file, path } = open_anywhere(self.disk, &name)?;
         match file.sync().await {
             // Nothing is written to a file system that cannot be synced.
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),

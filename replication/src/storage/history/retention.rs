@@ -8,10 +8,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_base::canary::{Canary, is_injected};
 
-use super::{HistoryPolicy, HistorySummary, history_name};
-use crate::storage::snapshot::{self, SnapshotHeader};
-use crate::storage::wal::segment::{segment_name, segment_of};
+use crate::storage::config::HistoryLimits;
+use crate::storage::format::headers::SnapshotHeader;
+use crate::storage::format::names::{
+    history_name, segment_name, segment_of, snapshot_name, snapshot_of,
+};
 use crate::types::LogEntry;
+
+/// What the log writer needs to know to trim the history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct HistoryPolicy {
+    /// The configured limits.
+    pub limits: HistoryLimits,
+    /// The current Unix time in milliseconds.
+    pub now_ms: u64,
+    /// An estimate of the size of the next snapshot, or 0 if there is none.
+    pub state_bytes: u64,
+}
+
+/// The size and extent of a node's history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct HistorySummary {
+    /// The total size of the history files.
+    pub bytes: u64,
+    /// The Unix time in milliseconds of the oldest recoverable state, or 0 if there is none.
+    pub oldest_ms: u64,
+    /// Whether the disk would lack space for the next files even without the history.
+    pub is_space_low: bool,
+}
 
 /// Whether the log in this directory began with entry 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -41,7 +65,7 @@ struct RetainedSegment {
 /// The files of the history. Methods that take `current` need the headers of the snapshots that the
 /// log still uses. Methods that drop files return their names on disk, for the caller to remove.
 #[derive(Default)]
-pub(in crate::storage) struct RetainedFiles {
+pub(crate) struct RetainedFiles {
     policy: HistoryPolicy,
     snapshots: BTreeMap<u64, RetainedSnapshot>,
     segments: BTreeMap<u64, RetainedSegment>,
@@ -56,26 +80,26 @@ pub(in crate::storage) struct RetainedFiles {
 }
 
 impl RetainedFiles {
-    pub(in crate::storage) const fn policy(&self) -> HistoryPolicy {
+    pub(crate) const fn policy(&self) -> HistoryPolicy {
         self.policy
     }
 
-    pub(in crate::storage) const fn set_policy(&mut self, policy: HistoryPolicy) {
+    pub(crate) const fn set_policy(&mut self, policy: HistoryPolicy) {
         self.policy = policy;
     }
 
-    pub(super) const fn set_last_flush(&mut self, index: u64) {
+    pub(crate) const fn set_last_flush(&mut self, index: u64) {
         self.last_flush = index;
     }
 
     /// Returns whether [`Self::observe`] needs more entries.
-    pub(super) const fn awaits_log_start(&self) -> bool {
+    pub(crate) const fn awaits_log_start(&self) -> bool {
         matches!(self.log_start, LogStart::Empty | LogStart::Unstamped)
     }
 
     /// Learns the time of the log's beginning from the next entries of its first segment.
     #[inline]
-    pub(in crate::storage) fn observe(&mut self, entries: &[LogEntry]) {
+    pub(crate) fn observe(&mut self, entries: &[LogEntry]) {
         for entry in entries {
             self.log_start = match self.log_start {
                 LogStart::At(_) | LogStart::Missing => return,
@@ -85,61 +109,60 @@ impl RetainedFiles {
         }
     }
 
-    pub(super) const fn forget_log_start(&mut self) {
+    pub(crate) const fn forget_log_start(&mut self) {
         self.log_start = LogStart::Missing;
     }
 
     /// Adds a snapshot that still has its original name.
-    pub(in crate::storage) fn add_snapshot(&mut self, header: &SnapshotHeader) {
-        let bytes = snapshot::header_len(&header.meta) + header.meta.bytes;
-        let saved_ms = header.saved_ms;
+    pub(crate) fn add_snapshot(&mut self, header: &SnapshotHeader) {
+        let (bytes, saved_ms) = (header.file_bytes(), header.saved_ms);
         self.snapshots.insert(header.meta.index, RetainedSnapshot { bytes, saved_ms });
-        self.unrenamed.insert(snapshot::name(header.meta.index));
+        self.unrenamed.insert(snapshot_name(header.meta.index));
     }
 
     /// Adds a segment that still has its original name.
-    pub(super) fn add_segment(&mut self, segment: u64, last_index: u64, bytes: u64) {
+    pub(crate) fn add_segment(&mut self, segment: u64, last_index: u64, bytes: u64) {
         self.segments.insert(segment, RetainedSegment { bytes, last_index });
         self.unrenamed.insert(segment_name(segment));
     }
 
     /// Returns whether the file is part of the history and had yet to be renamed. From now on, it
     /// counts as renamed.
-    pub(super) fn mark_renamed(&mut self, name: &str) -> bool {
+    pub(crate) fn mark_renamed(&mut self, name: &str) -> bool {
         self.unrenamed.remove(name)
     }
 
     /// Returns whether the file that originally had this name is part of the history.
-    pub(in crate::storage) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         segment_of(name).is_some_and(|segment| self.segments.contains_key(&segment))
-            || snapshot::index_of(name).is_some_and(|index| self.snapshots.contains_key(&index))
+            || snapshot_of(name).is_some_and(|index| self.snapshots.contains_key(&index))
     }
 
     /// Drops the file that originally had this name. Returns its name on disk if it was renamed.
     /// Otherwise it is still queued as an obsolete file, and is removed as one.
-    pub(super) fn forget(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn forget(&mut self, name: &str) -> Option<String> {
         if let Some(segment) = segment_of(name) {
             self.segments.remove(&segment);
             if segment == 1 {
                 self.forget_log_start();
             }
-        } else if let Some(index) = snapshot::index_of(name) {
+        } else if let Some(index) = snapshot_of(name) {
             self.snapshots.remove(&index);
         }
         (!self.unrenamed.remove(name)).then(|| history_name(name))
     }
 
     /// Returns whether trimming can free any space before a running backup has finished.
-    pub(super) fn has_renamed_files(&self) -> bool {
+    pub(crate) fn has_renamed_files(&self) -> bool {
         self.snapshots.len() + self.segments.len() > self.unrenamed.len()
     }
 
-    pub(in crate::storage) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let snapshots = self.snapshots.values().map(|snapshot| snapshot.bytes);
         snapshots.chain(self.segments.values().map(|segment| segment.bytes)).sum()
     }
 
-    pub(super) fn summary(&self, current: &[SnapshotHeader]) -> HistorySummary {
+    pub(crate) fn summary(&self, current: &[SnapshotHeader]) -> HistorySummary {
         let retained = self.snapshots.values().map(|snapshot| snapshot.saved_ms);
         let saved = retained.chain(current.iter().map(|header| header.saved_ms));
         let oldest_ms = match self.log_start {
@@ -152,7 +175,7 @@ impl RetainedFiles {
 
     /// Drops what exceeds the limits, and the segments that no base needs. `tail_bytes` of the log
     /// are kept only for lagging peers.
-    pub(super) fn trim(&mut self, current: &[SnapshotHeader], tail_bytes: u64) -> Vec<String> {
+    pub(crate) fn trim(&mut self, current: &[SnapshotHeader], tail_bytes: u64) -> Vec<String> {
         let limits = self.policy.limits;
         if !limits.is_enabled() {
             return self.clear();
@@ -179,20 +202,20 @@ impl RetainedFiles {
     }
 
     /// Drops the files that still have their original names.
-    pub(in crate::storage) fn drop_unrenamed(&mut self) {
+    pub(crate) fn drop_unrenamed(&mut self) {
         self.unrenamed.clone().iter().for_each(|name| drop(self.forget(name)));
     }
 
     /// Drops all files.
-    pub(super) fn clear(&mut self) -> Vec<String> {
-        let snapshots = self.snapshots.keys().map(|index| snapshot::name(*index));
+    pub(crate) fn clear(&mut self) -> Vec<String> {
+        let snapshots = self.snapshots.keys().map(|index| snapshot_name(*index));
         let names: Vec<_> =
             snapshots.chain(self.segments.keys().map(|n| segment_name(*n))).collect();
         names.iter().filter_map(|name| self.forget(name)).collect()
     }
 
     /// Gives up the least valuable part of the history. Repeated calls drop all files.
-    pub(super) fn shrink(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
+    pub(crate) fn shrink(&mut self, current: &[SnapshotHeader]) -> Vec<String> {
         if let Some(dropped) = self.shrink_except_flush(current) {
             return dropped;
         }
@@ -250,7 +273,7 @@ impl RetainedFiles {
 
     /// Records that the log has a gap soon after `last_index` and `end_ms`, which ends the bases
     /// before it.
-    pub(super) fn add_gap(&mut self, last_index: u64, end_ms: u64) {
+    pub(crate) fn add_gap(&mut self, last_index: u64, end_ms: u64) {
         let bases: Vec<u64> = self.bases().filter(|base| *base < last_index).collect();
         self.end_times.extend(bases.into_iter().map(|base| (base, end_ms)));
     }
@@ -265,7 +288,7 @@ impl RetainedFiles {
             self.forget_log_start();
             return None;
         }
-        self.forget(&snapshot::name(base))
+        self.forget(&snapshot_name(base))
     }
 
     /// Drops the segments that no base needs. The base `until_flush` needs only the segments up to

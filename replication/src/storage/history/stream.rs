@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 
 use steadfast_base::canary::{Canary, is_injected};
 
-use super::files;
+use super::files::{find_segment, open_anywhere};
 use crate::ports::Disk;
-use crate::storage::StoreError;
-use crate::storage::wal::reader::SegmentCursor;
-use crate::storage::wal::record::Group;
-use crate::storage::wal::segment::segment_name;
-use crate::types::{LogEntry, RecordedDigests};
+use crate::storage::error::StoreError;
+use crate::storage::format::names::segment_name;
+use crate::storage::format::record::Group;
+use crate::storage::read::segment::SegmentCursor;
+use crate::types::{EntryKind, LogEntry, RecordedDigests};
 
 /// An item in the log of a data directory or an archive.
 #[derive(Debug)]
@@ -73,11 +73,11 @@ impl<'a> RecordStream<'a> {
     /// Reads one group or opens one segment. Returns `false` at the end of the log.
     fn advance(&mut self) -> Result<bool, StoreError> {
         if let Some(cursor) = &mut self.cursor {
-            match cursor.read_group() {
-                Ok(Some(group)) => self.add_group(group),
+            match cursor.next_group() {
+                Ok(Some((_, group))) => self.add_group(group),
                 Ok(None) => self.cursor = None,
                 Err(error) => {
-                    self.report_damage(self.position.0, &format!("cannot be read: {error}"));
+                    self.ready.push_back(LogRecord::Damage(error.without_advice()));
                     self.cursor = None;
                 }
             }
@@ -85,7 +85,7 @@ impl<'a> RecordStream<'a> {
         }
         let Some((&segment, rest)) = self.segments.split_first() else { return Ok(false) };
         self.segments = rest;
-        match files::open_segment(self.disk, self.storage_id, segment) {
+        match find_segment(self.disk, self.storage_id, segment) {
             Ok((cursor, header)) => {
                 let (previous, expected) = self.position;
                 let is_next = previous > 0 && previous + 1 == segment;
@@ -111,7 +111,7 @@ impl<'a> RecordStream<'a> {
 
     fn report_damage(&mut self, segment: u64, problem: &str) {
         let name = segment_name(segment);
-        let path = files::open(self.disk, &name).map_or(name, |(_, path)| path);
+        let path = open_anywhere(self.disk, &name).map_or(name, |file| file.path);
         self.ready.push_back(LogRecord::Damage(format!("{path} {problem}")));
     }
 
@@ -151,7 +151,7 @@ impl<'a> RecordStream<'a> {
     fn finish(&mut self) {
         if self.is_sole_voter {
             // After a membership change, a commit may need other voters.
-            self.release(|entry| entry.kind == 0);
+            self.release(|entry| entry.kind == EntryKind::Normal);
         }
         self.ready.extend(self.held.back().map(|last| LogRecord::Uncommitted(last.index)));
         self.held.clear();

@@ -14,7 +14,7 @@ use steadfast_replication::storage::{
     LogConfig, LogEvent, LogRequest, LogStore, NodeMeta, ReceiveOutcome, Recovered, RejoinState,
     StateChunk, StoreError, open, write_loop,
 };
-use steadfast_replication::types::{HardState, LogEntry, SnapshotMeta};
+use steadfast_replication::types::{EntryKind, HardState, LogEntry, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 
@@ -100,7 +100,7 @@ impl LogState {
 
 pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> LogEntry {
     let seed = (index * 31 + term * 7) as u8 | 1;
-    LogEntry { index, term, kind: 0, payload: Bytes::from(vec![seed; bytes]) }
+    LogEntry { index, term, kind: EntryKind::Normal, payload: Bytes::from(vec![seed; bytes]) }
 }
 
 /// Returns the test state for a snapshot at `index` and `term`.

@@ -7,7 +7,7 @@ use prost::Message as _;
 use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{EntryId, Salvage, create};
-use steadfast_replication::types::LogEntry;
+use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_replication::wire::{ConfChange, ConfChangeSingle};
 
 use super::log_harness::state_bytes;
@@ -23,7 +23,11 @@ fn salvage(files: BTreeMap<String, Vec<u8>>) -> Salvage {
 fn check_against(log: &Salvage, truth: &LogState) -> EntryId {
     for range in log.ranges() {
         let (start, end) = range.into_inner();
-        let state: Result<Vec<_>, _> = log.snapshot(start).collect();
+        let state: Result<Vec<_>, _> = if start == 0 {
+            Ok(Vec::new())
+        } else {
+            log.snapshot(start).and_then(|(_, chunks)| chunks.collect())
+        };
         let term = truth.term_of(start).expect("the snapshot should belong to the true log");
         assert_eq!(
             state.expect("the snapshot should be intact").concat(),
@@ -140,7 +144,7 @@ fn voters_follow_the_log() {
         let single = |&(change_type, node_id)| ConfChangeSingle { change_type, node_id };
         let changes = changes.iter().map(single).collect();
         let payload = ConfChange { changes, ..ConfChange::default() }.encode_to_vec().into();
-        entries.push(LogEntry { index, term: 1, kind: 2, payload });
+        entries.push(LogEntry { index, term: 1, kind: EntryKind::ConfChange, payload });
         let found = salvage(single_node_log(entries.iter().cloned())).voters();
         assert_eq!((&found.voters[..], &found.outgoing[..]), (voters, outgoing));
         assert_eq!(found.is_majority(&[3, 4].into()), index == 5);

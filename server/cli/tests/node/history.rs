@@ -12,7 +12,7 @@ use steadfast_core::entry;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
-use steadfast_replication::types::LogEntry;
+use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::history::format_time;
 use steadfast_server::os::SystemClock;
 
@@ -409,7 +409,7 @@ fn alter_entry(dir: &Path, old: &[u8], new: &[u8]) {
     let length = u32::from_le_bytes(bytes[record + 4..record + 8].try_into().expect("four bytes"));
     let body = crc32fast::hash(&bytes[record + 40..][..length as usize]);
     bytes[record + 32..record + 36].copy_from_slice(&body.to_le_bytes());
-    let header = crc32fast::hash(&[&bytes[8..24], &bytes[record..record + 36]].concat());
+    let header = crc32fast::hash(&[&bytes[12..28], &bytes[record..record + 36]].concat());
     bytes[record + 36..record + 40].copy_from_slice(&header.to_le_bytes());
     fs::write(path, bytes).expect("the segment is writable");
 }
@@ -437,6 +437,17 @@ fn replay_that_gives_another_past_is_an_error() {
         alter_entry(setup.dir.path(), b"one-hundred", b"two-hundred");
         let error = error_of(&export("altered.rdb"));
         assert!(error.contains("digest mismatch at entry"), "{later}: {error}");
+        if later == "BGREWRITEAOF" {
+            continue; // the newest state starts from the snapshot, which is right
+        }
+        let (dir, output) = (setup.dir(), TempDir::new());
+        let recover = format!("recover --dir {dir} --output {}", text(output.path()));
+        let export = format!("export {dir}/newest.rdb --dir {dir}");
+        let restarts = [setup.node.restart_error(), setup.node.restart_error()];
+        for error in [error_of(&export), error_of(&recover)].into_iter().chain(restarts) {
+            assert!(error.contains("digest mismatch at entry"), "{later}: {error}");
+        }
+        assert!(run(&format!("{recover} --accept-loss")).0.contains("its data may be wrong"));
     }
 }
 
@@ -446,7 +457,7 @@ fn unchecked_entries_are_stated_and_later_semantics_are_refused() {
     let operations = [entry::encode_tick(), entry::encode_level(2), entry::encode_tick()];
     let entries = (1..).zip(&operations).map(|(index, op)| {
         let payload = entry::encode_entry(Stamp::new(UnixMillis(index), 0), [&op[..]]).into();
-        LogEntry { index, term: 1, kind: 0, payload }
+        LogEntry { index, term: 1, kind: EntryKind::Normal, payload }
     });
     let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
     let config = LogConfig { segment_bytes: 4096, ..LogConfig::default() };

@@ -10,7 +10,7 @@ use steadfast_core::entry::{self, BatchPart};
 use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
-use steadfast_replication::types::LogEntry;
+use steadfast_replication::types::{EntryKind, LogEntry};
 
 use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wait_for};
 use crate::three_nodes::Cluster;
@@ -319,7 +319,7 @@ fn directory_with(entries: &[(u64, Vec<Vec<u8>>)]) -> TempDir {
     let entries = (1..).zip(std::iter::once(&first).chain(entries)).map(|(index, (time, ops))| {
         let stamp = Stamp::new(UnixMillis(*time), index);
         let payload = entry::encode_entry(stamp, ops.iter().map(Vec::as_slice)).into();
-        LogEntry { index, term: 1, kind: 0, payload }
+        LogEntry { index, term: 1, kind: EntryKind::Normal, payload }
     });
     let formation = BootstrapRecord::single_node(1, 5).encode();
     let meta = NodeMeta { node_id: 1, storage_id: 5, formation, ..NodeMeta::default() };

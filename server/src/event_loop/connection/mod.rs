@@ -542,6 +542,7 @@ mod tests {
             raft,
             Rc::new(()),
             crate::replica::SkippedRequests::default(),
+            steadfast_replication::types::LogDigests::default(),
             None,
         );
         // only small requests are accepted during startup

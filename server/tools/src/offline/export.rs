@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::{StoreError, dry_run_recovery};
+use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Point};
 use steadfast_server::os::FileDisk;
 use steadfast_server::private_files::{create_private_file, rename_durably};
@@ -18,7 +19,7 @@ use steadfast_server::redis_format::{RdbCompatibility, write_state};
 use thiserror::Error;
 
 use crate::offline::past::{self, DirArgs};
-use crate::offline::replay::{self, ReplayError};
+use crate::offline::replay::{self, ReplayError, ReplayResult};
 
 /// Flags of `steadfast export`.
 #[derive(Debug, Clone, Args)]
@@ -119,7 +120,12 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     if end == 0 {
         return Err(ReplayError::NoData(dir.into()).into());
     }
-    let machine = replay::replay(&log, end, &BTreeSet::new())?.machine;
+    let ReplayResult { machine, digest_error, .. } = replay::replay(&log, end, &BTreeSet::new())?;
+    match digest_error {
+        Some(error @ DigestError::Mismatch(_)) => return Err(HistoryError::from(error).into()),
+        Some(error @ DigestError::OtherVersion(_)) => eprintln!("warning: {error}"),
+        None => {}
+    }
     let note = if log.voters().ids().count() > 1 {
         format!(
             ". This is one member's log, up to entry {end}; other members may have later writes. \

@@ -13,7 +13,7 @@ use steadfast_core::entry::{self, BatchPart, Call, Op, RequestBody};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::SnapshotError;
 use steadfast_replication::storage::dry_run_recovery;
-use steadfast_replication::types::LogEntry;
+use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::os::FileDisk;
 
 use crate::offline::logged_requests::RequestNumbers;
@@ -181,7 +181,7 @@ fn print_log(
 fn entry_lines(entry: &LogEntry, no_values: bool, numbers: &mut RequestNumbers) -> Vec<OutputLine> {
     numbers.next_entry();
     let (mut lines, mut time) = (Vec::new(), None);
-    if entry.kind != 0 {
+    if entry.kind == EntryKind::ConfChange {
         lines.push(OutputLine::new("membership change"));
     } else if entry.payload.is_empty() {
         lines.push(OutputLine::new("new leader"));

@@ -1,10 +1,9 @@
-//! Rebuilds the state from a data directory without running a node. Used by `steadfast recover` and
-//! `steadfast export`. The snapshot and the log are streamed, so only one copy of the state is held
-//! in memory.
+//! Replays the directory of a stopped node for `steadfast recover` and `steadfast export`, and
+//! skips the requests that the operator names.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -12,15 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use steadfast_core::entry::cancel::Cancellations;
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::{Outcome, Sink, StateMachine};
-use steadfast_core::snapshot::SnapshotDecoder;
 use steadfast_replication::storage::{Salvage, StoreError};
+use steadfast_replication::types::DigestError;
+use steadfast_server::history::{HistoryError, Replay, ReplayContext};
 use steadfast_server::import::MARKER_FILE;
 use steadfast_server::os::{DirectoryError, FileDisk};
-use steadfast_server::replica::lazy_free::KEYS_PER_STEP;
-use steadfast_server::replica::sandbox::LuaSandbox;
 
 use crate::offline::logged_requests::summary;
 
@@ -50,8 +47,8 @@ pub(crate) enum ReplayError {
         .available.join(" and ")
     )]
     OutOfRange { from: u64, to: u64, available: Vec<String> },
-    #[error("cannot load the snapshot at entry {index}: {source}.")]
-    Snapshot { index: u64, source: Box<dyn Error> },
+    #[error("{0}.")]
+    Replay(#[source] HistoryError),
     #[error("{0}.")]
     ReadEntry(#[source] StoreError),
     #[error("cannot apply entry {index}: {source}. Use the release that wrote it, or recover with --to {}.", .index - 1)]
@@ -61,6 +58,15 @@ pub(crate) enum ReplayError {
         index = .skip.index
     )]
     UnusedSkip { skip: Skip },
+}
+
+impl From<HistoryError> for ReplayError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Apply { index, source } => Self::Apply { index, source },
+            other => Self::Replay(other),
+        }
+    }
 }
 
 /// Requests to skip in a replay: `INDEX` or `INDEX:N`.
@@ -121,6 +127,10 @@ pub(crate) struct ReplayResult {
     pub(crate) skipped: Vec<String>,
     /// The number of requests that were rejected for lack of memory after the first skip.
     pub(crate) rejected_after_skip: u64,
+    /// The last entry up to which the replay matches the node's digests.
+    pub(crate) verified: u64,
+    /// The first digest that did not confirm the replay. Later ones were not compared.
+    pub(crate) digest_error: Option<DigestError>,
 }
 
 /// Rebuilds the state as of entry `to`. All skips must be at or before `to`.
@@ -130,78 +140,57 @@ pub(crate) fn replay(
     skips: &BTreeSet<Skip>,
 ) -> Result<ReplayResult, ReplayError> {
     let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
-    let ranges: Vec<_> = log.ranges().collect();
-    let usable = ranges.iter().filter(|range| *range.start() <= latest_start && to <= *range.end());
-    let mut failure = None;
-    for start in usable.map(|range| *range.start()) {
-        // An entry after `to` can cancel requests before it. Damage after `to` must not end the replay.
-        let mut cancellations = Cancellations::default();
-        for entry in log.entries(start + 1..=u64::MAX).map_while(Result::ok) {
-            cancellations.append(entry.index, entry.state_machine_payload());
-        }
-        if cancellations.covering(start).is_some() {
-            continue; // the snapshot includes cancelled requests
-        }
-        match restore(log, start) {
-            Ok(machine) => {
-                return with_watchdog(|current| {
-                    apply(log, machine, to, skips, &cancellations, current)
-                });
-            }
-            Err(source) => failure = Some(ReplayError::Snapshot { index: start, source }),
-        }
-    }
-    Err(failure.unwrap_or_else(|| {
-        let ranges = ranges.iter().map(|range| format!("{} to {}", range.start(), range.end()));
-        ReplayError::OutOfRange { from: latest_start, to, available: ranges.collect() }
-    }))
+    let is_usable =
+        |range: &RangeInclusive<u64>| *range.start() <= latest_start && to <= *range.end();
+    let bases = log.ranges().filter(is_usable).map(|range| *range.start());
+    let context =
+        ReplayContext::new(log.cancellations().clone(), log.digests().clone(), &|_| Ok(()));
+    let Some(replay) = Replay::start(&context, log, bases)? else {
+        let ranges = log.ranges().map(|range| format!("{} to {}", range.start(), range.end()));
+        return Err(ReplayError::OutOfRange {
+            from: latest_start,
+            to,
+            available: ranges.collect(),
+        });
+    };
+    with_watchdog(|current| run_with_skips(replay, to, skips, current))
 }
 
-fn restore(log: &Salvage, index: u64) -> Result<StateMachine, Box<dyn Error>> {
-    if index == 0 {
-        return Ok(StateMachine::new());
-    }
-    let mut decoder = SnapshotDecoder::default();
-    for chunk in log.snapshot(index) {
-        decoder.feed(&chunk?)?;
-    }
-    Ok(decoder.finish().map(StateMachine::from)?)
-}
-
-fn apply(
-    log: &Salvage,
-    mut machine: StateMachine,
+fn run_with_skips(
+    mut replay: Replay<'_>,
     to: u64,
     skips: &BTreeSet<Skip>,
-    cancellations: &Cancellations,
     current: &CurrentRequest,
 ) -> Result<ReplayResult, ReplayError> {
-    let mut lua = LuaSandbox::new();
     let mut sink =
         SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
-    let mut rejected_before_skip = None;
-    for entry in log.entries(machine.applied_index() + 1..=to) {
-        let entry = entry.map_err(ReplayError::ReadEntry)?;
-        let index = entry.index;
+    let (mut rejected_before_skip, mut digest_error) = (None, None);
+    for index in replay.index() + 1..=to {
         current.index.store(index, Ordering::Relaxed);
         current.request.store(0, Ordering::Relaxed);
         sink.pending.clear();
         sink.pending.extend(skips.iter().filter(|skip| skip.index == index));
         if !sink.pending.is_empty() && rejected_before_skip.is_none() {
-            rejected_before_skip = Some(machine.statistics().rejected_oom);
+            rejected_before_skip = Some(replay.machine().statistics().rejected_oom);
         }
-        let payload = cancellations.payload_to_apply(index, entry.state_machine_payload());
-        machine
-            .apply(index, &payload, &mut lua, &mut sink)
-            .map_err(|source| ReplayError::Apply { index, source })?;
+        // The digests mean nothing after a skipped request.
+        let is_checked = rejected_before_skip.is_none() && digest_error.is_none();
+        match if is_checked {
+            replay.step(&mut sink).map(drop)
+        } else {
+            replay.apply_next(&mut sink)
+        } {
+            Err(HistoryError::Digest(error)) => digest_error = Some(error),
+            applied => applied?,
+        }
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
             return Err(ReplayError::UnusedSkip { skip: *unused });
         }
-        while !machine.reclaim(KEYS_PER_STEP) {}
     }
+    let (verified, machine) = (replay.verified_index(), replay.into_machine());
     let rejected = machine.statistics().rejected_oom;
     let rejected_after_skip = rejected - rejected_before_skip.unwrap_or(rejected);
-    Ok(ReplayResult { machine, skipped: sink.lines, rejected_after_skip })
+    Ok(ReplayResult { machine, skipped: sink.lines, rejected_after_skip, verified, digest_error })
 }
 
 /// The request that is being applied.

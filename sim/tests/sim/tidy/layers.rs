@@ -177,7 +177,8 @@ fn sources_in(src: &Path) -> Vec<Source> {
         let relative = path.strip_prefix(src).ok()?.to_owned();
         Some(source(path, &relative, &text))
     });
-    let is_in_module = |source: &Source| !["lib", "main"].contains(&source.top_level());
+    let is_in_module =
+        |source: &Source| source.module.first().is_some_and(|name| name != "lib" && name != "main");
     sources
         .filter(|source| is_in_module(source) && !source.module.contains(&"tests".into()))
         .collect()
@@ -240,6 +241,44 @@ fn tools_import_only_from_lower_layers() {
     let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
     assert_eq!(present, layers.concat().into_iter().collect());
     assert_none(&upward_imports(&sources, layers));
+}
+
+#[test]
+fn storage_imports_only_from_lower_layers() {
+    let layers: &[&[&str]] = &[
+        &["config", "error"],
+        &["format"],
+        &["read"],
+        &["dir"],
+        &["backup"],
+        &["history"],
+        &["writer"],
+        &["recovery"],
+        &["offline"],
+        &["memory"],
+    ];
+    let mut sources = sources_in(&root().join("replication/src/storage"));
+    for source in &mut sources {
+        // Makes `storage` the root, and hides the other modules of the crate.
+        let code = source.code.replace("crate::", "outside::");
+        source.code = code.replace("outside::storage::", "crate::");
+    }
+    let present: BTreeSet<&str> = sources.iter().map(Source::top_level).collect();
+    assert_eq!(present, layers.concat().into_iter().collect());
+    assert_none(&upward_imports(&sources, layers));
+
+    // Within a folder, the files can be removed in an order in which none imports a remaining one.
+    let imports = |source: &Source, other: &Source| {
+        let (folder, name) = (other.top_level(), other.module.get(1).map_or("", String::as_str));
+        source.top_level() == folder
+            && (source.names_after("super::").contains(name)
+                || source.names_after(&format!("crate::{folder}::")).contains(name))
+    };
+    while let Some(at) = sources.iter().position(|it| !sources.iter().any(|to| imports(it, to))) {
+        sources.swap_remove(at);
+    }
+    let cycle = sources.iter().map(|it| format!("{} depends on a cycle", it.path.display()));
+    assert_none(&cycle.collect::<Vec<_>>());
 }
 
 #[test]

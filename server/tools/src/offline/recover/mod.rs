@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use steadfast_replication::types::DigestError;
 use steadfast_server::history::NoClients;
 use steadfast_server::os::logging::format_date;
 use steadfast_server::os::{fill_entropy, set_up_allocator};
@@ -78,10 +79,20 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     if requests_cut_off > 0 {
         risks.push(format!("--to {to} leaves out {requests_cut_off} client requests"));
     }
-    let ReplayResult { mut machine, skipped, rejected_after_skip } =
+    let ReplayResult { mut machine, skipped, rejected_after_skip, verified, digest_error } =
         replay(&source.log, to, &skips)?;
     if machine.cluster_id() == 0 {
         return Err(RecoverError::NoState(to));
+    }
+    match digest_error {
+        Some(error @ DigestError::Mismatch(_)) => {
+            risks.push(format!("{error}, so its data may be wrong"));
+        }
+        Some(error @ DigestError::OtherVersion(_)) => println!("Warning: {error}."),
+        None if verified < to => {
+            println!("Entries {} to {to} were not compared with a digest.", verified + 1);
+        }
+        None => {}
     }
     skipped.iter().for_each(|line| println!("Skipped: request {line}"));
     if !skipped.is_empty() {
