@@ -1,5 +1,5 @@
 # A drop-in replacement for the redis:7-alpine image, for amd64 and arm64. Build it with `docker build --tag steadfast .`.
-# server/tests/real/test_containers.py builds and runs this image, with stubs for cargo and apt-get.
+# server/tests/end_to_end/test_containers.py builds and runs this image, with stubs for cargo and apt-get.
 
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
@@ -24,7 +24,8 @@ COPY server/tools/Cargo.toml server/tools/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
 COPY fuzz/cost/Cargo.toml fuzz/cost/
-RUN for package in core core/* replication server server/* sim fuzz fuzz/*; do \
+COPY .ci/style/Cargo.toml .ci/style/
+RUN for package in core core/* replication server server/* sim fuzz fuzz/* .ci/style; do \
       if [ -d $package ]; then mkdir $package/src && touch $package/src/lib.rs; fi; done \
  && echo 'fn main() {}' | tee server/cli/src/main.rs > sim/src/main.rs \
  && cargo static -p steadfast \

@@ -1,4 +1,4 @@
-"""Helpers for the benchmark scripts. The scripts import the test harness (server/tests/real/harness) through this module."""
+"""Helpers for the benchmark scripts. The scripts import the test harness (server/tests/end_to_end/harness) through this module."""
 
 import argparse
 import json
@@ -10,7 +10,7 @@ import threading
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "real"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "end_to_end"))
 
 from harness import processes
 from harness.cgroups import CpuCgroup, MemoryCgroup

@@ -74,7 +74,7 @@ impl Budget {
     );
 
     /// Creates a budget for loading a snapshot or converting a file. Code that applies log entries must
-    /// not use this. A test in `sim/tests/sim/tidy.rs` lists the callers.
+    /// not use this. A test in `.ci/style/src/lib.rs` lists the callers.
     pub(crate) fn unlimited() -> Self {
         let budget = Self::default();
         budget.start(0, u64::MAX);

@@ -1,4 +1,4 @@
-//! Integration tests of the simulator, and the style rules of the workspace.
+//! Integration tests of the simulator.
 
 #![allow(unreachable_pub)] // a test binary exports nothing
 
@@ -7,7 +7,6 @@ mod disk;
 mod marks;
 mod model;
 mod seeds;
-mod tidy;
 mod tool;
 
 // These modules are shared with the tests of `steadfast-core`.

@@ -1,5 +1,5 @@
 //! Migration from Redis and back, using files written by Redis 7.0.15 (`tests/redis-7.0`). Tests
-//! against running Redis servers are in `tests/real/test_migration.py`.
+//! against running Redis servers are in `tests/end_to_end/test_migration.py`.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! `steadfast cli`, a drop-in replacement for `redis-cli`. Its output, exit codes and quirks match
-//! redis-cli 7.0, so that existing scripts keep working. `server/tests/real/test_redis_cli.py`
-//! compares the two and lists the differences. It is an ordinary client that uses only the Redis
-//! protocol.
+//! redis-cli 7.0, so that existing scripts keep working.
+//! `server/tests/end_to_end/test_redis_cli.py` compares the two and lists the differences. It is an
+//! ordinary client that uses only the Redis protocol.
 //!
 //! `options` parses the command line, `session` holds the connection and its state, and `print`
 //! formats replies. `prompt` runs if no command is given. `keyspace`, `latency`, `stat`, `rdb`,

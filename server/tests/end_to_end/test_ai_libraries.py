@@ -1,6 +1,6 @@
 """The libraries of AI applications, unchanged, on one node and on a follower of three. The scenarios are in apps/ai_stack.py.
 
-Run them with `server/tests/real/run --ai -m ai`."""
+Run them with `server/tests/end_to_end/run --ai -m ai`."""
 
 import importlib.metadata
 import os

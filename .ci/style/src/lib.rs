@@ -1,5 +1,6 @@
 //! Enforces the workspace's style rules: crate dependencies, line lengths, module
 //! comments, banned markers and file names.
+#![cfg(test)]
 
 mod layers;
 mod vocabulary;
@@ -14,7 +15,10 @@ const BANNED: [&str; 6] = ["todo!(", "unimplemented!(", "FIXME", "dbg!(", "#[ign
 const VAGUE_FILE_NAMES: [&str; 5] = ["util", "utils", "helpers", "common", "manager"];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace exists")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .canonicalize()
+        .expect("the workspace exists")
 }
 
 /// Returns all files in the source directories, sorted.
@@ -30,7 +34,7 @@ fn files() -> Vec<PathBuf> {
         }
     }
     let mut found = Vec::new();
-    for directory in ["core", "replication", "server", "sim", "fuzz", "docs"] {
+    for directory in ["core", "replication", "server", "sim", "fuzz", "docs", ".ci/style"] {
         walk(&root().join(directory), &mut found);
     }
     found.sort();
@@ -122,7 +126,7 @@ fn no_unfinished_work_or_vague_file_names() {
             "{}: use a more specific file name",
             path.display()
         );
-        if stem == "tidy" {
+        if path.ends_with(file!()) {
             continue; // this file contains the list
         }
         for word in BANNED {

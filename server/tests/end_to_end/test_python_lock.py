@@ -1,4 +1,4 @@
-"""The lock in server/python is fair, has a fencing token, and otherwise behaves like the lock of redis-py."""
+"""The lock in server/python-client is fair, has a fencing token, and otherwise behaves like the lock of redis-py."""
 
 import asyncio
 import collections

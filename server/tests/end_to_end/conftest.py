@@ -181,7 +181,7 @@ def start_proxy():
 
 @pytest.fixture(params=["threads", "asyncio"])
 def clients(request):
-    """Creates clients of the package in server/python. The test runs with the sync client and with the asyncio client."""
+    """Creates clients of the package in server/python-client. The test runs with the sync client and with the asyncio client."""
     with Clients(is_async=request.param == "asyncio") as created:
         yield created
 

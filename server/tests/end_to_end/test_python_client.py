@@ -1,4 +1,4 @@
-"""The client in server/python applies each request exactly once, whichever replies are lost and whichever nodes die."""
+"""The client in server/python-client applies each request exactly once, whichever replies are lost and whichever nodes die."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""The package in server/python can be installed with pip, and is typed."""
+"""The package in server/python-client can be installed with pip, and is typed."""
 
 import os
 import subprocess
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-PACKAGE = ROOT / "server/python"
+PACKAGE = ROOT / "server/python-client"
 
 # With --strict, mypy also fails if the line with the ignored error is accepted.
 TYPED_PROGRAM = """\

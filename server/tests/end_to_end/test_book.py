@@ -70,7 +70,7 @@ def check_page(page, require, binary, start_node, tmp_path):
     (tmp_path / "steadfast").symlink_to(binary)
     # FAKETTY makes `steadfast cli` format replies as it does on a terminal.
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path), "FAKETTY": "1"}
-    environment["PYTHONPATH"] = str(ROOT / "server/python")
+    environment["PYTHONPATH"] = str(ROOT / "server/python-client")
     outputs = [tmp_path / f"output-{number}" for number in range(len(steps))]
     script = "".join(f"{{\n{code}}} >{shlex.quote(str(output))} 2>&1\n" for (code, _), output in zip(steps, outputs))
     (tmp_path / "page.sh").write_text(script)

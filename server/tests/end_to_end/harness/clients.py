@@ -1,4 +1,4 @@
-"""Clients of the package in server/python, wrapped so that one test covers both threads and asyncio."""
+"""Clients of the package in server/python-client, wrapped so that one test covers both threads and asyncio."""
 
 import asyncio
 import inspect

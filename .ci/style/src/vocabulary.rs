@@ -42,7 +42,8 @@ fn text_files() -> Vec<PathBuf> {
         path.extension().is_some_and(|found| TEXT_EXTENSIONS.iter().any(|known| found == *known))
     };
     let sources = files().into_iter().chain(list(&root())).filter(is_text);
-    sources.chain(list(&root().join(".ci"))).chain([root().join("Dockerfile")]).collect()
+    let scripts = list(&root().join(".ci")).filter(|path| path.is_file());
+    sources.chain(scripts).chain([root().join("Dockerfile")]).collect()
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""The client in server/python: modules, connection state, subscriptions, URLs, Steadfast's commands and plain Redis."""
+"""The client in server/python-client: modules, connection state, subscriptions, URLs, Steadfast's commands and plain Redis."""
 
 import contextlib
 import os
