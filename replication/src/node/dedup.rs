@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::{self, FIRST_LEVEL, Op};
-use steadfast_base::stamp::WallOffset;
+use steadfast_base::stamp::{Stamp, WallOffset};
 
 /// The state of one gateway according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub(crate) struct GatewaySessions {
     /// The wall clock offset in the last stamp. A leader updates this field to change the offset of
     /// subsequent stamps.
     pub(crate) wall_offset: WallOffset,
+    /// The log time in the last stamp, in milliseconds.
+    stamp_ms: u64,
     /// Whether the sessions were restored from a snapshot.
     from_snapshot: bool,
 }
@@ -39,11 +41,7 @@ pub(crate) struct GatewaySessions {
 impl GatewaySessions {
     /// Creates the sessions of a restored state. `gateways` holds (node, incarnation, last sequence
     /// number).
-    pub(crate) fn restored(
-        level: u32,
-        wall_offset: WallOffset,
-        gateways: &[(u64, u64, u64)],
-    ) -> Self {
+    pub(crate) fn restored(level: u32, stamp: Stamp, gateways: &[(u64, u64, u64)]) -> Self {
         let session = |(node, incarnation, last): &(u64, u64, u64)| {
             let (incarnation, last_sequence) = (*incarnation, *last);
             (
@@ -57,7 +55,13 @@ impl GatewaySessions {
             )
         };
         let gateways = gateways.iter().map(session).collect();
-        Self { gateways, is_bootstrapped: true, level, wall_offset, from_snapshot: true }
+        let (wall_offset, stamp_ms) = (stamp.wall_offset, stamp.time.0);
+        Self { gateways, is_bootstrapped: true, level, wall_offset, stamp_ms, from_snapshot: true }
+    }
+
+    /// Returns the log time in the last stamp, in milliseconds.
+    pub(crate) fn stamp_ms(&self) -> u64 {
+        self.stamp_ms
     }
 
     /// Returns whether the cluster's bootstrap entry has been logged.
@@ -91,7 +95,7 @@ impl GatewaySessions {
     /// Updates the sessions from one entry's payload.
     pub(crate) fn observe_entry(&mut self, payload: &[u8]) {
         let Ok((stamp, ops)) = entry::decode_entry(payload) else { return };
-        self.wall_offset = stamp.wall_offset;
+        (self.wall_offset, self.stamp_ms) = (stamp.wall_offset, stamp.time.0);
         for op in ops.flatten() {
             self.admit(&op);
         }
@@ -215,7 +219,7 @@ mod tests {
                 && !admits(&mut sessions, &unreachable_op(3, true))
         );
         assert!(admits(&mut sessions, &unreachable_op(3, false)));
-        let mut sessions = GatewaySessions::restored(1, WallOffset(0), &[(1, 3, 7)]);
+        let mut sessions = GatewaySessions::restored(1, Stamp::default(), &[(1, 3, 7)]);
         assert!(
             admits(&mut sessions, &unreachable_op(3, false))
                 && !admits(&mut sessions, &unreachable_op(3, false))

@@ -113,6 +113,12 @@ impl LogClock {
         self.last_stamp_ms = self.last_stamp_ms.max(stamp_ms);
     }
 
+    /// Records that entries were removed from the local log, and that the last remaining stamp is
+    /// `stamp_ms`. The removed entries were never committed, so their stamps are not log time.
+    pub(crate) fn truncate(&mut self, stamp_ms: u64) {
+        self.last_stamp_ms = stamp_ms;
+    }
+
     /// Records a sample from the leader, unless this node has just resumed from a pause.
     pub(crate) fn record_leader_sample(&mut self, now: Duration, sample: TimeSample) {
         if now >= self.ignore_until || is_injected(Canary::StaleSamplesTrusted) {

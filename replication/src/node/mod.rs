@@ -297,10 +297,7 @@ impl Node {
             Input::SnapshotsReplaced(meta) => self.on_snapshots_replaced(meta),
             Input::Restored { index, stamp, level, gateways } => {
                 self.clock.observe_stamp(stamp.time.0);
-                self.restored(
-                    index,
-                    GatewaySessions::restored(level, stamp.wall_offset, &gateways),
-                );
+                self.restored(index, GatewaySessions::restored(level, stamp, &gateways));
                 self.on_repair_restored(index);
             }
             Input::PeerLevel { peer, incarnation, level } => {

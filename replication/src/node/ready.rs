@@ -9,6 +9,7 @@ use raft::{StateRole, Storage as _};
 use steadfast_base::canary::{Canary, is_injected};
 
 use super::canaries::is_sent_before_sync;
+use super::dedup::GatewaySessions;
 use super::io::Output;
 use super::{Node, NodeError, UnpersistedReady, is_leader_message};
 use crate::types::{CommittedEntry, HardState, stamp_of};
@@ -49,6 +50,7 @@ impl Node {
             };
             self.raw.mut_store().install(meta.clone());
             (self.committed, self.admitted) = (None, None);
+            self.clock.truncate(0);
             self.repair.on_install();
             change_index = change_index.max(index);
             self.delivered = index;
@@ -126,7 +128,12 @@ impl Node {
                 self.clock.observe_stamp(stamp.time.0);
             }
         }
+        let truncates = entries.first().is_some_and(|it| it.index <= self.raw.store().last());
         self.raw.mut_store().append(entries);
+        if truncates {
+            let committed = self.committed.as_ref().map(GatewaySessions::stamp_ms);
+            self.clock.truncate(self.raw.store().last_stamp_ms().max(committed).unwrap_or(0));
+        }
         let entries: Vec<_> = entries.iter().map(wire::log_entry).collect();
         if let Some(first) = entries.first() {
             let before = self.raw.store().term(first.index - 1).expect("an append leaves no gap");

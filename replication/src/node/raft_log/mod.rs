@@ -16,7 +16,7 @@ use on_disk::EvictedEntries;
 
 use super::ReplayedEntries;
 use crate::membership::Membership;
-use crate::types::{EntryRange, LogEntry, SnapshotMeta};
+use crate::types::{EntryRange, LogEntry, SnapshotMeta, stamp_of};
 use crate::wire;
 
 /// Raft's storage: the entries after `base_index` in memory, and metadata for the earlier entries
@@ -131,6 +131,11 @@ impl LogView {
 
     pub(crate) fn last(&self) -> u64 {
         self.base_index + self.entries.len() as u64
+    }
+
+    /// Returns the log time of the last stamped entry in memory, in milliseconds.
+    pub(crate) fn last_stamp_ms(&self) -> Option<u64> {
+        self.entries.iter().rev().find_map(|entry| Some(stamp_of(&entry.data)?.time.0))
     }
 
     /// Iterates over the entries in memory, starting at `index`.

@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use steadfast_base::entry;
+use steadfast_base::stamp::{Stamp, UnixMillis};
 use steadfast_replication::membership::Membership;
 use steadfast_replication::node::Node;
 use steadfast_replication::node::io::{Input, Output};
@@ -183,4 +185,34 @@ fn local_snapshot_does_not_replace_newer_installed_one() {
     let outputs = step_and_flush(node, Input::SnapshotSaved { meta: own, compacted_to: 0 });
     assert_eq!(node.snapshot_index(), 100);
     assert!(!requests_snapshot(&outputs));
+}
+
+/// Regression test for swarm seed 1798699400012. The stamp of a discarded entry kept log time ahead
+/// on one node, so its reads waited for keys to expire. As the leader, it would have ended locks.
+#[test]
+fn discarded_entries_do_not_advance_log_time() {
+    let stamped = |ms| {
+        let stamp = Stamp { time: UnixMillis(ms), ..Stamp::default() };
+        entry::encode_entry(stamp, [&entry::encode_tick()[..]].into_iter())
+    };
+    let log_time_ms_after = |replacement: Input| {
+        let mut cluster = TestCluster::new(1);
+        let node = &mut cluster.processes.get_mut(&1).expect("node should be running").node;
+        step_and_flush(node, append_input(1, 0, &stamped(7_000)));
+        step_and_flush(node, append_input(2, 5, &stamped(9_000_000)));
+        assert_eq!(node.log_time_us(Duration::ZERO), 9_000_000_000);
+        step_and_flush(node, replacement);
+        node.log_time_us(Duration::ZERO) / 1000
+    };
+    let overwrite = |data: Vec<u8>| {
+        let entry = wire::RaftEntry { term: 6, index: 2, data: data.into(), ..Default::default() };
+        let message = RaftMessage { msg_type: APPEND, term: 6, ..leader_message() };
+        let message = RaftMessage { log_term: 5, index: 1, entries: vec![entry], ..message };
+        Input::Peer { message, time_sample: None }
+    };
+    assert_eq!(log_time_ms_after(overwrite(stamped(8_000))), 8_000);
+    assert_eq!(log_time_ms_after(overwrite(Vec::new())), 7_000, "a new leader's first entry");
+    let (message, meta) = snapshot_message(100);
+    let snapshot = Input::SnapshotReceived { message, meta, received: 1 };
+    assert_eq!(log_time_ms_after(snapshot), 0, "the snapshot's stamp is known once it is restored");
 }
