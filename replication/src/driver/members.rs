@@ -107,7 +107,7 @@ impl RunningDriver {
     ) -> Result<(), FatalError> {
         match peer_state {
             PeerStatus::OtherCluster
-                if self.member_state.bootstrapped_alone && self.node.commits_alone() =>
+                if self.member_state.bootstrapped_alone && self.node.raft().commits_alone() =>
             {
                 return self.fence_split_brain();
             }
@@ -167,7 +167,7 @@ impl RunningDriver {
             && reported
                 .storage_of(peer)
                 .is_some_and(|id| self.member_list.has_other_disk(peer, id));
-        !is_listed_by_peer_only || self.node.is_rejoining()
+        !is_listed_by_peer_only || self.node.raft().is_rejoining()
     }
 
     /// Handles a peer that has not proven that it knows the cluster secret.
@@ -325,7 +325,7 @@ impl RunningDriver {
 
     /// Applies membership changes from the log to the metadata, the links and the status.
     pub(super) fn sync_members(&mut self) -> Result<(), FatalError> {
-        if self.node.is_rollback_revealed_by(&self.member_state.peer_list) {
+        if self.node.raft().is_rollback_revealed_by(&self.member_state.peer_list) {
             self.fence_split_brain()?;
         }
         let durable = self.node.durable_membership();

@@ -546,12 +546,17 @@ impl RunningDriver {
     /// During shutdown, closes the log once leadership has been transferred or the transfer has
     /// timed out.
     fn continue_shutdown(&mut self) -> Result<(), FatalError> {
-        let alone = self.node.is_sole_leader();
+        let alone = self.node.raft().is_sole_leader();
         let Some(ticks) = self.shutdown_ticks else { return Ok(()) };
-        let timeouts =
-            if self.node.is_transferring_leadership() { SHUTDOWN_TRANSFER_TIMEOUTS } else { 1 };
+        let timeouts = if self.node.raft().is_transferring_leadership() {
+            SHUTDOWN_TRANSFER_TIMEOUTS
+        } else {
+            1
+        };
         let has_given_up = ticks >= timeouts * self.election_ticks;
-        if !self.log.is_closed() && (alone || has_given_up || self.node.role() != Role::Leader) {
+        if !self.log.is_closed()
+            && (alone || has_given_up || self.node.raft().role() != Role::Leader)
+        {
             self.log.submit(LogRequest::Close)?;
         }
         Ok(())

@@ -8,8 +8,7 @@ use crate::wire::{PeerFrame, ProgressReport};
 impl RunningDriver {
     /// Publishes and logs what a node that is rejoining or on hold is waiting for.
     pub(super) fn publish_wait_reason(&mut self) {
-        let rejoin = || self.node.is_rejoining().then(|| self.node.rejoin_status());
-        let reason = self.node.hold_status().or_else(rejoin).unwrap_or_default();
+        let reason = self.node.wait_reason().unwrap_or_default();
         let had_reason = std::mem::replace(&mut self.has_wait_reason, !reason.is_empty());
         let has_changed =
             (had_reason || self.has_wait_reason) && self.status.set_wait_reason(&reason);
@@ -31,36 +30,36 @@ impl RunningDriver {
     /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.
     pub(super) fn publish(&self) -> bool {
         let (node, status) = (&self.node, &self.status);
-        let changed = node.role() != status.role()
-            || node.leader_id() != status.leader_id()
-            || node.is_sole_leader() != status.sole_voter();
-        assert!(node.term() >= status.term(), "the published term never decreases");
+        let changed = node.raft().role() != status.role()
+            || node.raft().leader_id() != status.leader_id()
+            || node.raft().is_sole_leader() != status.sole_voter();
+        assert!(node.raft().term() >= status.term(), "the published term never decreases");
         assert!(
-            node.commit_index() >= status.commit_index(),
+            node.raft().commit_index() >= status.commit_index(),
             "the published commit index never decreases"
         );
-        status.set_role(node.role());
-        status.set_leader_id(node.leader_id());
-        if node.leader_id() != 0 {
-            status.set_last_leader_id(node.leader_id());
+        status.set_role(node.raft().role());
+        status.set_leader_id(node.raft().leader_id());
+        if node.raft().leader_id() != 0 {
+            status.set_last_leader_id(node.raft().leader_id());
         }
-        status.set_term(node.term());
-        status.set_commit_index(node.commit_index());
+        status.set_term(node.raft().term());
+        status.set_commit_index(node.raft().commit_index());
         // During a repair, the node must accept a snapshot even if its commit index is already
         // higher.
         self.links.set_commit_index(if node.winning_checkpoint().is_some() {
             0
         } else {
-            node.commit_index()
+            node.raft().commit_index()
         });
-        status.set_last_index(node.last_index());
-        status.set_snapshot_index(node.snapshot_index());
-        status.set_snapshot_bytes(node.snapshot_bytes());
+        status.set_last_index(node.raft().last_index());
+        status.set_snapshot_index(node.raft().snapshot_index());
+        status.set_snapshot_bytes(node.raft().snapshot_bytes());
         status.set_log_bytes(node.log_bytes());
         status.set_checked_index(node.checked_index());
         status.set_saving(node.is_taking_snapshot());
-        status.set_sole_voter(node.is_sole_leader());
-        status.set_rejoining(node.is_rejoining());
+        status.set_sole_voter(node.raft().is_sole_leader());
+        status.set_rejoining(node.raft().is_rejoining());
         if let Some(level) = node.level().filter(|level| *level != status.level()) {
             status.set_level(level);
             self.links.set_level(level);
@@ -68,8 +67,12 @@ impl RunningDriver {
         status.set_lease(node.lease_until());
         let now = self.clock.monotonic();
         status.set_time(now, node.log_time_us(now), node.wall_offset());
-        if changed && node.role() == Role::Leader {
-            tracing::info!("node {} is the leader in term {}", self.meta.node_id, node.term());
+        if changed && node.raft().role() == Role::Leader {
+            tracing::info!(
+                "node {} is the leader in term {}",
+                self.meta.node_id,
+                node.raft().term()
+            );
         }
         changed
     }

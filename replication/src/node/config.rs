@@ -1,11 +1,16 @@
 //! The settings and the recovered state from which a node is created.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::io::KnownVoters;
 use crate::membership::Membership;
+use crate::membership::voters::VoterSet;
 use crate::types::{Checkpoint, HardState, Hold, LogEntry, SnapshotMeta};
+
+/// The maximum amount of log kept in memory when the snapshot interval grows with the state, in
+/// multiples of `snapshot_log_bytes`.
+const CACHED_INTERVALS: u64 = 2;
+const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 
 /// The settings of a Raft node.
 #[derive(Debug, Clone)]
@@ -74,6 +79,30 @@ impl NodeConfig {
     pub(super) fn vote_hold_max(&self) -> Duration {
         self.tick * self.election_ticks as u32
     }
+
+    /// Returns the size limit in bytes for applied entries in memory. When the snapshot interval
+    /// grows with the state, the additional log is kept only on disk.
+    pub(super) fn cache_bytes_max(&self) -> u64 {
+        let Self { held_bytes, snapshot_log_bytes, snapshot_log_grows, .. } = *self;
+        let cached_bytes = snapshot_log_bytes.saturating_mul(CACHED_INTERVALS);
+        if snapshot_log_grows { held_bytes.min(cached_bytes) } else { held_bytes }
+    }
+
+    /// Returns the size limit in bytes for one batch of committed entries.
+    pub(super) fn apply_bytes_max(&self) -> u64 {
+        COMMITTED_BYTES_MAX.min(self.held_bytes / 8)
+    }
+}
+
+/// The voters that a node stores separately from its log, so that it still has them if the log is
+/// lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KnownVoters {
+    /// The voter set of the last durable membership change.
+    pub voter_set: VoterSet,
+    /// The current and prospective voters. Prospective voters are included because the node may
+    /// have acknowledged the change that promotes them.
+    pub prospective: BTreeSet<u64>,
 }
 
 /// The recovered state from which a node starts.
@@ -104,4 +133,12 @@ pub struct ReplayedEntries {
     pub bytes: u64,
     /// The highest log time in the entries, in milliseconds.
     pub stamp_ms: u64,
+}
+
+/// Hashes a number with the SplitMix64 finalizer.
+pub(super) fn mix(value: u64) -> u64 {
+    let mut z = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    z ^ (z >> 31)
 }

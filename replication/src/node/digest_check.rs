@@ -11,13 +11,13 @@
 //! also detects the mismatch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use steadfast_base::coverage::{self, Mark};
 
-use super::Node;
-use super::io::Output;
-use crate::types::{CHECKPOINT_EVERY_MS, Checkpoint, ReportKind, Role, StateHealth, StateReport};
+use super::consensus::Consensus;
+use super::proposals::Proposals;
+use super::repair::Repair;
+use crate::types::{CHECKPOINT_EVERY_MS, Checkpoint, ReportKind, StateHealth, StateReport};
 
 /// The number of indexes for which local and peer digests are kept.
 const CHECKPOINTS_MAX: usize = 1024;
@@ -30,7 +30,7 @@ const DISPUTE_GRACE_TIMEOUTS: u64 = 2;
 
 /// The result of comparing the digests at an index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Comparison {
+enum Comparison {
     /// Too few voters have reported, and none of them disagrees with this node.
     Pending,
     /// A majority of the voters has this node's digest.
@@ -46,13 +46,13 @@ pub(super) enum Comparison {
 
 /// An unresolved mismatch between this node and some voters.
 #[derive(Debug)]
-pub(super) struct Dispute {
+struct Dispute {
     /// The first index at which the digests were seen to differ.
-    pub(super) index: u64,
+    index: u64,
     /// The tick at which the mismatch was detected.
-    pub(super) since: u64,
+    since: u64,
     /// The voters that disagree with this node.
-    pub(super) voters: BTreeSet<u64>,
+    voters: BTreeSet<u64>,
 }
 
 /// The recent digests of this node and of its peers.
@@ -75,38 +75,33 @@ impl Checkpoints {
         self.checked
     }
 
-    /// Returns the open dispute, if any.
-    pub(super) const fn dispute(&self) -> Option<&Dispute> {
-        self.dispute.as_ref()
-    }
-
     /// Records that `voters` disagree with this node at `index`.
-    pub(super) fn add_dispute(&mut self, index: u64, voters: &[u64], tick: u64) {
+    fn add_dispute(&mut self, index: u64, voters: &[u64], tick: u64) {
         let new = || Dispute { index, since: tick, voters: BTreeSet::new() };
         self.dispute.get_or_insert_with(new).voters.extend(voters);
     }
 
     /// Records that this node's digest has won at `index`.
-    pub(super) fn confirm(&mut self, index: u64) {
+    fn confirm(&mut self, index: u64) {
         self.checked = self.checked.max(index);
         self.peer_digests.remove(&index);
         self.dispute.take_if(|dispute| dispute.index <= index);
     }
 
     /// Drops the digests of a peer that has diverged, and removes the peer from the open dispute.
-    pub(super) fn withdraw(&mut self, peer: u64) {
+    fn withdraw(&mut self, peer: u64) {
         self.forget_peer(peer);
         self.dispute.take_if(|dispute| dispute.voters.remove(&peer) && dispute.voters.is_empty());
     }
 
     /// Drops this node's digests. Called when its state is being replaced.
-    pub(super) fn clear_local(&mut self) {
+    fn clear_local(&mut self) {
         self.local.clear();
         self.dispute = None;
     }
 
     /// Returns this node's digest at `index`, if it is still stored.
-    pub(super) fn local_at(&self, index: u64) -> Option<Checkpoint> {
+    fn local_at(&self, index: u64) -> Option<Checkpoint> {
         self.local.get(&index).map(|digest| Checkpoint { index, digest: *digest })
     }
 
@@ -118,7 +113,7 @@ impl Checkpoints {
     }
 
     /// Records this node's digest at an index.
-    pub(super) fn record_local(&mut self, local: Checkpoint) {
+    fn record_local(&mut self, local: Checkpoint) {
         self.local.insert(local.index, local.digest);
         if self.local.len() > CHECKPOINTS_MAX {
             self.local.pop_first();
@@ -127,7 +122,7 @@ impl Checkpoints {
 
     /// Records a peer's digest. Returns the local checkpoint to reply with if the digests differ
     /// and the report is not a repeat.
-    pub(super) fn record_peer(&mut self, peer: u64, reported: Checkpoint) -> Option<Checkpoint> {
+    fn record_peer(&mut self, peer: u64, reported: Checkpoint) -> Option<Checkpoint> {
         let before =
             self.peer_digests.entry(reported.index).or_default().insert(peer, reported.digest);
         if self.peer_digests.len() > CHECKPOINTS_MAX {
@@ -148,7 +143,7 @@ impl Checkpoints {
     /// Compares the digests at `index`. `voters` are the nodes that are expected to report, and
     /// `is_quorum` tests whether nodes form a majority. Indexes up to the last confirmed one are
     /// ignored, because they do not reflect the current state.
-    pub(super) fn compare(
+    fn compare(
         &self,
         own_id: u64,
         index: u64,
@@ -182,37 +177,26 @@ impl Checkpoints {
             Comparison::Disputed(dissenters)
         }
     }
-}
 
-impl Node {
-    /// Returns the highest index at which this node's state was confirmed by the voters.
-    pub fn checked_index(&self) -> u64 {
-        self.checkpoints.checked()
-    }
-
-    /// Returns the latest checkpoint that the voters have confirmed. A single node confirms its own
-    /// checkpoints.
-    pub fn confirmed_checkpoint(&self) -> Option<Checkpoint> {
-        if self.repair.is_diverged() {
+    pub(super) fn confirmed_checkpoint(
+        &self,
+        raft: &Consensus,
+        repair: &Repair,
+    ) -> Option<Checkpoint> {
+        if repair.is_diverged() {
             None
-        } else if self.has_states_to_compare() {
-            self.checkpoints.local_at(self.checkpoints.checked())
+        } else if self.has_states_to_compare(raft, repair) {
+            self.local_at(self.checked)
         } else {
-            self.checkpoints.newest()
+            self.newest()
         }
     }
 
-    /// Returns the index up to which the state machine has applied the log.
-    pub const fn applied_index(&self) -> u64 {
-        self.applied
-    }
-
-    /// Returns whether this node's state may be served.
-    pub fn state_health(&self) -> StateHealth {
-        let grace = DISPUTE_GRACE_TIMEOUTS * self.config.election_ticks as u64;
-        if self.repair.is_diverged() {
+    pub(super) fn state_health(&self, raft: &Consensus, repair: &Repair) -> StateHealth {
+        let grace = DISPUTE_GRACE_TIMEOUTS * raft.election_ticks();
+        if repair.is_diverged() {
             StateHealth::Diverged
-        } else if self.checkpoints.dispute().is_some_and(|it| self.ticks >= it.since + grace) {
+        } else if self.dispute.as_ref().is_some_and(|it| raft.ticks() >= it.since + grace) {
             StateHealth::Disputed
         } else {
             StateHealth::Healthy
@@ -222,161 +206,175 @@ impl Node {
     /// Runs at each tick. An idle leader proposes an entry to force a checkpoint, so that replicas
     /// are compared even when there are few writes. An unconfirmed checkpoint is resent, because
     /// there may be no later one.
-    pub(super) fn tick_digest_check(&mut self, now: Duration) {
-        self.tick_repair();
-        if self.is_single_node() && self.checkpoints.dispute().is_none() {
+    pub(super) fn tick(
+        &mut self,
+        raft: &mut Consensus,
+        repair: &mut Repair,
+        proposals: &mut Proposals,
+        idle_ms: u64,
+    ) {
+        if repair.tick(raft, proposals) {
+            self.clear_local();
+        }
+        if raft.is_single_node() && self.dispute.is_none() {
             return;
         }
-        let newest = self.checkpoints.newest();
+        let newest = self.newest();
         let is_compared =
-            self.repair.is_diverged() || newest.is_some_and(|local| local.index >= self.applied);
-        let is_idle =
-            self.applied == self.last_index() && self.clock.idle_ms(now) >= CHECKPOINT_EVERY_MS;
-        self.tick_requested |= self.admitted.is_some() && is_idle && !is_compared;
+            repair.is_diverged() || newest.is_some_and(|local| local.index >= raft.applied_index());
+        let is_idle = raft.applied_index() == raft.last_index() && idle_ms >= CHECKPOINT_EVERY_MS;
+        if proposals.admitted().is_some() && is_idle && !is_compared {
+            proposals.request_tick();
+        }
 
-        let is_urgent = self.checkpoints.dispute().is_some() || self.repair.has_diverged_peers();
+        let is_urgent = self.dispute.is_some() || repair.has_diverged_peers();
         let timeouts = if is_urgent { 1 } else { RESEND_TIMEOUTS };
-        let is_due = self.ticks.is_multiple_of(timeouts * self.config.election_ticks as u64);
-        if is_due && !self.repair.is_diverged() {
-            self.query_peers();
+        let is_due = raft.ticks().is_multiple_of(timeouts * raft.election_ticks());
+        if is_due && !repair.is_diverged() {
+            self.query_peers(raft, repair);
         }
     }
 
     /// A single node has nothing to compare, but must still resolve an earlier dispute.
-    fn has_states_to_compare(&self) -> bool {
-        !self.repair.is_diverged()
-            && (!self.is_single_node() || self.checkpoints.dispute().is_some())
+    fn has_states_to_compare(&self, raft: &Consensus, repair: &Repair) -> bool {
+        !repair.is_diverged() && (!raft.is_single_node() || self.dispute.is_some())
     }
 
     /// Requests the peers' digests if the newest checkpoint is unconfirmed. Also repeats the
     /// comparison, because a new leader or voter set may settle the outcome without any new
     /// reports.
-    pub(super) fn query_peers(&mut self) {
-        let checked = self.checkpoints.checked();
-        if let Some(local) = self.checkpoints.newest().filter(|it| it.index > checked) {
-            self.broadcast_report(local, ReportKind::Query);
-            self.compare(local.index);
+    fn query_peers(&mut self, raft: &mut Consensus, repair: &mut Repair) {
+        let checked = self.checked;
+        if let Some(local) = self.newest().filter(|it| it.index > checked) {
+            raft.broadcast_report(local, ReportKind::Query);
+            self.settle(raft, repair, local.index);
         }
     }
 
     /// Records, broadcasts and compares a new local checkpoint.
-    pub(super) fn on_checkpoint(&mut self, local: Checkpoint) {
-        if self.repair.has_wrong_state() {
+    pub(super) fn on_checkpoint(
+        &mut self,
+        raft: &mut Consensus,
+        repair: &mut Repair,
+        local: Checkpoint,
+    ) {
+        if repair.has_wrong_state() {
             return;
         }
-        self.checkpoints.record_local(local);
-        if !self.repair.is_diverged() {
-            self.broadcast_report(local, ReportKind::Digest);
-            self.compare(local.index);
+        self.record_local(local);
+        if !repair.is_diverged() {
+            raft.broadcast_report(local, ReportKind::Digest);
+            self.settle(raft, repair, local.index);
         }
     }
 
-    pub(super) fn broadcast_report(&mut self, checkpoint: Checkpoint, kind: ReportKind) {
-        let own_id = self.config.node_id;
-        let peers = self.raw.raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != own_id);
-        let mut peers: Vec<u64> = peers.collect();
-        peers.sort_unstable(); // Raft's order is not deterministic.
-        peers.into_iter().for_each(|to| self.send_report(to, checkpoint, kind));
+    /// Handles a state that was loaded from the snapshot at `index`, or that has finished a replay.
+    pub(super) fn on_restored(&mut self, raft: &mut Consensus, repair: &mut Repair, index: u64) {
+        let had_wrong_state = repair.has_wrong_state();
+        if repair.on_restored(index) {
+            self.query_peers(raft, repair);
+        } else if had_wrong_state && !repair.has_wrong_state() {
+            self.clear_local();
+        }
     }
 
-    pub(super) fn send_report(&mut self, to: u64, checkpoint: Checkpoint, kind: ReportKind) {
-        self.outputs
-            .push_back(Output::SendStateReport { to, report: StateReport { checkpoint, kind } });
-    }
-
-    /// Handles a peer's report about its state.
+    /// Handles a peer's report about its state. Returns true if the peer has diverged and needs a
+    /// newer snapshot than this node has.
     pub(super) fn on_state_report(
         &mut self,
+        raft: &mut Consensus,
+        repair: &mut Repair,
         from: u64,
         StateReport { checkpoint, kind }: StateReport,
-    ) {
+    ) -> bool {
         if let ReportKind::Diverged { snapshot_from } = kind {
-            self.on_peer_diverged(from, checkpoint);
-            return self.offer_snapshot(from, checkpoint.index, snapshot_from);
+            self.on_peer_diverged(raft, repair, from, checkpoint);
+            let is_confirmed = self.dispute.is_none() && self.checked >= checkpoint.index;
+            return is_confirmed && repair.offer_snapshot(raft, from, snapshot_from);
         }
-        self.repair.forget_peer(from);
-        let differing = self.checkpoints.record_peer(from, checkpoint);
-        if self.repair.is_diverged() {
-            return;
-        }
-        if self.membership().voters.contains(&from) {
-            self.holds.observe_checkpoint(checkpoint);
+        repair.forget_peer(from);
+        let differing = self.record_peer(from, checkpoint);
+        if repair.is_diverged() {
+            return false;
         }
         let is_query = kind == ReportKind::Query;
-        let reply = if is_query { self.checkpoints.local_at(checkpoint.index) } else { differing };
-        reply.into_iter().for_each(|local| self.send_report(from, local, ReportKind::Digest));
-        let term = self.term();
+        let reply = if is_query { self.local_at(checkpoint.index) } else { differing };
+        reply.into_iter().for_each(|local| raft.send_report(from, local, ReportKind::Digest));
+        let term = raft.term();
         if is_query
-            && self.role() == Role::Leader
-            && let Some(winner) = self.checkpoints.local_at(self.checkpoints.checked())
+            && raft.is_leader()
+            && let Some(winner) = self.local_at(self.checked)
         {
-            self.send_report(from, winner, ReportKind::Decision { term });
+            raft.send_report(from, winner, ReportKind::Decision { term });
         }
         // Only the current leader's decision counts. If two leaders accepted each other's decision,
         // both would discard their state, leaving no state to copy.
-        if kind == (ReportKind::Decision { term }) && from == self.raw.raft.leader_id {
-            self.apply_decision(checkpoint);
+        if kind == (ReportKind::Decision { term }) && from == raft.leader_id() {
+            self.apply_decision(raft, repair, checkpoint);
         }
-        self.compare(checkpoint.index);
+        self.settle(raft, repair, checkpoint.index);
+        false
     }
 
     /// Handles a peer whose digest lost to `winner`. If this node has the winning digest, its state
     /// is confirmed.
-    fn on_peer_diverged(&mut self, peer: u64, winner: Checkpoint) {
-        self.repair.record_diverged_peer(peer, self.ticks);
-        self.checkpoints.withdraw(peer);
-        if self.checkpoints.local_at(winner.index) == Some(winner) {
-            self.checkpoints.confirm(winner.index);
+    fn on_peer_diverged(
+        &mut self,
+        raft: &mut Consensus,
+        repair: &mut Repair,
+        peer: u64,
+        winner: Checkpoint,
+    ) {
+        repair.record_diverged_peer(peer, raft.ticks());
+        self.withdraw(peer);
+        if self.local_at(winner.index) == Some(winner) {
+            self.confirm(winner.index);
         }
-        self.checkpoints.newest().into_iter().for_each(|local| self.compare(local.index));
+        self.newest().into_iter().for_each(|local| self.settle(raft, repair, local.index));
     }
 
-    fn apply_decision(&mut self, winner: Checkpoint) {
-        match self.checkpoints.local_at(winner.index) {
-            Some(local) if local == winner => self.checkpoints.confirm(winner.index),
-            Some(_) if winner.index >= self.checkpoints.checked() => self.diverge(winner),
+    fn apply_decision(&mut self, raft: &mut Consensus, repair: &mut Repair, winner: Checkpoint) {
+        match self.local_at(winner.index) {
+            Some(local) if local == winner => self.confirm(winner.index),
+            Some(_) if winner.index >= self.checked => self.diverge(raft, repair, winner),
             _ => {}
         }
     }
 
-    /// Returns the sorted ids of the voters that are not known to have diverged. This node may be
-    /// one of them.
-    pub(super) fn undiverged_voters(&self) -> Vec<u64> {
-        let (own_id, ids) = (self.config.node_id, self.raw.raft.prs().conf().voters().ids());
-        let counts = |id: &u64| {
-            if *id == own_id { !self.repair.is_diverged() } else { !self.repair.has_diverged(*id) }
-        };
-        let mut voters: Vec<u64> = ids.iter().filter(counts).collect();
-        voters.sort_unstable(); // Raft's order is not deterministic.
-        voters
+    fn diverge(&mut self, raft: &mut Consensus, repair: &mut Repair, winner: Checkpoint) {
+        self.clear_local();
+        repair.diverge(raft, winner);
     }
 
-    fn compare(&mut self, index: u64) {
-        if self.is_stopped || !self.has_states_to_compare() {
+    /// Compares the digests at `index`, and acts on the result.
+    fn settle(&mut self, raft: &mut Consensus, repair: &mut Repair, index: u64) {
+        if raft.is_stopped() || !self.has_states_to_compare(raft, repair) {
             return;
         }
-        let own_id = self.config.node_id;
-        let is_quorum = |nodes: &[u64]| self.is_quorum(nodes);
-        match self.checkpoints.compare(own_id, index, &self.undiverged_voters(), is_quorum) {
+        let own_id = raft.id();
+        let is_quorum = |nodes: &[u64]| raft.is_quorum(nodes);
+        match self.compare(own_id, index, &repair.undiverged_voters(raft), is_quorum) {
             Comparison::Pending => {}
             Comparison::Agreed => {
                 coverage::reached(Mark::StatesCompared);
-                self.checkpoints.confirm(index);
+                self.confirm(index);
             }
-            Comparison::Diverged(digest) => self.diverge(Checkpoint { index, digest }),
-            Comparison::NoMajority(dissenters) if self.role() == Role::Leader => {
-                self.decide(index, &dissenters);
+            Comparison::Diverged(digest) => {
+                self.diverge(raft, repair, Checkpoint { index, digest })
+            }
+            Comparison::NoMajority(dissenters) if raft.is_leader() => {
+                self.decide(raft, index, &dissenters);
             }
             Comparison::NoMajority(dissenters) | Comparison::Disputed(dissenters) => {
                 if !dissenters.is_empty() {
-                    self.checkpoints.add_dispute(index, &dissenters, self.ticks);
+                    self.add_dispute(index, &dissenters, raft.ticks());
                 }
             }
         }
     }
 
     /// Declares this leader's digest the winner at an index where no digest has a majority.
-    fn decide(&mut self, index: u64, dissenters: &[u64]) {
+    fn decide(&mut self, raft: &mut Consensus, index: u64, dissenters: &[u64]) {
         if !dissenters.is_empty() {
             coverage::reached(Mark::LeaderStateChosen);
             tracing::error!(
@@ -385,12 +383,9 @@ impl Node {
                  causes are a nondeterministic script or a bug"
             );
         }
-        self.checkpoints.confirm(index);
-        let kind = ReportKind::Decision { term: self.term() };
-        self.checkpoints
-            .local_at(index)
-            .into_iter()
-            .for_each(|local| self.broadcast_report(local, kind));
+        self.confirm(index);
+        let kind = ReportKind::Decision { term: raft.term() };
+        self.local_at(index).into_iter().for_each(|local| raft.broadcast_report(local, kind));
     }
 }
 
@@ -439,12 +434,12 @@ mod tests {
         checkpoints.forget_peer(2);
         checkpoints.confirm(63);
         checkpoints.withdraw(3);
-        assert!(checkpoints.dispute().is_some());
+        assert!(checkpoints.dispute.as_ref().is_some());
         checkpoints.withdraw(2);
-        assert!(checkpoints.dispute().is_none());
+        assert!(checkpoints.dispute.as_ref().is_none());
         checkpoints.add_dispute(64, &[2], 0);
         checkpoints.confirm(128);
-        assert!(checkpoints.dispute().is_none());
+        assert!(checkpoints.dispute.as_ref().is_none());
     }
 
     #[test]

@@ -17,11 +17,15 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::cancel::{RequestPosition, cancelled_from, encode_cancel};
 
+use super::config::NodeConfig;
+use super::consensus::Consensus;
 use super::dedup::GatewaySessions;
+use super::error::NodeError;
 use super::io::Output;
-use super::{Node, NodeConfig, NodeError};
+use super::proposals::Proposals;
+use super::repair::Repair;
 use crate::membership::Membership;
-use crate::types::{Checkpoint, Hold, HoldReport, ReportKind};
+use crate::types::{Checkpoint, Hold, HoldReport};
 
 /// The interval between a node's reports, in ticks.
 const REPORT_TICKS: u64 = 4;
@@ -148,14 +152,17 @@ impl Holds {
             all
         }
     }
-}
 
-impl Node {
     /// Describes this node's hold for an operator, or returns `None` if it is not on hold.
-    pub fn hold_status(&self) -> Option<String> {
-        let from = self.holds.own?.from;
-        let detail = match self.obstacle() {
-            _ if self.repair.is_diverged() => "It waits for another node's snapshot".to_owned(),
+    pub(super) fn status(
+        &self,
+        raft: &Consensus,
+        proposals: &Proposals,
+        repair: &Repair,
+    ) -> Option<String> {
+        let from = self.own?.from;
+        let detail = match self.obstacle(raft, proposals) {
+            _ if repair.is_diverged() => "It waits for another node's snapshot".to_owned(),
             None | Some(Obstacle::AlreadyCancelled) => {
                 "It waits for the request to be cancelled".to_owned()
             }
@@ -170,65 +177,65 @@ impl Node {
         Some(format!("this node is on hold, because it cannot apply request {from}. {detail}"))
     }
 
-    fn obstacle(&self) -> Option<Obstacle> {
-        let sessions = self.committed.as_ref().filter(|_| !self.holds.reports.is_empty())?;
-        self.holds.decide(self.membership(), sessions).err()
+    fn obstacle(&self, raft: &Consensus, proposals: &Proposals) -> Option<Obstacle> {
+        let sessions = proposals.committed().filter(|_| !self.reports.is_empty())?;
+        self.decide(raft.membership(), sessions).err()
     }
 
-    /// Records a peer's report. If this node has got past the peer's hold, it sends its newest checkpoint.
-    pub(super) fn on_hold_report(&mut self, peer: u64, report: HoldReport) {
-        self.holds.reports.insert(peer, (report, self.ticks));
-        let newest = self.checkpoints.newest().filter(|_| !self.repair.is_diverged());
-        if let Some(newest) = newest.filter(|it| it.index >= report.hold.from.index) {
-            self.send_report(peer, newest, ReportKind::Digest);
-        }
+    pub(super) fn record_report(&mut self, raft: &Consensus, peer: u64, report: HoldReport) {
+        self.reports.insert(peer, (report, raft.ticks()));
     }
 
     /// Takes the next step of this node's hold. Runs at each tick.
-    pub(super) fn tick_hold(&mut self) {
-        let now = self.ticks;
+    pub(super) fn tick(
+        &mut self,
+        raft: &mut Consensus,
+        proposals: &mut Proposals,
+        repair: &mut Repair,
+    ) {
+        let now = raft.ticks();
         if !is_injected(Canary::OldHoldReportCounts) {
-            self.holds.reports.retain(|_, (_, tick)| now < *tick + REPORT_EXPIRY_TICKS);
+            self.reports.retain(|_, (_, tick)| now < *tick + REPORT_EXPIRY_TICKS);
         }
         // The sessions are unknown until the replay at startup has ended.
-        let Some(hold) = self.holds.own.filter(|_| self.committed.is_some()) else { return };
-        let report = HoldReport { incarnation: self.config.incarnation, hold };
-        self.holds.reports.insert(self.config.node_id, (report, now));
+        let Some(hold) = self.own.filter(|_| proposals.committed().is_some()) else { return };
+        let report = HoldReport { incarnation: raft.config().incarnation, hold };
+        self.reports.insert(raft.id(), (report, now));
         if now.is_multiple_of(REPORT_TICKS) {
-            self.outputs.push_back(Output::SendHoldReport(report));
+            raft.emit(Output::SendHoldReport(report));
         }
-        self.propose_cancellation();
+        self.propose_cancellation(raft, proposals);
 
         // A cancellation before the checkpoint would have ended the hold by now.
-        let passed = self.holds.peer_checkpoint.take_if(|it| it.index <= self.applied);
-        passed.into_iter().for_each(|checkpoint| self.repair.begin(checkpoint));
+        let passed = self.peer_checkpoint.take_if(|it| it.index <= raft.applied_index());
+        passed.into_iter().for_each(|checkpoint| repair.begin(checkpoint));
 
-        let leader = self.leader_id();
-        let expects_repair = leader != 0 && !self.holds.reports.contains_key(&leader);
-        let is_waiting = !expects_repair && self.applied == self.delivered;
-        let sessions_max = match self.obstacle() {
+        let leader = raft.leader_id();
+        let expects_repair = leader != 0 && !self.reports.contains_key(&leader);
+        let is_waiting = !expects_repair && raft.applied_index() == raft.delivered();
+        let sessions_max = match self.obstacle(raft, proposals) {
             None | Some(Obstacle::NotOnHold(_)) => MISSING_MEMBER_SESSIONS_MAX,
             Some(_) => WAIT_SESSIONS_MAX,
         };
         if is_waiting {
-            self.holds.waited += self.config.tick / sessions_max;
+            self.waited += raft.config().tick / sessions_max;
         }
-        if self.holds.waited > self.config.session_time {
-            self.fatal(NodeError::HoldTimedOut(hold.from));
+        if self.waited > raft.config().session_time {
+            raft.fatal(NodeError::HoldTimedOut(hold.from));
         }
     }
 
     /// On the leader, logs a cancellation if that is safe.
-    fn propose_cancellation(&mut self) {
+    fn propose_cancellation(&self, raft: &Consensus, proposals: &mut Proposals) {
         // Otherwise the log could contain a cancellation or a membership change that the decision
         // does not see.
-        let is_settled = self.delivered == self.last_index() && self.pending_ops.is_empty();
-        let Some(sessions) = self.admitted.as_ref().filter(|_| is_settled) else { return };
-        if let Ok(from) = self.holds.decide(self.membership(), sessions)
-            && from.index <= self.delivered
+        let is_settled = raft.delivered() == raft.last_index() && !proposals.has_pending_ops();
+        let Some(sessions) = proposals.admitted().filter(|_| is_settled) else { return };
+        if let Ok(from) = self.decide(raft.membership(), sessions)
+            && from.index <= raft.delivered()
         {
             coverage::reached(Mark::CancellationProposed);
-            self.admit_op(self.config.node_id, encode_cancel(from).into());
+            proposals.admit(raft, raft.id(), encode_cancel(from).into());
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_base::stamp::Stamp;
 
-pub use super::rejoin::KnownVoters;
+pub use super::config::KnownVoters;
 
 use super::{LostEntries, NodeError, RepeatedDivergence};
 use crate::membership::{ChangeError, MemberChange};

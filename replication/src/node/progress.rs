@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use steadfast_base::canary::{Canary, is_injected};
 
-use super::Node;
+use super::consensus::Consensus;
 use super::io::Output;
+use super::proposals::Proposals;
+use super::writes::Writes;
 use crate::types::{Progress, UNAVAILABLE_AFTER, Unavailability};
 use crate::wire::{ProgressEcho, ProgressReport};
 
@@ -149,7 +151,7 @@ impl ProgressTracker {
     }
 
     /// Updates the verdict. Returns whether a report is due.
-    fn tick(
+    fn update(
         &mut self,
         now: Duration,
         own: &LocalState,
@@ -265,87 +267,84 @@ impl ProgressTracker {
         let count = (1..ids.len()).find(|count| is_quorum(&ids[..*count])).unwrap_or(ids.len());
         Duration::from_millis(times[..count].last().copied().unwrap_or(0).into())
     }
-}
 
-impl Node {
-    /// Returns the progress of this node and its peers.
-    pub fn progress(&self) -> Progress {
-        let (tracker, own) = (&self.progress, (self.config.node_id, self.config.incarnation));
-        let echoes = tracker.peers.values().flat_map(|peer| &peer.report.echoes);
+    pub(super) fn progress(
+        &self,
+        raft: &Consensus,
+        proposals: &Proposals,
+        writes: &Writes,
+    ) -> Progress {
+        let own = (raft.id(), raft.config().incarnation);
+        let echoes = self.peers.values().flat_map(|peer| &peer.report.echoes);
         let own_echoes = echoes.filter(|echo| (echo.node, echo.incarnation) == own);
-        let mut peers: Vec<u64> =
-            self.raw.raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != own.0).collect();
-        peers.sort_unstable(); // Raft's order is not deterministic.
+        let peers = raft.peer_ids();
         let is_silent =
-            |id: &u64| tracker.now >= CONTACT_TIMEOUT && tracker.contacts().all(|it| it.0 != *id);
-        let awaits_disk = !self.disk_wait().is_zero() && !self.no_space;
+            |id: &u64| self.now >= CONTACT_TIMEOUT && self.contacts().all(|it| it.0 != *id);
+        let awaits_disk = !writes.disk_wait(raft).is_zero() && !writes.is_disk_full();
         Progress {
-            unavailability: tracker.unavailability,
+            unavailability: self.unavailability,
             awaits_disk,
             peers_have_faster_disks: awaits_disk
-                && !self.is_sole_voter()
-                && self.disk_wait() > tracker.lag_max(&|ids| self.is_quorum(ids)),
-            needs_slow_disk: tracker.needs_slow_disk(own.0, &|ids| self.is_quorum(ids)),
+                && !raft.is_sole_voter()
+                && writes.disk_wait(raft) > self.lag_max(&|ids| raft.is_quorum(ids)),
+            needs_slow_disk: self.needs_slow_disk(own.0, &|ids| raft.is_quorum(ids)),
             committed_sequence: own_echoes
-                .fold(self.committed_sequence(), |last, echo| last.max(echo.committed_sequence)),
+                .fold(proposals.committed_sequence(own.0, own.1), |last, echo| {
+                    last.max(echo.committed_sequence)
+                }),
             silent_peers: peers.iter().copied().filter(is_silent).collect(),
             unavailable_peers: peers
                 .into_iter()
-                .filter(|id| tracker.is_peer_unavailable(*id))
+                .filter(|id| self.is_peer_unavailable(*id))
                 .collect(),
         }
     }
 
-    pub(super) fn on_progress_report(&mut self, peer: u64, report: ProgressReport) {
-        self.elections.record_alive(peer, report.was_paused, &self.config);
-        self.progress.record_report(self.config.node_id, peer, report);
-    }
-
-    fn disk_wait(&self) -> Duration {
-        let ticks = self.unpersisted.front().map_or(0, |first| self.ticks - first.since);
-        self.config.tick * ticks.saturating_sub(1) as u32
-    }
-
-    pub(super) fn tick_progress(&mut self, now: Duration) {
+    pub(super) fn tick(
+        &mut self,
+        raft: &mut Consensus,
+        proposals: &Proposals,
+        writes: &Writes,
+        now: Duration,
+    ) {
         let own = LocalState {
-            id: self.config.node_id,
-            leader: self.leader_id(),
-            commit_index: self.commit_index(),
-            persisted_index: self.raw.raft.raft_log.persisted,
-            disk_wait: self.disk_wait(),
-            is_backlogged: self.is_backlogged(),
+            id: raft.id(),
+            leader: raft.leader_id(),
+            commit_index: raft.commit_index(),
+            persisted_index: raft.log().persisted,
+            disk_wait: writes.disk_wait(raft),
+            is_backlogged: raft.is_backlogged(),
         };
-        let voters = self.raw.raft.prs();
-        let is_quorum = |ids: &[u64]| voters.has_quorum(&ids.iter().copied().collect());
-        if self.progress.tick(now, &own, &is_quorum) && !self.is_single_node() {
-            self.outputs.push_back(Output::SendProgressReport(self.progress_report()));
+        if self.update(now, &own, &|ids| raft.is_quorum(ids)) && !raft.is_single_node() {
+            raft.emit(Output::SendProgressReport(self.report(raft, proposals)));
         }
     }
 
-    fn progress_report(&self) -> ProgressReport {
-        let tracker = &self.progress;
+    fn report(&self, raft: &Consensus, proposals: &Proposals) -> ProgressReport {
         let echo = |(&node, peer): (&u64, &PeerProgress)| {
-            let incarnation = self.incarnations().find(|it| it.0 == node).map_or(0, |it| it.1);
-            let committed_sequence =
-                self.committed.as_ref().map_or(0, |it| it.last_sequence_of((node, incarnation)));
+            let incarnation = proposals
+                .committed()
+                .and_then(|it| it.incarnations().find(|it| it.0 == node))
+                .map_or(0, |it| it.1);
+            let committed_sequence = proposals.committed_sequence(node, incarnation);
             ProgressEcho { node, sent_ms: peer.report.sent_ms, incarnation, committed_sequence }
         };
         // Raft may keep a dead leader for longer than the other nodes wait before they are cut off.
-        let leader = self.leader_id();
-        let has_contact = leader == self.config.node_id
-            || tracker
+        let leader = raft.leader_id();
+        let has_contact = leader == raft.id()
+            || self
                 .peers
                 .get(&leader)
-                .is_some_and(|it| tracker.now < it.received_at + 2 * STALLED_AFTER);
+                .is_some_and(|it| self.now < it.received_at + 2 * STALLED_AFTER);
         ProgressReport {
-            sent_ms: tracker.now.as_millis() as u64,
+            sent_ms: self.now.as_millis() as u64,
             leader: if has_contact { leader } else { 0 },
-            commit_index: self.commit_index(),
-            write_ms: u32::try_from(tracker.slowest_write.0.as_millis()).unwrap_or(u32::MAX),
-            serves_clients: tracker.serves_clients(),
-            is_unavailable: tracker.unavailability.is_some(),
-            echoes: tracker.peers.iter().map(echo).collect(),
-            was_paused: tracker.was_paused,
+            commit_index: raft.commit_index(),
+            write_ms: u32::try_from(self.slowest_write.0.as_millis()).unwrap_or(u32::MAX),
+            serves_clients: self.serves_clients(),
+            is_unavailable: self.unavailability.is_some(),
+            echoes: self.peers.iter().map(echo).collect(),
+            was_paused: self.was_paused,
         }
     }
 }
@@ -383,7 +382,7 @@ mod tests {
                 fault(Duration::from_millis(since), &mut own, &mut reports);
             }
             reports.into_iter().for_each(|(id, report)| tracker.record_report(1, id, report));
-            tracker.tick(Duration::from_millis(at), &own, &|ids| ids.len() >= 2);
+            tracker.update(Duration::from_millis(at), &own, &|ids| ids.len() >= 2);
         }
         tracker
     }

@@ -9,19 +9,20 @@
 
 use std::time::Duration;
 
-use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
-use super::Node;
+use super::config::NodeConfig;
+use super::consensus::Consensus;
 use super::io::Output;
+use super::lease::Lease;
 
 /// Ticks after which a round without a response is retried.
 const RETRY_TICKS: u64 = 2;
 
 #[derive(Debug)]
-pub(super) struct ReadRound {
+struct ReadRound {
     node_id: u64,
     incarnation: u64,
     /// The number of contexts used so far.
@@ -33,11 +34,11 @@ pub(super) struct ReadRound {
 }
 
 impl ReadRound {
-    pub(super) fn new(node_id: u64, incarnation: u64) -> Self {
+    fn new(node_id: u64, incarnation: u64) -> Self {
         Self { node_id, incarnation, counter: 0, round: None, first: 0, last_request: None }
     }
 
-    pub(super) fn begin(&mut self, round: u64) {
+    fn begin(&mut self, round: u64) {
         if is_injected(Canary::ReadContextReused) {
             self.counter = 0;
         }
@@ -45,7 +46,7 @@ impl ReadRound {
     }
 
     /// Returns a new context if a request should be sent to this leader now.
-    pub(super) fn context(&mut self, leader: u64, term: u64, tick: u64) -> Option<Vec<u8>> {
+    fn context(&mut self, leader: u64, term: u64, tick: u64) -> Option<Vec<u8>> {
         self.round?;
         let should_send = self.last_request.is_none_or(|(last_leader, last_term, at)| {
             (last_leader, last_term) != (leader, term) || tick >= at + RETRY_TICKS
@@ -65,14 +66,14 @@ impl ReadRound {
     }
 
     /// Returns a context that has never been used.
-    pub(super) fn fresh_context(&mut self) -> Vec<u8> {
+    fn fresh_context(&mut self) -> Vec<u8> {
         self.counter += 1;
         let fields = [self.node_id, self.incarnation, self.counter];
         fields.iter().flat_map(|field| field.to_le_bytes()).collect()
     }
 
     /// Returns the number of a context, or `None` if this incarnation did not create it.
-    pub(super) fn counter_of(&self, context: &[u8]) -> Option<u64> {
+    fn counter_of(&self, context: &[u8]) -> Option<u64> {
         let mut fields =
             context.chunks_exact(8).map(|field| field.try_into().map(u64::from_le_bytes));
         let mut field = || fields.next()?.ok();
@@ -82,79 +83,117 @@ impl ReadRound {
 
     /// Handles the response to a context. Completes and returns the current round if the context
     /// was sent during it.
-    pub(super) fn on_response(&mut self, counter: u64) -> Option<u64> {
+    fn on_response(&mut self, counter: u64) -> Option<u64> {
         let first = if is_injected(Canary::StaleReadResponse) { 0 } else { self.first };
         if counter >= first { self.end() } else { None }
     }
 
     /// Ends and returns the current round, if any.
-    pub(super) fn end(&mut self) -> Option<u64> {
+    fn end(&mut self) -> Option<u64> {
         self.round.take()
     }
 }
 
-impl Node {
+/// Serves reads, from the leader's lease if possible.
+pub(super) struct Reads {
+    round: ReadRound,
+    lease: Lease,
+}
+
+impl Reads {
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        let round = ReadRound::new(config.node_id, config.incarnation);
+        Self { round, lease: Lease::new(config.vote_hold(), config.lease_reads) }
+    }
+
+    pub(super) fn begin_round(&mut self, round: u64) {
+        self.round.begin(round);
+    }
+
+    pub(super) fn lease_until(&self) -> Option<Duration> {
+        self.lease.until()
+    }
+
+    pub(super) fn revoke_lease(&mut self) {
+        self.lease.revoke();
+    }
+
+    /// Records whether this node is the leader.
+    pub(super) fn sync_role(&mut self, raft: &Consensus, now: Duration) {
+        if raft.is_leader() { self.lease.begin_term(now, raft.term()) } else { self.lease.end() }
+    }
+
     /// Sends a heartbeat if this node is the leader and one is due.
-    pub(super) fn send_heartbeat(&mut self, now: Duration) {
-        let every = self.config.heartbeat_ticks as u64;
-        if self.raw.raft.state != StateRole::Leader || !self.ticks.is_multiple_of(every) {
+    pub(super) fn send_heartbeat(&mut self, raft: &mut Consensus, now: Duration) {
+        let every = raft.config().heartbeat_ticks as u64;
+        if !raft.is_leader() || !raft.ticks().is_multiple_of(every) {
             return;
         }
-        if self.raw.raft.commit_to_current_term() {
-            let context = self.read.fresh_context();
-            self.request_read_index(now, context);
+        if raft.raw().raft.commit_to_current_term() {
+            let context = self.round.fresh_context();
+            self.request_read_index(raft, now, context);
         }
-        if self.is_sole_voter() || !self.raw.raft.commit_to_current_term() {
+        if raft.is_sole_voter() || !raft.raw().raft.commit_to_current_term() {
             // Raft does not start a `ReadIndex` round in these cases, but followers and learners
             // still need heartbeats.
-            self.raw.ping();
+            raft.raw_mut().ping();
         }
     }
 
     /// Gets a read index for the local gateway: immediately under a lease, and otherwise through
     /// Raft.
-    pub(super) fn serve_reads(&mut self, now: Duration, leader: u64, term: u64) {
-        if leader == self.config.node_id && self.lease.is_valid(now) {
-            let index = self.commit_index();
-            let round = self.read.end();
-            self.outputs.extend(round.map(|round| Output::ReadIndex { round, index }));
-        } else if let Some(context) = self.read.context(leader, term, self.ticks) {
-            self.request_read_index(now, context);
+    pub(super) fn serve_reads(&mut self, raft: &mut Consensus, now: Duration) {
+        let (leader, term) = (raft.leader_id(), raft.term());
+        if leader == raft.id() && self.lease.is_valid(now) {
+            let index = raft.commit_index();
+            let round = self.round.end();
+            round.into_iter().for_each(|round| raft.emit(Output::ReadIndex { round, index }));
+        } else if let Some(context) = self.round.context(leader, term, raft.ticks()) {
+            self.request_read_index(raft, now, context);
         }
     }
 
-    fn request_read_index(&mut self, now: Duration, context: Vec<u8>) {
-        if let Some(counter) = self.read.counter_of(&context) {
+    fn request_read_index(&mut self, raft: &mut Consensus, now: Duration, context: Vec<u8>) {
+        if let Some(counter) = self.round.counter_of(&context) {
             self.lease.record_round(now, counter);
         }
-        self.raw.read_index(context);
+        raft.raw_mut().read_index(context);
     }
 
     /// Handles a read index that Raft has confirmed.
-    pub(super) fn on_read_index(&mut self, now: Duration, context: &[u8], index: u64) {
-        let Some(counter) = self.read.counter_of(context) else { return };
-        if self.raw.raft.state == StateRole::Leader {
+    pub(super) fn on_read_index(
+        &mut self,
+        raft: &mut Consensus,
+        now: Duration,
+        context: &[u8],
+        index: u64,
+    ) {
+        let Some(counter) = self.round.counter_of(context) else { return };
+        if raft.is_leader() {
             self.lease.confirm(now, counter);
         }
-        if let Some(round) = self.read.on_response(counter) {
-            self.outputs.push_back(Output::ReadIndex { round, index });
+        if let Some(round) = self.round.on_response(counter) {
+            raft.emit(Output::ReadIndex { round, index });
         }
     }
 
-    /// Replies to a follower's read index request with the commit index if the lease is valid.
-    /// Returns whether the message was handled.
-    pub(super) fn serve_follower_read(&mut self, now: Duration, request: &Message) -> bool {
+    /// Returns the response to a follower's read index request, if the lease is valid.
+    pub(super) fn serve_follower_read(
+        &self,
+        raft: &Consensus,
+        now: Duration,
+        request: &Message,
+    ) -> Option<Message> {
         if request.get_msg_type() != MessageType::MsgReadIndex || !self.lease.is_valid(now) {
-            return false;
+            return None;
         }
         let mut response = Message::default();
         response.set_msg_type(MessageType::MsgReadIndexResp);
-        (response.to, response.from) = (request.from, self.config.node_id);
-        (response.term, response.index) = (self.term(), self.commit_index());
+        (response.to, response.from) = (request.from, raft.id());
+        (response.term, response.index) = (raft.term(), raft.commit_index());
         response.entries.clone_from(&request.entries);
         coverage::reached(Mark::FollowerReadByLease);
-        self.send(now, response);
-        true
+        Some(response)
     }
 }
 

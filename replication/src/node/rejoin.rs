@@ -28,33 +28,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_base::canary::{Canary, is_injected};
-use steadfast_base::coverage::{self, Mark};
 
-use super::Node;
-use super::io::Output;
+use super::config::{KnownVoters, NodeConfig};
 use crate::membership::voters::VoterSet;
-use crate::types::Role;
 use crate::wire::RejoinReply;
 
 /// The interval between rejoin requests, in ticks. A peer counts as recovered after
 /// `REQUEST_EXPIRY_TICKS` without a request, which allows for lost requests.
-const REQUEST_TICKS: u64 = 4;
-const REQUEST_EXPIRY_TICKS: u64 = 4 * REQUEST_TICKS;
-
-/// The voters that a node stores separately from its log, so that it still has them if the log is
-/// lost.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KnownVoters {
-    /// The voter set of the last durable membership change.
-    pub voter_set: VoterSet,
-    /// The current and prospective voters. Prospective voters are included because the node may
-    /// have acknowledged the change that promotes them.
-    pub prospective: BTreeSet<u64>,
-}
+pub(super) const REQUEST_TICKS: u64 = 4;
+pub(super) const REQUEST_EXPIRY_TICKS: u64 = 4 * REQUEST_TICKS;
 
 /// The progress of a rejoin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum RejoinPhase {
+enum RejoinPhase {
     /// Waiting for replies from these nodes, or from any node if the set is empty.
     Muted(BTreeSet<u64>),
     /// This node is the only known voter, so no peer can restore its log.
@@ -83,10 +69,17 @@ pub(super) struct Rejoining {
     phase: RejoinPhase,
     /// The highest term in the voters' replies, which this node adopted.
     floor_term: u64,
+    is_being_recorded: bool,
 }
 
 impl Rejoining {
-    pub(super) fn new(node_id: u64, incarnation: u64, known: KnownVoters) -> Self {
+    /// Returns the initial state if the node starts without its log.
+    pub(super) fn from_config(config: &NodeConfig) -> Option<Self> {
+        let known = config.rejoin.clone().filter(|_| !is_injected(Canary::LostLogVotes))?;
+        Some(Self::new(config.node_id, config.incarnation, known))
+    }
+
+    fn new(node_id: u64, incarnation: u64, known: KnownVoters) -> Self {
         Self {
             node_id,
             incarnation,
@@ -95,25 +88,18 @@ impl Rejoining {
             lost_peers: BTreeSet::new(),
             phase: RejoinPhase::Muted(BTreeSet::new()),
             floor_term: 0,
+            is_being_recorded: false,
         }
     }
 
-    pub(super) const fn phase(&self) -> &RejoinPhase {
-        &self.phase
-    }
-
+    /// Returns whether the node ignores Raft messages because it has not recovered its term yet.
     pub(super) const fn is_muted(&self) -> bool {
         matches!(self.phase, RejoinPhase::Muted(_) | RejoinPhase::SoleVoter)
     }
 
-    /// Returns the peers that have also lost their logs.
-    pub(super) const fn lost_peers(&self) -> &BTreeSet<u64> {
-        &self.lost_peers
-    }
-
     /// Returns whether the nodes that have lost their logs, including this one, are a minority, so
     /// that the others form a quorum.
-    pub(super) fn lost_nodes_are_minority(&self) -> bool {
+    fn lost_nodes_are_minority(&self) -> bool {
         let mut lost_peers = self.lost_peers.clone();
         lost_peers.insert(self.node_id);
         let prospective = self.known.prospective.iter().copied().collect();
@@ -223,25 +209,15 @@ impl Rejoining {
             }
         }
     }
-}
 
-impl Node {
-    /// Returns whether this node has lost its log and has not yet recovered everything that it may
-    /// have acknowledged.
-    pub fn is_rejoining(&self) -> bool {
-        self.rejoining.is_some()
-    }
-
-    /// Returns a human-readable description of the rejoin's progress, or an empty string if the
-    /// node is not rejoining.
-    pub fn rejoin_status(&self) -> String {
-        let Some(rejoining) = &self.rejoining else { return String::new() };
+    /// Returns a human-readable description of the rejoin's progress.
+    pub(super) fn status(&self) -> String {
         let name = |id: &u64| {
-            let lost = rejoining.lost_peers().contains(id);
+            let lost = self.lost_peers.contains(id);
             format!("node {id}{}", if lost { " (whose log was also lost)" } else { "" })
         };
         let names = |ids: &BTreeSet<u64>| ids.iter().map(name).collect::<Vec<_>>().join(", ");
-        let status = match rejoining.phase() {
+        let status = match &self.phase {
             RejoinPhase::SoleVoter => {
                 return "the log of this node was damaged, and its peers report it as the only voter, \
                      so no other node can restore the log. The old log is in the damaged-* files \
@@ -256,10 +232,10 @@ impl Node {
                  reply before it can rejoin (remove or replace a node that is permanently lost)",
                 names(missing)
             ),
-            RejoinPhase::AwaitingLeader if !rejoining.lost_nodes_are_minority() => format!(
+            RejoinPhase::AwaitingLeader if !self.lost_nodes_are_minority() => format!(
                 "is waiting for a leader, but an election may need the vote of {}: if no leader \
                  is elected for a long time, restore all nodes from backup",
-                names(rejoining.lost_peers())
+                names(&self.lost_peers)
             ),
             RejoinPhase::AwaitingLeader => "is waiting for a leader".to_owned(),
             RejoinPhase::CatchingUp { index, .. } => {
@@ -272,99 +248,13 @@ impl Node {
         )
     }
 
-    /// Returns whether this node ignores Raft messages because it has not recovered its term yet.
-    pub(super) fn is_muted(&self) -> bool {
-        self.rejoining.as_ref().is_some_and(Rejoining::is_muted)
+    /// Returns whether the driver was asked to record on disk that the rejoin is complete.
+    pub(super) const fn is_being_recorded(&self) -> bool {
+        self.is_being_recorded
     }
 
-    /// Sends rejoin requests periodically until the rejoin is complete.
-    pub(super) fn request_rejoin(&mut self) {
-        if self.rejoining.is_some() && self.ticks % REQUEST_TICKS == 1 {
-            self.outputs.push_back(Output::SendRejoinRequest);
-        }
-    }
-
-    /// Handles a request from a peer that has lost its log. A leader resets the peer's progress
-    /// (once per incarnation and term) before it reports its last index. This ensures that
-    /// acknowledgements from the lost log cannot count towards a later commit. A node that is
-    /// itself rejoining does not reply.
-    pub(super) fn on_rejoin_request(&mut self, from: u64, incarnation: u64) {
-        self.rejoining_peers.insert(from, self.ticks);
-        if let Some(rejoining) = &mut self.rejoining {
-            let term = rejoining.on_peer_request(from);
-            return self.adopt_term(term);
-        }
-        if self.durable_membership().member_list.version()
-            != self.membership().member_list.version()
-        {
-            return; // This node's voter set is not durable yet. The peer will retry.
-        }
-        let term = self.raw.raft.term;
-        let mut leader_last_index = 0;
-        if self.role() == Role::Leader {
-            leader_last_index = self.raw.raft.raft_log.last_index();
-            let progress = self.raw.raft.mut_prs().get_mut(from);
-            if self.progress_resets.insert(from, (term, incarnation)) != Some((term, incarnation))
-                && let Some(progress) = progress
-                && !is_injected(Canary::LostLogStillCounts)
-            {
-                progress.become_probe();
-                (progress.matched, progress.next_idx, progress.committed_index) = (0, 1, 0);
-            }
-        }
-        let voter_set = VoterSet::from_membership(self.membership());
-        let message = RejoinReply { incarnation, term, leader_last_index, voter_set };
-        self.outputs.push_back(Output::SendRejoinReply { to: from, message });
-    }
-
-    /// Returns whether a peer has recently sent a rejoin request. Such a peer neither votes nor
-    /// campaigns.
-    pub(super) fn is_peer_rejoining(&self, id: u64) -> bool {
-        self.rejoining_peers.get(&id).is_some_and(|at| self.ticks < *at + REQUEST_EXPIRY_TICKS)
-    }
-
-    /// Handles a peer's reply to a rejoin request.
-    pub(super) fn on_rejoin_reply(&mut self, from: u64, reply: &RejoinReply) {
-        let Some(rejoining) = &mut self.rejoining else { return };
-        let term = rejoining.on_reply(from, reply);
-        self.adopt_term(term);
-    }
-
-    /// Becomes a follower in the recovered term. The node may already have voted in that term, so
-    /// it records a vote for itself.
-    fn adopt_term(&mut self, term: Option<u64>) {
-        if let Some(term) = term {
-            let raft = &mut self.raw.raft;
-            raft.become_follower(term.max(raft.term), 0);
-            raft.vote = raft.id;
-        }
-    }
-
-    /// Once the target index is durable, asks the driver to record on disk that the rejoin is
-    /// complete. The node does not vote until that write has finished.
-    pub(super) fn try_finish_rejoin(&mut self) {
-        let log = &self.raw.raft.raft_log;
-        let durable = log.committed.min(log.persisted).min(self.delivered);
-        let is_done = self.rejoining.as_ref().is_some_and(|rejoining| rejoining.is_done(durable));
-        if !is_done || self.rejoined {
-            return;
-        }
-        // The term may have advanced since it was adopted, and the node may have voted in this term
-        // too.
-        let raft = &mut self.raw.raft;
-        if raft.vote == 0 {
-            raft.vote = raft.id;
-        } else if self.durable_vote == (raft.term, raft.vote) {
-            self.rejoined = true;
-            self.outputs.push_back(Output::Rejoined);
-        }
-    }
-
-    /// Ends the rejoin after its completion has been recorded in the node metadata file.
-    pub(super) fn on_rejoin_persisted(&mut self) {
-        if self.rejoining.take_if(|_| self.rejoined).is_some() {
-            coverage::reached(Mark::NodeRejoined);
-        }
+    pub(super) const fn begin_recording(&mut self) {
+        self.is_being_recorded = true;
     }
 }
 
@@ -400,7 +290,7 @@ mod tests {
     fn all_voters_must_reply() {
         let mut rejoining = without_known_voters();
         assert_eq!(rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3])), None);
-        assert_eq!(rejoining.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+        assert_eq!(rejoining.phase, RejoinPhase::Muted(BTreeSet::from([3])));
         assert_eq!(
             rejoining.on_reply(2, &reply(9, 5, 120, &[1, 2, 3])),
             None,
@@ -412,7 +302,7 @@ mod tests {
             "a reply to another incarnation"
         );
         assert_eq!(rejoining.on_reply(3, &reply(9, 7, 0, &[1, 2, 3])), Some(7));
-        assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
+        assert_eq!(rejoining.phase, RejoinPhase::AwaitingLeader);
         assert!(!rejoining.is_done(u64::MAX));
     }
 
@@ -438,10 +328,10 @@ mod tests {
         for mut rejoining in [with_known_voters(&[1, 2, 3], &[]), with_known_voters(&[1, 2], &[3])]
         {
             assert_eq!(rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2])), None);
-            assert_eq!(rejoining.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+            assert_eq!(rejoining.phase, RejoinPhase::Muted(BTreeSet::from([3])));
             assert_eq!(rejoining.on_reply(3, &newer_reply(5, 10, &[1, 2, 3])), Some(5));
             rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2]));
-            assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
+            assert_eq!(rejoining.phase, RejoinPhase::AwaitingLeader);
         }
     }
 
@@ -465,7 +355,7 @@ mod tests {
         assert_eq!(of_five.on_reply(4, &newer_reply(6, 20, &[1, 2, 3, 4])), Some(6));
         let mut of_three = with_known_voters(&[1, 2, 3], &[]);
         assert_eq!(of_three.on_reply(2, &newer_reply(6, 20, &[1, 2])), None);
-        assert_eq!(of_three.phase(), &RejoinPhase::Muted(BTreeSet::from([3])));
+        assert_eq!(of_three.phase, RejoinPhase::Muted(BTreeSet::from([3])));
         assert_eq!(of_three.on_reply(3, &reply(9, 7, 0, &[1, 2, 3])), Some(7));
         let mut of_four = with_known_voters(&[1, 2, 3, 4], &[]);
         assert_eq!(
@@ -483,7 +373,7 @@ mod tests {
     fn sole_voter_cannot_rejoin() {
         let mut rejoining = with_known_voters(&[1], &[]);
         assert_eq!(rejoining.on_reply(2, &reply(9, 4, 0, &[1])), None);
-        assert_eq!(rejoining.phase(), &RejoinPhase::SoleVoter);
+        assert_eq!(rejoining.phase, RejoinPhase::SoleVoter);
         assert!(rejoining.is_muted() && !rejoining.is_done(u64::MAX));
         assert_eq!(
             rejoining.on_reply(2, &newer_reply(4, 20, &[1, 2])),
@@ -552,10 +442,10 @@ mod tests {
         rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3]));
         rejoining.on_reply(3, &reply(9, 5, 0, &[1, 2, 3]));
         rejoining.on_reply(2, &reply(9, 4, 100, &[1, 2, 3]));
-        assert_eq!(rejoining.phase(), &RejoinPhase::AwaitingLeader);
+        assert_eq!(rejoining.phase, RejoinPhase::AwaitingLeader);
         rejoining.on_reply(3, &reply(9, 6, 70, &[1, 2, 3]));
         rejoining.on_reply(3, &reply(9, 6, 75, &[1, 2, 3]));
-        assert_eq!(rejoining.phase(), &RejoinPhase::CatchingUp { index: 70, term: 6 });
+        assert_eq!(rejoining.phase, RejoinPhase::CatchingUp { index: 70, term: 6 });
         assert!(!rejoining.is_done(69) && rejoining.is_done(70));
     }
 
@@ -567,7 +457,7 @@ mod tests {
         rejoining.on_reply(2, &reply(9, 4, 0, &[1, 2, 3]));
         rejoining.on_reply(3, &reply(9, 5, 100, &[1, 2, 3]));
         rejoining.on_reply(2, &reply(9, 6, 90, &[1, 2, 3]));
-        assert_eq!(rejoining.phase(), &RejoinPhase::CatchingUp { index: 90, term: 6 });
+        assert_eq!(rejoining.phase, RejoinPhase::CatchingUp { index: 90, term: 6 });
         rejoining.on_reply(3, &reply(9, 5, 100, &[1, 2, 3]));
         assert!(rejoining.is_done(90), "the old leader's target is ignored");
     }

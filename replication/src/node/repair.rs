@@ -13,9 +13,12 @@ use raft::ProgressState;
 use raft::eraftpb::MessageType;
 use steadfast_base::coverage::{self, Mark};
 
+use super::consensus::Consensus;
+use super::error::{NodeError, RepeatedDivergence};
 use super::io::Output;
-use super::{COMMITTED_BYTES_MAX, Node, NodeError, RepeatedDivergence, ready};
-use crate::types::{Checkpoint, CommittedEntry, LogEntry, ReportKind, Role, SnapshotMeta};
+use super::proposals::Proposals;
+use super::raft_log::to_committed;
+use crate::types::{Checkpoint, CommittedEntry, LogEntry, ReportKind, SnapshotMeta};
 use crate::wire::{self, RaftMessage};
 
 /// The context of a snapshot message that carries a repair and bypasses Raft.
@@ -38,6 +41,8 @@ pub(super) struct Repair {
     /// comparison.
     winner: Option<Checkpoint>,
     phase: RepairPhase,
+    /// Whether the peers must be told about the divergence at the end of this iteration.
+    is_report_due: bool,
     /// The last tick at which this node had a leader.
     leader_seen_at: u64,
     peers: BTreeMap<u64, DivergedPeer>,
@@ -160,239 +165,250 @@ impl Repair {
             *is_busy = false;
         }
     }
-}
 
-/// Returns whether a snapshot message carries a repair.
-pub(super) fn is_repair(message: &RaftMessage) -> bool {
-    message.context == REPAIR_CONTEXT
-}
-
-impl Node {
-    /// Returns the checkpoint that won the comparison if this node has diverged, or `None` once the
-    /// state has been replaced. The caller must persist it across restarts.
-    pub const fn winning_checkpoint(&self) -> Option<Checkpoint> {
-        self.repair.winner
+    pub(super) const fn winning_checkpoint(&self) -> Option<Checkpoint> {
+        self.winner
     }
 
-    /// Returns the number of divergences and of completed repairs since startup.
-    pub const fn divergences_and_repairs(&self) -> (u64, u64) {
-        (self.repair.divergences, self.repair.repairs)
+    pub(super) const fn divergences_and_repairs(&self) -> (u64, u64) {
+        (self.divergences, self.repairs)
     }
 
     /// Returns whether divergence prevents this node from campaigning.
-    pub(super) fn is_unfit_to_lead(&self) -> bool {
-        let timeout = LEADERLESS_TIMEOUTS * self.config.election_ticks as u64;
-        self.repair.is_diverged() && self.ticks < self.repair.leader_seen_at + timeout
-            || self.progress.is_disk_stalled()
+    pub(super) fn is_unfit_to_lead(&self, raft: &Consensus) -> bool {
+        let timeout = LEADERLESS_TIMEOUTS * raft.election_ticks();
+        self.is_diverged() && raft.ticks() < self.leader_seen_at + timeout
+    }
+
+    /// Returns the sorted ids of the voters that are not known to have diverged. This node may be
+    /// one of them.
+    pub(super) fn undiverged_voters(&self, raft: &Consensus) -> Vec<u64> {
+        let (own_id, ids) = (raft.id(), raft.tracker().conf().voters().ids());
+        let counts = |id: &u64| {
+            if *id == own_id { !self.is_diverged() } else { !self.has_diverged(*id) }
+        };
+        let mut voters: Vec<u64> = ids.iter().filter(counts).collect();
+        voters.sort_unstable(); // Raft's order is not deterministic.
+        voters
     }
 
     /// Marks this node as diverged because its digest lost against `winner`.
-    pub(super) fn diverge(&mut self, winner: Checkpoint) {
+    pub(super) fn diverge(&mut self, raft: &mut Consensus, winner: Checkpoint) {
         coverage::reached(Mark::StateDiverged);
-        let (id, index, now) = (self.config.node_id, winner.index, self.ticks);
-        let window = REPEAT_WINDOW.div_duration_f64(self.config.tick) as u64;
-        self.checkpoints.clear_local();
-        let repair = &mut self.repair;
-        repair.winner = Some(winner);
-        repair.divergences += 1;
-        repair.recent.retain(|tick| now - tick < window);
-        repair.recent.push(now);
-        if repair.recent.len() >= DIVERGENCES_MAX {
-            self.is_stopped = true;
+        let (id, index, now) = (raft.id(), winner.index, raft.ticks());
+        let window = REPEAT_WINDOW.div_duration_f64(raft.config().tick) as u64;
+        self.winner = Some(winner);
+        self.divergences += 1;
+        self.recent.retain(|tick| now - tick < window);
+        self.recent.push(now);
+        if self.recent.len() >= DIVERGENCES_MAX {
             let error = RepeatedDivergence { node_id: id, index };
-            return self.outputs.push_back(Output::RepeatedDivergence(error));
+            return raft.stop(Output::RepeatedDivergence(error));
         }
         tracing::error!(
             "the state of node {id} differs from the cluster's at entry {index}: it will not \
              serve requests until a snapshot from the leader has replaced its state. Its most \
              recent replies may have been wrong"
         );
-        self.report_divergence();
+        self.is_report_due = true;
     }
 
-    /// Runs the repair timers. Called at each tick.
-    pub(super) fn tick_repair(&mut self) {
-        let now = self.ticks;
-        self.repair.peers.retain(|_, peer| now < peer.reported_at + REPORT_EXPIRY_TICKS);
-        if self.leader_id() != 0 {
-            self.repair.leader_seen_at = now;
+    /// Runs the timers. Returns whether this node's diverged state is declared correct, because it
+    /// is the leader and every voter has diverged.
+    pub(super) fn tick(&mut self, raft: &Consensus, proposals: &Proposals) -> bool {
+        let now = raft.ticks();
+        self.peers.retain(|_, peer| now < peer.reported_at + REPORT_EXPIRY_TICKS);
+        if raft.leader_id() != 0 {
+            self.leader_seen_at = now;
         }
-        if !self.repair.is_diverged() {
-            return;
-        }
-        if now.is_multiple_of(REPORT_TICKS) {
-            self.report_divergence();
-        }
-        if self.role() != Role::Leader {
-            return;
-        }
-        let is_settled =
-            self.admitted.is_some() && matches!(self.repair.phase, RepairPhase::Waiting);
-        if is_settled && self.undiverged_voters().is_empty() {
+        self.is_report_due |= self.is_diverged() && now.is_multiple_of(REPORT_TICKS);
+        let wins = self.is_diverged()
+            && proposals.admitted().is_some()
+            && matches!(self.phase, RepairPhase::Waiting)
+            && self.undiverged_voters(raft).is_empty();
+        if wins {
             tracing::error!("every voter has diverged, so the state of this leader wins");
-            self.checkpoints.clear_local();
-            self.repair.winner = None;
-        } else {
-            self.transfer_to_successor();
+            self.winner = None;
         }
-    }
-
-    fn report_divergence(&mut self) {
-        let Some(winner) = self.repair.winner else { return };
-        let is_needed = matches!(self.repair.phase, RepairPhase::Waiting) && !self.taking_snapshot;
-        let snapshot_from = if is_needed { self.repair_snapshot_min() } else { 0 };
-        self.broadcast_report(winner, ReportKind::Diverged { snapshot_from });
+        wins
     }
 
     /// Returns the lowest snapshot index that can repair this node. The snapshot must have been
     /// taken after the divergence and be no older than the local snapshots. There must also be no
     /// gap between the snapshot and the local log.
-    fn repair_snapshot_min(&self) -> u64 {
-        let before_log = self.raw.store().before_first();
-        self.repair
-            .winner
-            .map_or(0, |winner| winner.index)
-            .max(self.snapshot_index())
-            .max(before_log)
+    fn snapshot_min(&self, raft: &Consensus) -> u64 {
+        let before_log = raft.store().before_first();
+        self.winner.map_or(0, |winner| winner.index).max(raft.snapshot_index()).max(before_log)
     }
 
-    /// Sends a snapshot to a diverged peer, if this node is the leader and its state was confirmed
-    /// at or after `diverged_at`.
-    pub(super) fn offer_snapshot(&mut self, to: u64, diverged_at: u64, snapshot_from: u64) {
-        let is_trusted = !self.repair.is_diverged()
-            && self.checkpoints.dispute().is_none()
-            && self.checkpoints.checked() >= diverged_at;
-        let progress = self.raw.raft.prs().get(to);
+    /// Sends a snapshot to a diverged peer, if this node is the leader and has not diverged.
+    /// Returns true if a newer snapshot must be taken first.
+    pub(super) fn offer_snapshot(
+        &mut self,
+        raft: &mut Consensus,
+        to: u64,
+        snapshot_from: u64,
+    ) -> bool {
+        let progress = raft.tracker().get(to);
         let is_idle = progress.is_some_and(|progress| progress.state != ProgressState::Snapshot);
-        if snapshot_from == 0 || self.role() != Role::Leader || !is_trusted || !is_idle {
-            return;
+        if snapshot_from == 0 || !raft.is_leader() || self.is_diverged() || !is_idle {
+            return false;
         }
-        if self.snapshot_index() < snapshot_from {
-            self.snapshot_requested |= !self.taking_snapshot && self.applied >= snapshot_from;
-            return;
+        if raft.snapshot_index() < snapshot_from {
+            return raft.applied_index() >= snapshot_from;
         }
-        let (now, peer) = (self.ticks, self.repair.peers.get_mut(&to));
-        let Some(peer) = peer.filter(|peer| peer.next_send_at <= now) else { return };
+        let (now, peer) = (raft.ticks(), self.peers.get_mut(&to));
+        let Some(peer) = peer.filter(|peer| peer.next_send_at <= now) else { return false };
         peer.next_send_at = u64::MAX;
         let message = RaftMessage {
             msg_type: MessageType::MsgSnapshot as i32,
             to,
-            from: self.config.node_id,
-            term: self.term(),
+            from: raft.id(),
+            term: raft.term(),
             // The driver fills in the metadata of the file that it sends.
             snapshot: Some(wire::RaftSnapshot::default()),
             context: Bytes::from_static(REPAIR_CONTEXT),
             ..RaftMessage::default()
         };
-        self.outputs.push_back(Output::SendSnapshot { message });
+        raft.emit(Output::SendSnapshot { message });
+        false
     }
 
     /// Handles a repair snapshot, which is stored on disk under the id `received`.
-    pub(super) fn on_repair_snapshot(&mut self, meta: SnapshotMeta, received: u64) {
-        if self.repair.is_diverged() && matches!(self.repair.phase, RepairPhase::Waiting) {
-            self.repair.phase = RepairPhase::Received { meta, received };
+    pub(super) fn on_snapshot_received(
+        &mut self,
+        raft: &mut Consensus,
+        meta: SnapshotMeta,
+        received: u64,
+    ) {
+        if self.is_diverged() && matches!(self.phase, RepairPhase::Waiting) {
+            self.phase = RepairPhase::Received { meta, received };
         } else {
-            self.outputs.push_back(Output::DiscardSnapshot { received });
+            raft.emit(Output::DiscardSnapshot { received });
         }
     }
 
     /// Takes the next step of a repair, if one is due. Runs at the end of each iteration.
-    pub(super) fn advance_repair(&mut self) {
-        match &self.repair.phase {
-            RepairPhase::Received { meta, received } if meta.index < self.repair_snapshot_min() => {
-                self.outputs.push_back(Output::DiscardSnapshot { received: *received });
-                self.repair.phase = RepairPhase::Waiting;
+    pub(super) fn advance(
+        &mut self,
+        raft: &mut Consensus,
+        proposals: &Proposals,
+        is_taking_snapshot: bool,
+    ) {
+        if let Some(winner) = self.winner.filter(|_| std::mem::take(&mut self.is_report_due)) {
+            let is_needed = matches!(self.phase, RepairPhase::Waiting) && !is_taking_snapshot;
+            let snapshot_from = if is_needed { self.snapshot_min(raft) } else { 0 };
+            raft.broadcast_report(winner, ReportKind::Diverged { snapshot_from });
+        }
+        match &self.phase {
+            RepairPhase::Received { meta, received } if meta.index < self.snapshot_min(raft) => {
+                raft.emit(Output::DiscardSnapshot { received: *received });
+                self.phase = RepairPhase::Waiting;
             }
             // Wait while another state is being loaded, or while a snapshot of the diverged state
             // could still be published.
             RepairPhase::Received { meta, received }
-                if meta.index <= self.delivered
-                    && self.committed.is_some()
-                    && !self.taking_snapshot =>
+                if meta.index <= raft.delivered()
+                    && proposals.committed().is_some()
+                    && !is_taking_snapshot =>
             {
                 let (meta, received) = (meta.clone(), *received);
-                self.outputs.push_back(Output::ReplaceSnapshots { meta, received });
-                self.repair.phase = RepairPhase::Saving;
+                raft.emit(Output::ReplaceSnapshots { meta, received });
+                self.phase = RepairPhase::Saving;
             }
-            RepairPhase::Replaying { sent, is_busy: false } => self.replay_after(*sent),
+            RepairPhase::Replaying { sent, is_busy: false } => self.replay_after(raft, *sent),
             _ => {}
         }
     }
 
     /// Handles the result of `Output::ReplaceSnapshots`. `meta` is the snapshot that the state
     /// machine will load, or `None` if the disk is full.
-    pub(super) fn on_snapshots_replaced(&mut self, meta: Option<SnapshotMeta>) {
-        if !matches!(self.repair.phase, RepairPhase::Saving) {
+    pub(super) fn on_snapshots_replaced(
+        &mut self,
+        raft: &mut Consensus,
+        meta: Option<SnapshotMeta>,
+    ) {
+        if !matches!(self.phase, RepairPhase::Saving) {
             return;
         }
-        self.repair.phase = RepairPhase::Waiting;
+        self.phase = RepairPhase::Waiting;
         let Some(meta) = meta else { return };
         // These entries would leave a gap after the snapshot.
-        self.outputs.retain(|output| !matches!(output, Output::Apply { .. }));
-        self.repair.phase = RepairPhase::Restoring { index: meta.index };
-        self.raw.mut_store().set_snapshot(meta);
+        raft.discard_applies();
+        self.phase = RepairPhase::Restoring { index: meta.index };
+        raft.store_mut().set_snapshot(meta);
     }
 
     /// Advances the repair after the state machine has loaded the snapshot at `index` or finished
-    /// the replay.
-    pub(super) fn on_repair_restored(&mut self, index: u64) {
-        match self.repair.phase {
+    /// the replay. Returns whether the repair is complete.
+    pub(super) fn on_restored(&mut self, index: u64) -> bool {
+        match self.phase {
             RepairPhase::Restoring { index: expected } if index == expected => {
-                self.checkpoints.clear_local();
-                self.repair.phase = RepairPhase::Replaying { sent: index, is_busy: false };
+                self.phase = RepairPhase::Replaying { sent: index, is_busy: false };
             }
             RepairPhase::Finishing => {
                 coverage::reached(Mark::StateRepaired);
                 tracing::warn!(
                     "the diverged state was replaced: this node serves again from entry {index}"
                 );
-                (self.repair.winner, self.repair.phase) = (None, RepairPhase::Waiting);
-                self.repair.repairs += 1;
-                self.query_peers();
+                (self.winner, self.phase) = (None, RepairPhase::Waiting);
+                self.repairs += 1;
+                return true;
             }
             _ => {}
         }
+        false
     }
 
     /// Sends the entries after `sent` to the state machine, one batch at a time so that memory use
     /// stays bounded.
-    fn replay_after(&mut self, sent: u64) {
-        let store = self.raw.store();
+    fn replay_after(&mut self, raft: &mut Consensus, sent: u64) {
+        let store = raft.store();
         if sent < store.base_index() {
             let Some(range) = store.range_on_disk(sent + 1) else {
-                return self.fatal(NodeError::RepairRead(sent + 1));
+                return raft.fatal(NodeError::RepairRead(sent + 1));
             };
-            self.repair.phase = RepairPhase::Reading { first: sent + 1 };
-            return self.outputs.push_back(Output::ReadEntries { range });
+            self.phase = RepairPhase::Reading { first: sent + 1 };
+            return raft.emit(Output::ReadEntries { range });
         }
-        let bytes_max = COMMITTED_BYTES_MAX.min(self.config.held_bytes / 8);
-        let entries = store.cached_entries(sent + 1, self.delivered, bytes_max);
-        self.replay(sent, entries.into_iter().map(ready::to_committed).collect());
+        let bytes_max = raft.config().apply_bytes_max();
+        let entries = store.cached_entries(sent + 1, raft.delivered(), bytes_max);
+        self.replay(raft, sent, entries.into_iter().map(to_committed).collect());
     }
 
-    fn replay(&mut self, after: u64, entries: Vec<CommittedEntry>) {
+    fn replay(&mut self, raft: &mut Consensus, after: u64, entries: Vec<CommittedEntry>) {
         let sent = entries.last().map_or(after, |last| last.index);
         if !entries.is_empty() {
-            self.outputs.push_back(Output::Apply { entries });
+            raft.emit(Output::Apply { entries });
         }
-        self.repair.phase = RepairPhase::Replaying { sent, is_busy: true };
-        if sent >= self.delivered {
-            self.repair.phase = RepairPhase::Finishing;
-            self.outputs.push_back(Output::Replayed);
+        self.phase = RepairPhase::Replaying { sent, is_busy: true };
+        if sent >= raft.delivered() {
+            self.phase = RepairPhase::Finishing;
+            raft.emit(Output::Replayed);
         }
     }
 
     /// Returns whether the replay is waiting for a disk read that starts at `first`.
     pub(super) const fn is_replay_waiting_for(&self, first: u64) -> bool {
-        matches!(self.repair.phase, RepairPhase::Reading { first: awaited } if awaited == first)
+        matches!(self.phase, RepairPhase::Reading { first: awaited } if awaited == first)
     }
 
     /// Continues the replay with entries read from disk. `entries` is empty if the read failed.
-    pub(super) fn on_replay_read(&mut self, first: u64, entries: Vec<LogEntry>) {
+    pub(super) fn on_replay_read(
+        &mut self,
+        raft: &mut Consensus,
+        first: u64,
+        entries: Vec<LogEntry>,
+    ) {
         if entries.is_empty() {
-            return self.fatal(NodeError::RepairRead(first));
+            return raft.fatal(NodeError::RepairRead(first));
         }
-        let entries = entries.into_iter().map(wire::raft_entry).map(ready::to_committed);
-        self.replay(first - 1, entries.collect());
+        let entries = entries.into_iter().map(wire::raft_entry).map(to_committed);
+        self.replay(raft, first - 1, entries.collect());
     }
+}
+
+/// Returns whether a snapshot message carries a repair.
+pub(super) fn is_repair(message: &RaftMessage) -> bool {
+    message.context == REPAIR_CONTEXT
 }

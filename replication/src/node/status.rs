@@ -1,102 +1,105 @@
-//! Read-only queries about the node's role, log and lease. The driver publishes most of them.
+//! Read-only queries about the node. The driver publishes most of them.
 
 use std::time::Duration;
 
-use raft::StateRole;
+use steadfast_base::stamp::WallOffset;
 
-use super::Node;
 use super::dedup::GatewaySessions;
-use crate::membership::MemberList;
-use crate::types::Role;
+use super::rejoin::Rejoining;
+use super::{Consensus, Node};
+use crate::membership::Membership;
+use crate::types::{Checkpoint, Progress, StateHealth};
 
 impl Node {
-    /// Returns this node's role.
-    pub fn role(&self) -> Role {
-        match self.raw.raft.state {
-            StateRole::Leader => Role::Leader,
-            StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
-            StateRole::Follower if self.raw.raft.promotable() => Role::Follower,
-            StateRole::Follower => Role::Learner,
-        }
+    /// Returns the node's role, log and membership.
+    pub const fn raft(&self) -> &Consensus {
+        &self.raft
     }
 
-    /// Returns the current leader's id, or 0 if there is none or it seems to have failed.
-    pub fn leader_id(&self) -> u64 {
-        self.raw.raft.leader_id
-    }
-
-    /// Returns the current term.
-    pub fn term(&self) -> u64 {
-        self.raw.raft.term
-    }
-
-    /// Returns the commit index.
-    pub fn commit_index(&self) -> u64 {
-        self.raw.raft.raft_log.committed
-    }
-
-    /// Returns the index of the last entry in the log.
-    pub fn last_index(&self) -> u64 {
-        self.raw.raft.raft_log.last_index()
-    }
-
-    /// Returns the index of the newest snapshot.
-    pub fn snapshot_index(&self) -> u64 {
-        self.raw.store().snapshot_index()
-    }
-
-    /// Returns the size of the newest snapshot, in bytes.
-    pub fn snapshot_bytes(&self) -> u64 {
-        self.raw.store().snapshot_bytes()
+    /// Returns the latest membership that would survive a crash of this node. A peer is notified of
+    /// its removal only once the removal is durable, because a node that reverts to an earlier
+    /// membership may need the peer again.
+    pub fn durable_membership(&self) -> &Membership {
+        self.writes.durable_membership(&self.raft)
     }
 
     /// Returns the last committed sequence number of the local gateway, or 0 if none is known.
     pub fn committed_sequence(&self) -> u64 {
-        let gateway = (self.config.node_id, self.config.incarnation);
-        self.committed.as_ref().map_or(0, |sessions| sessions.last_sequence_of(gateway))
-    }
-
-    /// Returns the bytes of log since the last snapshot.
-    pub fn log_bytes(&self) -> u64 {
-        self.log_bytes
+        self.proposals.committed_sequence(self.raft.id(), self.raft.config().incarnation)
     }
 
     /// Returns (node, incarnation) for each gateway registered in the committed log.
     pub fn incarnations(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.committed.iter().flat_map(GatewaySessions::incarnations)
+        self.proposals.committed().into_iter().flat_map(GatewaySessions::incarnations)
+    }
+
+    /// Returns the semantics level of the committed log, or `None` until the state has been
+    /// restored.
+    pub fn level(&self) -> Option<u32> {
+        self.proposals.committed().map(GatewaySessions::level)
+    }
+
+    /// Returns this node's estimate of log time, in microseconds.
+    pub fn log_time_us(&self, now: Duration) -> u64 {
+        self.time.log_clock().now_us(now)
+    }
+
+    /// Returns wall time minus log time, according to the committed log.
+    pub fn wall_offset(&self) -> WallOffset {
+        self.proposals.committed().map(|sessions| sessions.wall_offset).unwrap_or_default()
     }
 
     /// Returns the time until which this leader may serve reads from its commit index without a
     /// quorum round.
     pub fn lease_until(&self) -> Option<Duration> {
-        self.lease.until().filter(|_| !self.is_stopped)
+        self.reads.lease_until().filter(|_| !self.raft.is_stopped())
     }
 
-    /// Returns each member's id and the highest committed index known to be on its disk. Meaningful
-    /// only on the leader.
-    pub fn match_indexes(&self) -> Vec<(u64, u64)> {
-        let (committed, members) = (self.commit_index(), self.raw.raft.prs().iter());
-        let indexes = members.map(|(id, progress)| (*id, progress.matched.min(committed)));
-        let mut sorted: Vec<(u64, u64)> = indexes.collect();
-        sorted.sort_unstable(); // Raft's order is not deterministic.
-        sorted
+    /// Returns the bytes of log since the last snapshot.
+    pub const fn log_bytes(&self) -> u64 {
+        self.compaction.log_bytes()
     }
 
-    /// Returns whether this node is the leader and the only member.
-    pub fn is_sole_leader(&self) -> bool {
-        self.is_single_node() && self.raw.raft.state == StateRole::Leader
+    /// Returns whether a local snapshot is in progress.
+    pub const fn is_taking_snapshot(&self) -> bool {
+        self.compaction.is_taking_snapshot()
     }
 
-    /// Returns whether this node is the leader and can commit without any peer.
-    pub fn commits_alone(&self) -> bool {
-        self.is_sole_voter() && !self.is_rejoining() && self.raw.raft.state == StateRole::Leader
+    /// Returns the progress of this node and its peers.
+    pub fn progress(&self) -> Progress {
+        self.progress.progress(&self.raft, &self.proposals, &self.writes)
     }
 
-    /// Returns whether a peer's member list is newer than the local one, even though only this node
-    /// could have committed a change. If so, this node's disk was rolled back to a time when it was
-    /// the only voter.
-    pub fn is_rollback_revealed_by(&self, reported: &MemberList) -> bool {
-        let is_later = reported.is_newer_than(&self.membership().member_list);
-        is_later && self.commits_alone() && self.raw.raft.commit_to_current_term()
+    /// Describes what the node waits for if it is on hold or rejoining, for an operator.
+    pub fn wait_reason(&self) -> Option<String> {
+        let hold = self.holds.status(&self.raft, &self.proposals, &self.repair);
+        hold.or_else(|| self.raft.rejoining().map(Rejoining::status))
+    }
+
+    /// Returns the highest index at which this node's state was confirmed by the voters.
+    pub const fn checked_index(&self) -> u64 {
+        self.checkpoints.checked()
+    }
+
+    /// Returns the latest checkpoint that the voters have confirmed. A single node confirms its own
+    /// checkpoints.
+    pub fn confirmed_checkpoint(&self) -> Option<Checkpoint> {
+        self.checkpoints.confirmed_checkpoint(&self.raft, &self.repair)
+    }
+
+    /// Returns whether this node's state may be served.
+    pub fn state_health(&self) -> StateHealth {
+        self.checkpoints.state_health(&self.raft, &self.repair)
+    }
+
+    /// Returns the checkpoint that won the comparison if this node has diverged, or `None` once the
+    /// state has been replaced. The caller must persist it across restarts.
+    pub const fn winning_checkpoint(&self) -> Option<Checkpoint> {
+        self.repair.winning_checkpoint()
+    }
+
+    /// Returns the number of divergences and of completed repairs since startup.
+    pub const fn divergences_and_repairs(&self) -> (u64, u64) {
+        self.repair.divergences_and_repairs()
     }
 }

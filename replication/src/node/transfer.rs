@@ -1,36 +1,38 @@
 //! Leadership transfer (Raft thesis, section 3.10). A leader transfers leadership at an operator's
 //! request, or when its disk is full or stalled (`progress.rs`).
 
-use raft::StateRole;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
 use super::Node;
+use crate::membership::LearnerGoal;
+
+/// The last transfer that this node attempted in order to step down.
+#[derive(Default)]
+pub(super) struct TransferBackoff {
+    target: u64,
+    /// The earliest tick for the next attempt.
+    next_at: u64,
+}
 
 impl Node {
     /// Records whether the disk is full. A leader that cannot append transfers leadership.
     pub(super) fn set_disk_full(&mut self, is_full: bool) {
-        self.no_space = is_full;
+        self.writes.set_disk_full(is_full);
         if is_full {
             self.transfer_leadership(None);
         }
     }
 
-    /// Returns whether this node is the leader and is waiting for a successor to take over.
-    pub fn is_transferring_leadership(&self) -> bool {
-        self.raw.raft.lead_transferee.is_some()
-    }
-
     /// Transfers leadership if the disk is full or stalled. Runs at each tick.
     pub(super) fn transfer_if_disk_fails(&mut self) {
-        let timeout = self.config.election_ticks as u64;
         // With a full disk the leader keeps retrying, because another node may have free space by
         // now.
-        let waited = self.unpersisted.front().map_or(0, |first| self.ticks - first.since);
-        if self.no_space && waited >= timeout {
+        let waited = self.writes.waited_ticks(&self.raft);
+        if self.writes.is_disk_full() && waited >= self.raft.election_ticks() {
             self.transfer_leadership(None);
         }
-        if self.raw.raft.state == StateRole::Leader
+        if self.raft.is_leader()
             && !is_injected(Canary::SlowLeaderStays)
             && self.do_followers_form_majority()
             && self.progress.take_transfer_attempt()
@@ -41,35 +43,53 @@ impl Node {
 
     /// Returns whether the responsive followers could commit entries without this node's disk.
     fn do_followers_form_majority(&self) -> bool {
-        let peers = self.changes.last_response.keys().copied();
-        self.is_quorum(&peers.filter(|id| self.has_responded_recently(*id)).collect::<Vec<_>>())
+        let mut peers = self.raft.peer_ids();
+        peers.retain(|id| self.peers.has_responded_recently(&self.raft, *id));
+        self.raft.is_quorum(&peers)
     }
 
-    /// Returns whether the peer has responded to this leader within an election timeout.
-    fn has_responded_recently(&self, peer: u64) -> bool {
-        let timeout = self.config.election_ticks as u64;
-        self.changes.last_response.get(&peer).is_some_and(|at| at + timeout >= self.ticks)
+    /// Transfers leadership, preferably to a node that is not being replaced. After a failed
+    /// transfer, backs off and then prefers a different target. The backoff is needed because each
+    /// attempt blocks writes, and a target that is restoring a snapshot may be unable to become
+    /// leader.
+    pub(super) fn transfer_to_successor(&mut self) {
+        if !self.raft.is_leader()
+            || self.raft.ticks() < self.transfer.next_at
+            || self.raft.is_transferring_leadership()
+        {
+            return;
+        }
+        let replaced = |id: &u64| {
+            let member_list = &self.raft.membership().member_list;
+            member_list.iter().any(|(_, info)| info.goal == LearnerGoal::Replacement(*id))
+        };
+        let last = self.transfer.target;
+        let to = self.successor(|id| (!replaced(&id), id != last));
+        if let Some(id) = to {
+            self.transfer.target = id;
+            self.transfer.next_at = self.raft.ticks() + 2 * self.raft.election_ticks();
+            self.transfer_leadership(Some(id));
+        }
     }
 
-    /// Starts a transfer to the given peer, or to the active voter with the longest log. Returns
-    /// false if there is no such peer or this node is not the leader.
-    pub(super) fn transfer_leadership(&mut self, to: Option<u64>) -> bool {
-        if self.raw.raft.state != StateRole::Leader {
-            return false;
+    /// Starts a transfer to the given peer, or to the active voter with the longest log. Does
+    /// nothing if there is no such peer or this node is not the leader.
+    pub(super) fn transfer_leadership(&mut self, to: Option<u64>) {
+        if !self.raft.is_leader() {
+            return;
         }
         let best = self.successor(|id| to.is_none_or(|to| id == to));
-        let Some(id) = best.filter(|id| to.is_none_or(|to| *id == to)) else { return false };
-        self.raw.transfer_leader(id);
+        let Some(id) = best.filter(|id| to.is_none_or(|to| *id == to)) else { return };
+        self.raft.raw_mut().transfer_leader(id);
         coverage::reached(Mark::TransferStarted);
-        true
     }
 
     /// Returns the best active voter to transfer leadership to: the one with the highest
     /// `preference`. Among equals, it prefers one that serves clients, and then the longest log.
-    pub(super) fn successor<T: Ord>(&self, preference: impl Fn(u64) -> T) -> Option<u64> {
-        let (own_id, tracker) = (self.config.node_id, self.raw.raft.prs());
+    fn successor<T: Ord>(&self, preference: impl Fn(u64) -> T) -> Option<u64> {
+        let (own_id, tracker) = (self.raft.id(), self.raft.tracker());
         let can_lead = |id| {
-            let is_fit = !self.is_peer_rejoining(id)
+            let is_fit = !self.peers.is_rejoining(&self.raft, id)
                 && !self.repair.has_diverged(id)
                 && !self.progress.is_peer_unavailable(id);
             id != own_id && tracker.conf().voters().contains(id) && is_fit
@@ -77,7 +97,8 @@ impl Node {
         // Raft clears `recent_active` once per election timeout, so a healthy peer lacks the flag
         // until its next response.
         let peers = tracker.iter().filter(|(id, progress)| {
-            can_lead(**id) && (progress.recent_active || self.has_responded_recently(**id))
+            can_lead(**id)
+                && (progress.recent_active || self.peers.has_responded_recently(&self.raft, **id))
         });
         let best = peers.max_by_key(|(id, progress)| {
             let is_serving = !self.progress.is_peer_out_of_service(**id);

@@ -191,7 +191,7 @@ impl TestCluster {
         };
         process.needs_flush = false;
         process.node.flush(now, wall);
-        process.published = (process.node.lease_until(), process.node.commit_index());
+        process.published = (process.node.lease_until(), process.node.raft().commit_index());
         self.handle_outputs(id);
     }
 
@@ -226,10 +226,10 @@ impl TestCluster {
     /// Records the node if it is a leader, and checks that its term has no other leader.
     fn check_one_leader_per_term(&mut self, id: u64) {
         let Some(process) = self.processes.get(&id) else { return };
-        if process.node.role() == Role::Leader {
-            let term_leaders = self.leaders.entry(process.node.term()).or_default();
+        if process.node.raft().role() == Role::Leader {
+            let term_leaders = self.leaders.entry(process.node.raft().term()).or_default();
             term_leaders.insert(id);
-            assert_eq!(term_leaders.len(), 1, "two leaders in term {}", process.node.term());
+            assert_eq!(term_leaders.len(), 1, "two leaders in term {}", process.node.raft().term());
         }
     }
 
@@ -494,7 +494,8 @@ impl TestCluster {
 
     fn leader(&self) -> Option<u64> {
         let leads = |(id, process): (&u64, &NodeProcess)| {
-            (process.node.role() == Role::Leader).then_some((process.node.term(), *id))
+            (process.node.raft().role() == Role::Leader)
+                .then_some((process.node.raft().term(), *id))
         };
         self.processes.iter().filter_map(leads).max().map(|(_, id)| id)
     }
@@ -616,7 +617,7 @@ fn stalled_follower_disks_cause_no_election() {
         let mut cluster = TestCluster::new(seed);
         settle(seed, &mut cluster);
         let leader = cluster.leader().expect("there should be a leader");
-        let term = cluster.processes[&leader].node.term();
+        let term = cluster.processes[&leader].node.raft().term();
         let followers = || VOTERS.into_iter().filter(|id| *id != leader);
         for id in followers() {
             cluster.processes.get_mut(&id).expect("node should be running").disk_full = true;
@@ -631,7 +632,7 @@ fn stalled_follower_disks_cause_no_election() {
             cluster.processes[&id].requests.iter().any(|r| matches!(r, DiskRequest::Append(..)))
         };
         assert!(followers().all(waits), "seed {seed}: the followers have no pending appends");
-        let now = (cluster.leader(), cluster.processes[&leader].node.term());
+        let now = (cluster.leader(), cluster.processes[&leader].node.raft().term());
         assert_eq!(now, (Some(leader), term), "seed {seed}");
     }
 }

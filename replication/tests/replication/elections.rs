@@ -91,8 +91,8 @@ impl TimedCluster {
 
     /// Returns the id and the term of the newest leader.
     fn leader(&self) -> Option<(u64, u64)> {
-        let leaders = self.nodes.iter().filter(|(_, node)| node.role() == Role::Leader);
-        leaders.map(|(id, node)| (*id, node.term())).max_by_key(|(_, term)| *term)
+        let leaders = self.nodes.iter().filter(|(_, node)| node.raft().role() == Role::Leader);
+        leaders.map(|(id, node)| (*id, node.raft().term())).max_by_key(|(_, term)| *term)
     }
 
     fn leader_term(&self) -> Option<u64> {
@@ -127,7 +127,7 @@ fn killed_leader_is_replaced_as_soon_as_its_lease_has_ended() {
         let lease = cluster.nodes[&leader].lease_until().expect("there should be a lease");
         cluster.kill(leader);
         cluster.run(lease.as_millis() as u64 + 20 - cluster.now);
-        assert!(cluster.nodes.values().all(|node| node.leader_id() == leader));
+        assert!(cluster.nodes.values().all(|node| node.raft().leader_id() == leader));
         cluster.run(TICK_MS + 10);
         assert_eq!(cluster.leader_term(), Some(2));
     }
@@ -220,7 +220,7 @@ fn candidate_repeats_a_lost_vote_request() {
     cluster.kill(leader);
     cluster.sync_times = (1..=3).map(|id| (id, 200)).collect();
     cluster.run(200);
-    let candidate = cluster.nodes.iter().find(|(_, node)| node.term() == 2);
+    let candidate = cluster.nodes.iter().find(|(_, node)| node.raft().term() == 2);
     let candidate = *candidate.expect("there should be a candidate").0;
     cluster.silence(candidate, 1400);
     cluster.run(2000);

@@ -50,7 +50,7 @@ impl InstantCluster {
             reachability_changes,
         };
         cluster.tick(100);
-        let is_leader = |(_, node): &(&u64, &Node)| node.role() == Role::Leader;
+        let is_leader = |(_, node): &(&u64, &Node)| node.raft().role() == Role::Leader;
         let leader = cluster.nodes.iter().find(is_leader).map(|(id, _)| *id);
         (cluster, leader.expect("there should be a leader"))
     }
@@ -140,7 +140,7 @@ fn leadership_is_not_transferred_to_rejoining_node() {
         let [first, second] = InstantCluster::others(leader);
         cluster.input(leader, Input::TransferLeadership { to: None });
         cluster.tick(20);
-        let is_leader = |id| cluster.node(id).role() == Role::Leader;
+        let is_leader = |id| cluster.node(id).raft().role() == Role::Leader;
         assert!(!is_leader(first));
         assert_eq!(
             (is_leader(leader), is_leader(second)),
@@ -171,7 +171,10 @@ fn voter_is_not_removed_while_another_rejoins() {
         .input(leader, Input::Change { ticket: 2, change: MemberChange::Remove { id: removed } });
     cluster.tick(30);
     assert_eq!(
-        (cluster.rejected.len(), cluster.node(leader).membership().voters.contains(&removed)),
+        (
+            cluster.rejected.len(),
+            cluster.node(leader).raft().membership().voters.contains(&removed)
+        ),
         (1, false)
     );
 }
@@ -182,7 +185,8 @@ fn voter_is_not_removed_while_another_rejoins() {
 fn node_emits_nothing_after_fatal_error() {
     let (mut cluster, leader) = InstantCluster::new();
     let [follower, peer] = InstantCluster::others(leader);
-    let (term, commit) = (cluster.node(leader).term(), cluster.node(leader).commit_index());
+    let (term, commit) =
+        (cluster.node(leader).raft().term(), cluster.node(leader).raft().commit_index());
     let heartbeat = RaftMessage {
         msg_type: raft::eraftpb::MessageType::MsgHeartbeat as i32,
         from: leader,
@@ -203,7 +207,8 @@ fn node_emits_nothing_after_fatal_error() {
 fn a_malformed_append_is_dropped() {
     let (mut cluster, leader) = InstantCluster::new();
     let [follower, _] = InstantCluster::others(leader);
-    let (term, last) = (cluster.node(leader).term(), cluster.node(leader).last_index());
+    let (term, last) =
+        (cluster.node(leader).raft().term(), cluster.node(leader).raft().last_index());
     let mut append = |entries: [(u64, u64); 2]| {
         let message = RaftMessage {
             msg_type: raft::eraftpb::MessageType::MsgAppend as i32,
@@ -219,7 +224,7 @@ fn a_malformed_append_is_dropped() {
         };
         let node = cluster.nodes.get_mut(&follower).expect("node should exist");
         crate::harness::step_and_flush(node, Input::Peer { message, time_sample: None });
-        node.last_index()
+        node.raft().last_index()
     };
     for second in [(last + 3, term), (last + 2, term - 1), (last + 2, term + 1)] {
         assert_eq!(append([(last + 1, term), second]), last, "{second:?}");
@@ -306,7 +311,7 @@ fn reachability_is_tracked_per_incarnation() {
     handshake(&mut cluster, second, first, 2);
     cluster.input(leader, Input::TransferLeadership { to: Some(second) });
     cluster.tick(20);
-    assert_eq!(cluster.node(second).role(), Role::Leader);
+    assert_eq!(cluster.node(second).raft().role(), Role::Leader);
     assert_eq!(cluster.reachability_changes.split_off(1), []);
 }
 
@@ -322,7 +327,7 @@ fn transfer_succeeds_at_every_tick_of_an_election_timeout() {
         node.step(cluster.now, 1000, Input::Tick);
         let [target, _] = InstantCluster::others(leader);
         cluster.input(leader, Input::TransferLeadership { to: Some(target) });
-        assert_eq!(cluster.node(target).role(), Role::Leader, "after {delay} ticks");
+        assert_eq!(cluster.node(target).raft().role(), Role::Leader, "after {delay} ticks");
     }
 }
 
@@ -331,7 +336,8 @@ fn transfer_succeeds_at_every_tick_of_an_election_timeout() {
 fn follower_acknowledges_an_empty_append_unless_it_advances_the_commit_index() {
     let (mut cluster, leader) = InstantCluster::new();
     let [follower, _] = InstantCluster::others(leader);
-    let (term, last) = (cluster.node(leader).term(), cluster.node(leader).last_index());
+    let (term, last) =
+        (cluster.node(leader).raft().term(), cluster.node(leader).raft().last_index());
     let node = cluster.nodes.get_mut(&follower).expect("node should exist");
     let mut responses_to = |index, commit, entries: &[RaftEntry]| {
         let message = RaftMessage {
@@ -365,5 +371,5 @@ fn follower_acknowledges_an_empty_append_unless_it_advances_the_commit_index() {
     assert_eq!(responses_to(next, next, &[]), [], "only the commit index is new");
     assert_eq!(responses_to(next, next, &[]), [(next, false)], "the leader repeats the append");
     assert_eq!(responses_to(next + 1, next + 1, &[]), [(next + 1, true)], "an entry is missing");
-    assert_eq!(node.commit_index(), next);
+    assert_eq!(node.raft().commit_index(), next);
 }

@@ -369,7 +369,7 @@ fn membership_change_is_published_only_when_durable() {
             match output {
                 Output::Persist { number, must_sync, hard_state, .. } => {
                     let is_known =
-                        hard_state.is_some_and(|state| state.commit >= node.commit_index());
+                        hard_state.is_some_and(|state| state.commit >= node.raft().commit_index());
                     assert!(
                         !must_sync || is_known,
                         "a synced write should include the commit index"
@@ -393,7 +393,10 @@ fn membership_change_is_published_only_when_durable() {
             node.step(now, 0, Input::Persisted { number });
         }
     }
-    assert!(requested && node.membership().learners == [2], "the change should be committed");
+    assert!(
+        requested && node.raft().membership().learners == [2],
+        "the change should be committed"
+    );
     assert_eq!(
         node.durable_membership().learners,
         Vec::<u64>::new(),
@@ -442,7 +445,7 @@ fn outgoing_leader_transfers_leadership_last() {
                 }
                 Output::Send { message, .. } if message.to != 3 => {
                     if message.msg_type == MessageType::MsgTimeoutNow as i32 {
-                        let membership = node.membership();
+                        let membership = node.raft().membership();
                         assert_eq!((message.to, &membership.voters), (5, &vec![1, 3, 5]));
                         return;
                     }
@@ -455,5 +458,9 @@ fn outgoing_leader_transfers_leadership_last() {
             node.flush(now, 0);
         }
     }
-    panic!("leadership was not transferred: {:?}, {:?}", node.role(), node.membership());
+    panic!(
+        "leadership was not transferred: {:?}, {:?}",
+        node.raft().role(),
+        node.raft().membership()
+    );
 }

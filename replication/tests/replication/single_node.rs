@@ -35,7 +35,7 @@ fn write_needs_only_one_persist() {
     let [Output::CommitHint { hard_state, .. }, Output::Apply { .. }] = &outputs[..] else {
         panic!("{outputs:?}");
     };
-    assert_eq!(hard_state.commit, node.last_index());
+    assert_eq!(hard_state.commit, node.raft().last_index());
 }
 
 /// Returns the number of the last persist request in `outputs`.
@@ -146,7 +146,7 @@ fn snapshots_taken(
             assert!(index < applied);
             node.step(Duration::from_secs(1), 0, Input::FreeBytes(free_bytes));
             step_and_flush(&mut node, Input::SnapshotSaved { meta, compacted_to: index });
-            assert_eq!(node.snapshot_index(), index);
+            assert_eq!(node.raft().snapshot_index(), index);
         }
     }
     started

@@ -5,6 +5,7 @@ use raft::{Raft, StateRole};
 use steadfast_base::coverage::{self, Mark};
 
 use crate::node::NodeConfig;
+use crate::node::consensus::Consensus;
 use crate::node::raft_log::LogView;
 
 /// The longest delay of a new leader's first quorum check, in election timeouts.
@@ -36,12 +37,13 @@ impl LeaderTimers {
         Self { quorum_period_start: vote_time.min(delay_max), ..Self::default() }
     }
 
-    pub(super) fn tick(&mut self, raft: &mut Raft<LogView>, config: &NodeConfig) {
+    pub(super) fn tick(&mut self, raft: &mut Consensus) {
         self.now += 1;
-        let timeout = config.election_ticks as u64;
-        self.time_commits(raft.raft_log.committed, raft.raft_log.last_index());
+        let timeout = raft.election_ticks();
+        let period = timeout.max(raft.config().failover_ticks());
+        self.time_commits(raft.commit_index(), raft.last_index());
+        let raft = &mut raft.raw_mut().raft;
         self.limit_transfer(raft, timeout);
-        let period = timeout.max(config.failover_ticks());
         if raft.check_quorum && self.now >= self.quorum_period_start + period {
             self.quorum_period_start = self.now;
             let check = Message { msg_type: MessageType::MsgCheckQuorum, ..Message::default() };

@@ -23,11 +23,16 @@ use steadfast_base::coverage::{self, Mark};
 use detector::FailureDetector;
 use leader::LeaderTimers;
 
-use super::{Node, NodeConfig, NodeError, mix};
+use super::config::{NodeConfig, mix};
+use super::consensus::Consensus;
+use super::lease::VoteHold;
+use super::peers::Peers;
+use super::writes::Writes;
 
 /// The state of the election timers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Elections {
+    vote_hold: VoteHold,
     /// Raft's role, term, vote and leader. The timers restart whenever one of them changes.
     raft_state: (StateRole, u64, u64, u64),
     detector: FailureDetector,
@@ -53,6 +58,23 @@ struct Attempt {
 }
 
 impl Elections {
+    pub(super) fn new(raft: &Consensus) -> Self {
+        Self {
+            // A node persists a term before it responds to that term's leader, so a node in term 0
+            // has never responded to a leader.
+            vote_hold: VoteHold::new(raft.config().vote_hold_max(), raft.term() == 0),
+            raft_state: Default::default(),
+            detector: FailureDetector::default(),
+            attempt: Attempt::default(),
+            leader: LeaderTimers::default(),
+            early_requests: BTreeMap::new(),
+        }
+    }
+
+    pub(super) const fn vote_hold(&mut self) -> &mut VoteHold {
+        &mut self.vote_hold
+    }
+
     /// Records that the link to a peer has closed or has been established.
     pub(super) fn record_link(&mut self, peer: u64, is_up: bool) {
         self.detector.record_link(peer, is_up);
@@ -70,189 +92,183 @@ impl Elections {
             self.attempt.requests.push(message.clone());
         }
     }
-}
 
-impl Node {
     /// Restarts the timers if Raft's role, term, vote or leader has changed.
-    pub(super) fn sync_election_timers(&mut self) {
-        let (raft, elections) = (&self.raw.raft, &mut self.elections);
-        let raft_state = (raft.state, raft.term, raft.vote, raft.leader_id);
-        if std::mem::replace(&mut elections.raft_state, raft_state) != raft_state {
-            let attempt = std::mem::take(&mut elections.attempt);
-            elections.leader = LeaderTimers::new(attempt.elapsed, &self.config);
+    pub(super) fn sync_timers(&mut self, raft: &Consensus) {
+        let state = &raft.raw().raft;
+        let raft_state = (state.state, state.term, state.vote, state.leader_id);
+        if std::mem::replace(&mut self.raft_state, raft_state) != raft_state {
+            let attempt = std::mem::take(&mut self.attempt);
+            self.leader = LeaderTimers::new(attempt.elapsed, raft.config());
         }
     }
 
-    pub(super) fn tick_elections(&mut self, now: Duration) {
-        self.elections.detector.tick(&self.config);
-        if self.raw.raft.state == StateRole::Leader {
-            self.elections.leader.tick(&mut self.raw.raft, &self.config);
-        } else if self.raw.raft.leader_id == INVALID_ID {
-            self.tick_attempt(now);
+    /// Runs the timers. Returns the vote requests that must be sent again.
+    pub(super) fn tick(
+        &mut self,
+        raft: &mut Consensus,
+        peers: &Peers,
+        writes: &Writes,
+        now: Duration,
+        may_campaign: bool,
+    ) -> Vec<Message> {
+        self.detector.tick(raft.config());
+        if raft.is_leader() {
+            self.leader.tick(raft);
+        } else if raft.leader_id() == INVALID_ID && self.tick_attempt(raft, writes, now) {
+            if !may_campaign {
+                coverage::reached(Mark::CampaignSkipped);
+                return Vec::new();
+            }
+            self.attempt.timed_out_at = self.attempt.elapsed;
+            if raft.raw().raft.state == StateRole::Candidate {
+                if self.expects_more_votes(raft, peers) {
+                    return std::mem::take(&mut self.attempt.requests);
+                }
+                coverage::reached(Mark::ElectionLost);
+            }
+            raft.start_pre_vote();
         }
+        Vec::new()
     }
 
-    fn tick_attempt(&mut self, now: Duration) {
-        if self.is_storing_vote() {
-            self.elections.attempt.sync_time += 1;
-            return;
+    /// Returns whether the attempt has timed out.
+    fn tick_attempt(&mut self, raft: &Consensus, writes: &Writes, now: Duration) -> bool {
+        if is_storing_vote(raft, writes) {
+            self.attempt.sync_time += 1;
+            return false;
         }
-        let (timeout, attempt) = (self.election_timeout(), &mut self.elections.attempt);
-        attempt.elapsed += 1;
-        if attempt.elapsed < attempt.timed_out_at + timeout || self.vote_hold.is_active(now) {
-            return;
-        }
-        if !self.may_campaign() {
-            return coverage::reached(Mark::CampaignSkipped);
-        }
-        self.elections.attempt.timed_out_at = self.elections.attempt.elapsed;
-        if self.raw.raft.state != StateRole::Candidate {
-            self.start_pre_vote();
-        } else if self.expects_more_votes() {
-            let requests = std::mem::take(&mut self.elections.attempt.requests);
-            requests.into_iter().for_each(|request| self.send(now, request));
-        } else {
-            coverage::reached(Mark::ElectionLost);
-            self.start_pre_vote();
-        }
-    }
-
-    /// Returns the randomized election timeout in ticks. It exceeds the vote hold after a restart.
-    fn election_timeout(&self) -> u64 {
-        let (raft, ticks) = (&self.raw.raft, self.config.election_ticks as u64);
-        ticks + 2 + mix(self.config.seed ^ mix(raft.term) ^ raft.state as u64) % (ticks - 2)
-    }
-
-    fn is_storing_vote(&self) -> bool {
-        (self.raw.raft.term, self.raw.raft.vote) != self.durable_vote
-            && !is_injected(Canary::ElectionsIgnoreSyncs)
+        self.attempt.elapsed += 1;
+        self.attempt.elapsed >= self.attempt.timed_out_at + election_timeout(raft)
+            && !self.vote_hold.is_active(now)
     }
 
     /// Returns whether this candidate should stay in its term. Without a rejection, a new term could
     /// not do better. After one, the remaining voters get twice the slowest sync so far.
-    fn expects_more_votes(&self) -> bool {
-        let Attempt { sync_time, elapsed, rejected_by, .. } = &self.elections.attempt;
-        let connected = self.peer_levels.keys().copied().chain([self.config.node_id]);
+    fn expects_more_votes(&self, raft: &Consensus, peers: &Peers) -> bool {
+        let Attempt { sync_time, elapsed, rejected_by, .. } = &self.attempt;
+        let connected = peers.connected().chain([raft.id()]);
         let remaining: Vec<u64> = connected.filter(|id| !rejected_by.contains(id)).collect();
-        (rejected_by.is_empty() || *elapsed < 2 * sync_time && self.is_quorum(&remaining))
+        (rejected_by.is_empty() || *elapsed < 2 * sync_time && raft.is_quorum(&remaining))
             && !is_injected(Canary::ElectionsIgnoreSyncs)
     }
 
-    fn start_pre_vote(&mut self) {
-        // A sole voter wins at once, and Raft requires a new leader's log to be durable.
-        let must_sync =
-            self.is_sole_voter() && self.raw.raft.raft_log.persisted < self.last_index();
-        if self.raw.raft.promotable()
-            && !must_sync
-            && let Err(error) = self.raw.campaign()
-        {
-            self.fatal(NodeError::Campaign(error));
-        }
-    }
-
     /// Records a message from the current leader.
-    pub(super) fn record_leader_contact(&mut self, leader: u64) {
-        self.elections.detector.record_contact(leader, &self.config);
-        self.elections.early_requests.clear();
-        self.changes.last_leader = (leader, Some(self.ticks));
-    }
-
-    /// Treats a part of a large frame like the heartbeats or responses that are queued behind it.
-    pub(super) fn on_partial_frame(&mut self, now: Duration, peer: u64) {
-        if self.raw.raft.state == StateRole::Leader {
-            let progress = self.raw.raft.mut_prs().get_mut(peer);
-            progress.into_iter().for_each(|progress| progress.recent_active = true);
-        } else if peer == self.raw.raft.leader_id {
-            self.record_leader_contact(peer);
-            // Acknowledges no entry. A heartbeat response would make Raft repeat its append.
-            let (msg_type, from) = (MessageType::MsgAppendResponse, self.config.node_id);
-            let term = self.durable_vote.0;
-            self.send(now, Message { msg_type, from, to: peer, term, ..Message::default() });
-        }
+    pub(super) fn record_leader_contact(
+        &mut self,
+        raft: &Consensus,
+        peers: &mut Peers,
+        leader: u64,
+    ) {
+        self.detector.record_contact(leader, raft.config());
+        self.early_requests.clear();
+        peers.record_leader(leader, Some(raft.ticks()));
     }
 
     /// Starts an election if the leader seems to have failed. Runs after each batch of inputs.
-    pub(super) fn replace_failed_leader(&mut self, now: Duration) {
-        if self.raw.raft.state == StateRole::Leader {
-            return self.elections.early_requests.clear();
+    pub(super) fn replace_failed_leader(
+        &mut self,
+        raft: &mut Consensus,
+        peers: &mut Peers,
+        writes: &Writes,
+        now: Duration,
+        may_campaign: bool,
+    ) {
+        if raft.is_leader() {
+            return self.early_requests.clear();
         }
-        let leader = self.raw.raft.leader_id;
-        let has_failed =
-            leader != INVALID_ID && self.elections.detector.suspects_leader(&self.config);
+        let leader = raft.leader_id();
+        let has_failed = leader != INVALID_ID && self.detector.suspects_leader(raft.config());
         if has_failed && is_injected(Canary::SuspicionEndsHold) {
-            self.vote_hold = super::VoteHold::new(self.config.vote_hold_max(), true);
+            self.vote_hold = VoteHold::new(raft.config().vote_hold_max(), true);
         }
         if self.vote_hold.is_active(now) || leader != INVALID_ID && !has_failed {
             return;
         }
         // Raft ignores vote requests for as long as it knows a leader.
-        self.raw.raft.leader_id = INVALID_ID;
+        raft.raw_mut().raft.leader_id = INVALID_ID;
         let mut has_granted = false;
-        for request in std::mem::take(&mut self.elections.early_requests).into_values() {
-            has_granted |= self.answer_pre_vote(request);
+        for request in std::mem::take(&mut self.early_requests).into_values() {
+            has_granted |= answer_pre_vote(raft, writes, request);
         }
         if has_failed {
             coverage::reached(Mark::LeaderSuspected);
-            self.elections.detector.record_suspicion();
+            self.detector.record_suspicion();
             if !is_injected(Canary::PredecessorStaysReachable) {
-                self.changes.last_leader = (leader, None);
+                peers.record_leader(leader, None);
             }
-            if !has_granted && self.may_campaign() {
-                self.start_pre_vote();
+            if !has_granted && may_campaign {
+                raft.start_pre_vote();
             }
         }
     }
 
     /// Handles a request for a vote or a pre-vote.
-    pub(super) fn on_vote_request(&mut self, now: Duration, mut request: Message) {
+    pub(super) fn on_vote_request(
+        &mut self,
+        raft: &mut Consensus,
+        writes: &Writes,
+        now: Duration,
+        mut request: Message,
+    ) {
         let is_pre_vote = request.get_msg_type() == MessageType::MsgRequestPreVote;
-        let supports_leader =
-            self.vote_hold.is_active(now) || self.raw.raft.leader_id != INVALID_ID;
-        if self.is_rejoining() {
+        let supports_leader = self.vote_hold.is_active(now) || raft.leader_id() != INVALID_ID;
+        if raft.is_rejoining() {
             coverage::reached(Mark::VoteWithheld);
-        } else if request.term < self.term() {
+        } else if request.term < raft.term() {
             // The sender must learn the term, but Raft rejects only an outdated pre-vote request.
             request.set_msg_type(MessageType::MsgRequestPreVote);
-            self.step_raft(request);
+            raft.step(request);
         } else if supports_leader && &request.context[..] != CAMPAIGN_TRANSFER {
             coverage::reached(Mark::VoteWithheld);
             if is_pre_vote && !is_injected(Canary::EarlyPreVoteDropped) {
-                self.elections.early_requests.insert(request.from, request);
+                self.early_requests.insert(request.from, request);
             }
         } else if is_pre_vote {
-            self.answer_pre_vote(request);
+            answer_pre_vote(raft, writes, request);
         } else {
-            self.step_raft(request);
+            raft.step(request);
         }
     }
 
     /// Records a voter's rejection of this node's candidacy.
-    pub(super) fn record_vote_response(&mut self, response: &Message) {
+    pub(super) fn record_vote_response(&mut self, raft: &Consensus, response: &Message) {
         let is_vote = response.get_msg_type() == MessageType::MsgRequestVoteResponse;
-        let is_rejection = is_vote && response.reject && response.term == self.term();
-        let attempt = &mut self.elections.attempt;
+        let is_rejection = is_vote && response.reject && response.term == raft.term();
+        let attempt = &mut self.attempt;
         if is_rejection && attempt.rejected_by.insert(response.from) {
             attempt.sync_time = attempt.sync_time.max(attempt.elapsed);
         }
     }
+}
 
-    /// Returns whether the pre-vote was granted. If two nodes ask each other at the same time, the
-    /// one with the older log or the higher id withdraws, so that they do not split the vote.
-    fn answer_pre_vote(&mut self, request: Message) -> bool {
-        if self.is_storing_vote() {
-            return false;
-        }
-        let raft = &mut self.raw.raft;
-        let own_log = (raft.raft_log.last_term(), raft.raft_log.last_index());
-        let peer_log = (request.log_term, request.index);
-        let is_granted = request.term > raft.term && peer_log >= own_log;
-        let withdraws = is_granted
-            && raft.state == StateRole::PreCandidate
-            && (peer_log > own_log || request.from < raft.id);
-        if withdraws && !is_injected(Canary::PreCandidatesNeverWithdraw) {
-            raft.become_follower(raft.term, INVALID_ID);
-        }
-        self.step_raft(request);
-        is_granted
+/// Returns the randomized election timeout in ticks. It exceeds the vote hold after a restart.
+fn election_timeout(raft: &Consensus) -> u64 {
+    let (role, ticks) = (raft.raw().raft.state, raft.election_ticks());
+    ticks + 2 + mix(raft.config().seed ^ mix(raft.term()) ^ role as u64) % (ticks - 2)
+}
+
+fn is_storing_vote(raft: &Consensus, writes: &Writes) -> bool {
+    (raft.term(), raft.raw().raft.vote) != writes.durable_vote()
+        && !is_injected(Canary::ElectionsIgnoreSyncs)
+}
+
+/// Returns whether the pre-vote was granted. If two nodes ask each other at the same time, the
+/// one with the older log or the higher id withdraws, so that they do not split the vote.
+fn answer_pre_vote(raft: &mut Consensus, writes: &Writes, request: Message) -> bool {
+    if is_storing_vote(raft, writes) {
+        return false;
     }
+    let state = &mut raft.raw_mut().raft;
+    let own_log = (state.raft_log.last_term(), state.raft_log.last_index());
+    let peer_log = (request.log_term, request.index);
+    let is_granted = request.term > state.term && peer_log >= own_log;
+    let withdraws = is_granted
+        && state.state == StateRole::PreCandidate
+        && (peer_log > own_log || request.from < state.id);
+    if withdraws && !is_injected(Canary::PreCandidatesNeverWithdraw) {
+        state.become_follower(state.term, INVALID_ID);
+    }
+    raft.step(request);
+    is_granted
 }

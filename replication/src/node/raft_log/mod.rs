@@ -1,13 +1,13 @@
 //! The log as Raft sees it: the newest entries in memory, older ones on disk (`on_disk`), and a
 //! snapshot before those.
 
-mod cache;
 mod on_disk;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use raft::eraftpb::{Entry, HardState, Snapshot};
+use bytes::Bytes;
+use raft::eraftpb::{Entry, EntryType, HardState, Message, MessageType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
@@ -16,7 +16,7 @@ use on_disk::EvictedEntries;
 
 use super::ReplayedEntries;
 use crate::membership::Membership;
-use crate::types::{EntryRange, LogEntry, SnapshotMeta, stamp_of};
+use crate::types::{CommittedEntry, EntryRange, LogEntry, SnapshotMeta, stamp_of};
 use crate::wire;
 
 /// Raft's storage: the entries after `base_index` in memory, and metadata for the earlier entries
@@ -327,6 +327,37 @@ impl Storage for LogView {
             self.needs_snapshot.set(true);
             raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable)
         })
+    }
+}
+
+/// Returns whether an entry is a membership change rather than input for the state machine.
+pub(super) fn is_change(entry: &Entry) -> bool {
+    entry.get_entry_type() != EntryType::EntryNormal
+}
+
+/// Converts an entry for the state machine. A membership change only advances the applied index.
+pub(super) fn to_committed(entry: Entry) -> CommittedEntry {
+    let payload = if is_change(&entry) { Bytes::new() } else { entry.data };
+    CommittedEntry { index: entry.index, term: entry.term, payload }
+}
+
+/// Returns whether a peer's entries or snapshot are a valid continuation of a log. Indexes must be
+/// consecutive, and terms must neither decrease nor exceed the sender's term. Raft does not check
+/// this.
+pub(super) fn is_well_formed(message: &Message) -> bool {
+    match message.get_msg_type() {
+        MessageType::MsgAppend => {
+            let mut last = (message.index, message.log_term);
+            message.entries.iter().all(|entry| {
+                let (index, term) = std::mem::replace(&mut last, (entry.index, entry.term));
+                index.checked_add(1) == Some(entry.index)
+                    && (term..=message.term).contains(&entry.term)
+            })
+        }
+        // A deposed leader may announce one snapshot, but then send a newer snapshot that it saved
+        // in a later term. This check drops the newer snapshot too.
+        MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
+        _ => true,
     }
 }
 

@@ -183,7 +183,7 @@ fn local_snapshot_does_not_replace_newer_installed_one() {
     step_and_flush(node, append_input(101, 4, &[b'x'; 4000]));
     let own = local.expect("the snapshot should be saved");
     let outputs = step_and_flush(node, Input::SnapshotSaved { meta: own, compacted_to: 0 });
-    assert_eq!(node.snapshot_index(), 100);
+    assert_eq!(node.raft().snapshot_index(), 100);
     assert!(!requests_snapshot(&outputs));
 }
 

@@ -14,7 +14,7 @@ fn starve(seed: u64, cluster: &mut TestCluster, proposals: u64) {
         cluster.round(round);
     }
     assert_eq!(cluster.leader(), Some(leader), "heartbeats should still be delivered");
-    let snapshot = cluster.processes[&leader].node.snapshot_index();
+    let snapshot = cluster.processes[&leader].node.raft().snapshot_index();
     assert!(snapshot > 25, "snapshots should have been taken: {snapshot}");
     cluster.starved = None;
     settle(seed, cluster);
