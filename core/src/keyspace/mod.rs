@@ -216,6 +216,12 @@ impl Keyspace {
         self.unreadable.get()
     }
 
+    /// Stops the node if a lookup found an unreadable item and its panic was caught.
+    #[inline]
+    pub(crate) fn assert_readable(&self) {
+        assert!(self.unreadable.get().is_none(), "{}", slot::UNREADABLE);
+    }
+
     /// Asserts that the totals equal the sums over the databases, and that each database's counters
     /// are consistent.
     pub(crate) fn assert_totals(&self) {

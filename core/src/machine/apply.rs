@@ -4,41 +4,42 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::RequestContext;
 use super::admission::{REQUEST_TOO_LARGE, only_deletes};
-use super::{Outcome, RequestStatus, Sink, StateMachine};
+use super::eviction::evict_for_request;
+use super::reports::{deliver, report_touched};
+use super::{Executor, Outcome, RequestContext, RequestStatus};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::reply::Reply;
-use crate::base::rng::Rng;
-use crate::entry::{self, BatchPart, EntryError, Proposal, Request, RequestBody, UnblockMode};
+use crate::commands::resolve;
+use crate::entry::{
+    self, BatchPart, Call, EntryError, Proposal, Request, RequestBody, UnblockMode,
+};
 use crate::keyspace::prefetch::PrefetchIntent;
+use crate::state::State;
 use crate::state::gateways::{DropReason, OutOfSequence, PART_COPIES};
 use crate::state::waiters::RequestSource;
-use crate::txn::Sandbox;
 
-impl StateMachine {
+impl Executor<'_> {
     /// Applies a proposal if it comes from the gateway's registered incarnation and has the next
-    /// sequence number. Any other proposal is dropped.
+    /// sequence number. Any other proposal is dropped. `requests` is its batch, if that is whole.
     pub(super) fn proposal(
         &mut self,
         proposal: &Proposal<'_>,
-        rng: &mut Rng,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
+        requests: &[Request<'_>],
     ) -> Result<(), EntryError> {
         let gateway = match self.state.gateways_mut().advance(proposal) {
             Ok(gateway) => gateway,
             Err(reason) => {
                 match reason {
-                    OutOfSequence::Fenced => self.statistics.fenced_proposals += 1,
-                    OutOfSequence::Duplicate => self.statistics.duplicate_proposals += 1,
-                    OutOfSequence::Gap => self.statistics.gap_proposals += 1,
+                    OutOfSequence::Fenced => self.state.local.counters.fenced_proposals += 1,
+                    OutOfSequence::Duplicate => self.state.local.counters.duplicate_proposals += 1,
+                    OutOfSequence::Gap => self.state.local.counters.gap_proposals += 1,
                 }
                 return Ok(());
             }
         };
-        let is_local = sink.is_local_gateway(proposal.node, proposal.incarnation);
+        let is_local = self.sink.is_local_gateway(proposal.node, proposal.incarnation);
         let has_parts = proposal.part != BatchPart::Whole || !gateway.joined.is_empty();
         let is_kept = proposal.part != BatchPart::Whole && gateway.dropped.is_none();
         let start = if gateway.joined.is_empty() { proposal.bytes } else { &gateway.joined };
@@ -46,9 +47,9 @@ impl StateMachine {
         let (earlier, bytes) = (gateway.joined.len() as u64, proposal.bytes.len() as u64);
         let fits = !is_kept
             || if is_deletion {
-                self.reserve_for_deletion(bytes, sink)
+                self.reserve_for_deletion(bytes)
             } else {
-                self.reserve_for_part(earlier, bytes, rng, sandbox, sink)
+                self.reserve_for_part(earlier, bytes)
             };
         let batch = match self.state.gateways_mut().join(proposal, fits, is_deletion) {
             Ok(batch) => batch,
@@ -56,7 +57,7 @@ impl StateMachine {
                 let outcome = match dropped {
                     DropReason::Expired => Outcome::TooLate,
                     DropReason::TooLarge => {
-                        self.statistics.rejected_oom += 1;
+                        self.state.local.counters.rejected_oom += 1;
                         // The request was discarded, but it must still be counted so that later
                         // requests in this entry keep their numbers.
                         let body =
@@ -70,114 +71,91 @@ impl StateMachine {
                             body,
                         };
                         self.take_cancelled();
-                        sink.set_current_request(Some(&placeholder));
-                        sink.should_skip(&placeholder);
-                        sink.set_current_request(None);
+                        self.sink.set_current_request(Some(&placeholder));
+                        self.sink.should_skip(&placeholder);
+                        self.sink.set_current_request(None);
                         Outcome::Reply(Reply::Error(REQUEST_TOO_LARGE))
                     }
                 };
                 if is_local {
                     // a multipart batch is a single request
-                    sink.reply(proposal.sequence, 0, outcome);
-                    sink.proposal_applied(proposal.sequence);
+                    self.sink.reply(proposal.sequence, 0, outcome);
+                    self.sink.proposal_applied(proposal.sequence);
                 }
                 return Ok(());
             }
         };
-        if let Cow::Owned(joined) = &batch {
-            entry::check_batch(joined)?;
+        match &batch {
+            Cow::Owned(joined) => {
+                self.run_batch(&entry::decode_whole_batch(joined)?, proposal, is_local)
+            }
+            Cow::Borrowed(_) => self.run_batch(requests, proposal, is_local),
         }
-        self.run_batch(&batch, proposal, is_local, rng, sandbox, sink);
         if has_parts {
             self.state.gateways_mut().update_totals();
         }
         if is_local {
-            sink.proposal_applied(proposal.sequence);
+            self.sink.proposal_applied(proposal.sequence);
         }
         Ok(())
     }
 
     /// Returns whether another `bytes` of a large request fit in memory, after its `earlier` bytes.
     /// Evicts keys first if necessary.
-    fn reserve_for_part(
-        &mut self,
-        earlier: u64,
-        bytes: u64,
-        rng: &mut Rng,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
-    ) -> bool {
+    fn reserve_for_part(&mut self, earlier: u64, bytes: u64) -> bool {
         let (needed, received) = (PART_COPIES * bytes, earlier + bytes);
         let shortfall = self.state.multipart_shortfall(needed);
         if shortfall > 0 {
             // A request usually stores another copy of itself. Evicting for that copy a part at a
             // time keeps the eviction of the last step short.
             let target = self.state.multipart_shortfall(needed + received);
-            self.evict_for_request(received, shortfall, target, None, sink);
-            self.serve_and_deliver(rng, sandbox, sink); // evicting a key unblocks some waiters
+            evict_for_request(self.state, received, shortfall, target, None, self.sink);
+            self.serve_and_deliver(); // evicting a key unblocks some waiters
         }
-        self.release_local_memory_for(needed, sink);
+        self.memory.release_local_memory_for(self.state, needed, self.sink);
         self.state.multipart_shortfall(needed) == 0
     }
 
     /// Returns whether another `bytes` of a command that only deletes keys fit in memory.
-    fn reserve_for_deletion(&mut self, bytes: u64, sink: &mut dyn Sink) -> bool {
+    fn reserve_for_deletion(&mut self, bytes: u64) -> bool {
         let needed = PART_COPIES * bytes;
-        self.release_local_memory_for(needed, sink);
+        self.memory.release_local_memory_for(self.state, needed, self.sink);
         let shortfall =
             self.state.multipart_shortfall(self.state.gateways.deletion_bytes() + needed);
         shortfall <= self.state.deletion_bytes_max()
     }
 
     /// Runs the requests of a batch in order.
-    fn run_batch(
-        &mut self,
-        batch: &[u8],
-        proposal: &Proposal<'_>,
-        is_local: bool,
-        rng: &mut Rng,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
-    ) {
+    fn run_batch(&mut self, batch: &[Request<'_>], proposal: &Proposal<'_>, is_local: bool) {
         if is_injected(Canary::EntryAppliedTwice) {
-            self.inject_batch_twice(batch, proposal, is_local, rng, sandbox, sink);
+            self.inject_batch_twice(batch, proposal, is_local);
         }
         let mut argv = Vec::new();
-        sink.batch_started(proposal.node);
-        let mut requests = entry::decode_checked_batch(batch);
-        let (mut next, mut positions) = (Vec::with_capacity(PREFETCHED_KEYS_MAX), 0_u32..);
-        loop {
-            next.clear();
-            while next.len() < PREFETCHED_KEYS_MAX
-                && let Some(request) = requests.next()
-            {
-                next.push(request);
-            }
-            if next.is_empty() {
-                break;
-            }
+        self.sink.batch_started(proposal.node);
+        let mut positions = 0_u32..;
+        for next in batch.chunks(PREFETCHED_KEYS_MAX) {
             self.state.keyspace.prefetch(PrefetchIntent::Write, next.iter().filter_map(likely_key));
             for (request, position) in next.iter().zip(&mut positions) {
                 if self.take_cancelled() {
                     continue;
                 }
-                sink.set_current_request(Some(request));
+                self.sink.set_current_request(Some(request));
                 let source = source(proposal, request, position);
-                let context = RequestContext::new(request, rng.next(), is_local, source);
-                if sink.should_skip(request) {
+                let context = RequestContext::new(request, self.rng.next(), is_local, source);
+                if self.sink.should_skip(request) {
                     // the request's seed has already been generated, so skipping it does not change
                     // later seeds
-                    self.skip(request);
+                    skip_request(self.state, request);
                     continue;
                 }
-                let handled = self.request(request, context, &mut argv, sandbox, sink);
+                let handled = self.request(request, context, &mut argv);
                 let handled = Some(handled).filter(|_| is_local);
-                self.report_outcome((proposal.sequence, position), request, handled, sink);
-                self.serve_and_deliver(rng, sandbox, sink);
-                sink.request_finished(self);
+                self.report_outcome((proposal.sequence, position), request, handled);
+                self.serve_and_deliver();
+                self.sink.request_finished(self.state);
             }
         }
-        sink.set_current_request(None);
+        self.sink.set_current_request(None);
     }
 
     /// Counts the next request of the entry, and returns whether it is cancelled. A cancelled
@@ -186,29 +164,26 @@ impl StateMachine {
     fn take_cancelled(&mut self) -> bool {
         let Some(left) = self.skip_after else { return false };
         self.skip_after = Some(left.saturating_sub(1));
-        self.skipped_requests += u64::from(left == 0);
+        *self.skipped_requests += u64::from(left == 0);
         left == 0
     }
 
     /// An injected bug: runs the first batch after a restart twice.
     fn inject_batch_twice(
         &mut self,
-        batch: &[u8],
+        batch: &[Request<'_>],
         proposal: &Proposal<'_>,
         is_local: bool,
-        rng: &mut Rng,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) {
-        if self.statistics.requests == 0 && proposal.sequence > 1 {
-            for request in entry::decode_checked_batch(batch) {
+        if self.state.local.counters.requests == 0 && proposal.sequence > 1 {
+            for request in batch {
                 let context = RequestContext::new(
-                    &request,
-                    rng.next(),
+                    request,
+                    self.rng.next(),
                     is_local,
-                    source(proposal, &request, 0),
+                    source(proposal, request, 0),
                 );
-                self.request(&request, context, &mut Vec::new(), sandbox, sink);
+                self.request(request, context, &mut Vec::new());
             }
         }
     }
@@ -219,15 +194,14 @@ impl StateMachine {
         (sequence, position): (u64, u32),
         request: &Request<'_>,
         handled: Option<RequestStatus>,
-        sink: &mut dyn Sink,
     ) {
-        self.report_touched(handled.is_some().then_some(request.client), sink);
+        report_touched(self.state, handled.is_some().then_some(request.client), self.sink);
         match handled {
-            Some(RequestStatus::Outcome(outcome)) => sink.reply(sequence, position, outcome),
-            Some(RequestStatus::Blocked) => sink.blocked(sequence, position),
+            Some(RequestStatus::Outcome(outcome)) => self.sink.reply(sequence, position, outcome),
+            Some(RequestStatus::Blocked) => self.sink.blocked(sequence, position),
             None => {}
         }
-        self.deliver(sink);
+        deliver(self.state, self.sink);
     }
 }
 
@@ -244,4 +218,24 @@ fn likely_key<'e>(request: &Request<'e>) -> Option<(usize, &'e [u8])> {
         RequestBody::Unblock { .. } => return None,
     };
     Some((usize::from(call.db), call.likely_key()?))
+}
+
+/// Accounts for a request that [`Sink::should_skip`] has excluded. Each skipped write still
+/// consumes its revision, because later `WATCH` preconditions and `FENCED` commands in the log
+/// refer to revisions.
+#[cold]
+fn skip_request(state: &mut State, request: &Request<'_>) {
+    let is_write = |call: &Call<'_>| {
+        let mut argv = Vec::new();
+        call.argv_into(&mut argv);
+        resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
+    };
+    let writes = match &request.body {
+        RequestBody::Command(call) => u64::from(is_write(call)),
+        RequestBody::Transaction(transaction) => {
+            transaction.calls().filter(is_write).count() as u64
+        }
+        RequestBody::Unblock { .. } => 0,
+    };
+    state.skip_revisions(writes);
 }

@@ -3,13 +3,16 @@
 
 use alloc::vec::Vec;
 
-use super::{Sink, StateMachine};
+use super::eviction::evict_for_request;
+use super::{Executor, Sink};
 use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill};
+use crate::state::State;
+use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill};
 
-impl StateMachine {
+impl Executor<'_> {
     /// Continues the backfills that are due, for about two milliseconds.
-    pub(super) fn continue_backfills(&mut self, sink: &mut dyn Sink) {
-        let mut due: Vec<_> = self.state.due_backfills().cloned().collect();
+    pub(super) fn continue_backfills(&mut self) {
+        let mut due: Vec<_> = due_backfills(self.state).cloned().collect();
         // Another index comes first in each entry, so that a small one does not wait for a large
         // one.
         let first = self.state.applied as usize % due.len().max(1);
@@ -17,11 +20,10 @@ impl StateMachine {
         let mut left = BACKFILL_INSTRUCTIONS;
         for name in due {
             while self.state.seek_backfill(&name, &mut left) {
-                left =
-                    self.step_backfill(&name, sink).map_or(0, |spent| left.saturating_sub(spent));
+                left = self.step_backfill(&name).map_or(0, |spent| left.saturating_sub(spent));
             }
             let start = self.state.work().mark();
-            self.state.save_backfill(&name);
+            save_backfill(self.state, &name);
             left = left.saturating_sub(self.state.work().instructions_since(start));
             self.state.commit();
             if left == 0 {
@@ -33,33 +35,33 @@ impl StateMachine {
     /// Indexes one key, or some of its fields. Returns the instructions that this took, or `None`
     /// if memory was short. Only the last attempt counts, because replicas may need different
     /// numbers of attempts.
-    fn step_backfill(&mut self, name: &[u8], sink: &mut dyn Sink) -> Option<u64> {
-        let rejected_oom = self.statistics.rejected_oom;
-        self.save_charge();
-        let outcome = self.atomically(None, sink, |machine, _| {
-            let start = machine.state.work().mark();
-            let progress = machine.state.step_backfill(name);
-            Ok((progress, machine.state.work().instructions_since(start)))
+    fn step_backfill(&mut self, name: &[u8]) -> Option<u64> {
+        let rejected_oom = self.state.local.counters.rejected_oom;
+        self.memory.save_charge(self.state);
+        let outcome = self.atomically(None, |executor| {
+            let start = executor.state.work().mark();
+            let progress = executor.state.step_backfill(name);
+            Ok((progress, executor.state.work().instructions_since(start)))
         });
         let Ok((progress, spent)) = outcome else {
-            self.statistics.rejected_oom = rejected_oom; // no client was refused
-            self.evict_or_pause(name, sink);
+            self.state.local.counters.rejected_oom = rejected_oom; // no client was refused
+            evict_or_pause(self.state, name, self.sink);
             return None;
         };
         self.state.set_backfill(name, progress?);
         Some(spent)
     }
+}
 
-    /// Makes room for the next entry to repeat a step that did not fit. The full need of the step
-    /// is unknown, so the free memory grows by at least half. If eviction frees less, the backfill
-    /// continues only if that has improved its conditions enough.
-    fn evict_or_pause(&mut self, name: &[u8], sink: &mut dyn Sink) {
-        let Some(paused) = self.state.paused_backfill(name) else { return };
-        let limits = self.state.limits();
-        let shortfall = self.state.budget().needed().unwrap_or(0).saturating_sub(limits.total_max);
-        let target = shortfall.max((limits.total_max - limits.stored) / 2);
-        let freed = self.evict_for_request(0, shortfall, target, None, sink);
-        let shortage = paused.shortage.filter(|_| freed < target);
-        self.state.set_backfill(name, Backfill { shortage, ..paused });
-    }
+/// Makes room for the next entry to repeat a step that did not fit. The full need of the step
+/// is unknown, so the free memory grows by at least half. If eviction frees less, the backfill
+/// continues only if that has improved its conditions enough.
+fn evict_or_pause(state: &mut State, name: &[u8], sink: &mut dyn Sink) {
+    let Some(paused) = paused_backfill(state, name) else { return };
+    let limits = state.limits();
+    let shortfall = state.budget().needed().unwrap_or(0).saturating_sub(limits.total_max);
+    let target = shortfall.max((limits.total_max - limits.stored) / 2);
+    let freed = evict_for_request(state, 0, shortfall, target, None, sink);
+    let shortage = paused.shortage.filter(|_| freed < target);
+    state.set_backfill(name, Backfill { shortage, ..paused });
 }

@@ -14,9 +14,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::admission::AbortReason;
+use super::blocking::{end_remote_waiters, end_waiter, waiters_of};
+use super::eviction::{apply_make_room, clear_capacity, evict, merge_read_reports};
+use super::request::execute;
 use super::script_suspension::RESUME_SCRIPTS;
-use super::start_config::{CONFIGURE, StartConfig};
-use super::{Invocation, Sink, StateMachine};
+use super::start_config::{CONFIGURE, StartConfig, apply_start_config, parse_start_config};
+use super::{Executor, Invocation, Sink};
 use crate::acl::AclCaller;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::ReplyError;
@@ -26,9 +29,12 @@ use crate::commands::server::acl;
 use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
 use crate::entry::UnblockMode;
 use crate::spec::local_commands::CLIENT_UNBLOCK;
+use crate::state::State;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
+use crate::state::tables::sessions::purge_replies;
+use crate::state::users::{authorize, needs_acl_check};
 use crate::state::waiters::RequestSource;
-use crate::txn::{Blocking, Sandbox};
+use crate::txn::Blocking;
 
 /// Effects of a request that the undo list cannot reverse. They are deferred until the request has
 /// committed.
@@ -61,119 +67,27 @@ impl Deferred {
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
-}
-
-impl StateMachine {
-    /// Runs a command that only gateways send. Returns `None` if `argv` is not such a command.
-    pub(super) fn internal_command(
-        &mut self,
-        source: RequestSource,
-        db: usize,
-        caller: AclCaller<'_>,
-        argv: &[&[u8]],
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
-    ) -> Result<Option<Reply<'static>>, AbortReason> {
-        if let [b"CLIENT", b"UNBLOCK", client, mode] = argv {
-            let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
-            let unblock_mode =
-                if *mode == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
-            return Ok(
-                client.map(|client| self.unblock_client(caller, source, client, unblock_mode))
-            );
-        }
-        if let [EVICT, pairs @ ..] = argv {
-            return Ok(Some(self.evict(db, pairs, sink)));
-        }
-        if let [MAKE_ROOM, bytes] = argv {
-            return Ok(Some(self.apply_make_room(bytes, sink)));
-        }
-        if let [RESUME_SCRIPTS, clients @ ..] = argv {
-            return Ok(Some(self.resume_scripts(source.node, clients)));
-        }
-        if let [REMOVED, node] = argv {
-            return Ok(Some(self.clear_capacity(node)));
-        }
-        if let [b"FENCEFLOOR", token] = argv {
-            self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
-            return Ok(Some(Reply::Ok));
-        }
-        if let [USED, pairs @ ..] = argv {
-            return Ok(Some(self.merge_read_reports(db, pairs)));
-        }
-        if let [CONFIGURE, arguments @ ..] = argv {
-            self.deferred.start_config = self.parse_start_config(arguments).map(Box::new);
-            let is_valid = self.deferred.start_config.is_some();
-            return Ok(Some(if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }));
-        }
-        if let [b"RAFT", b"PURGE"] = argv {
-            self.deferred.purges = true;
-            return Ok(Some(Reply::Ok));
-        }
-        if let [b"CLIENT", b"KILL", user] = argv {
-            self.deferred.disconnected.push(user.to_vec());
-            return Ok(Some(Reply::Ok));
-        }
-        self.change_configuration(source, caller, argv, sandbox, sink)
-    }
-
-    /// Runs a change to the ACL users or the settings. Returns `None` for any other command.
-    fn change_configuration(
-        &mut self,
-        source: RequestSource,
-        caller: AclCaller<'_>,
-        argv: &[&[u8]],
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
-    ) -> Result<Option<Reply<'static>>, AbortReason> {
-        let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
-            return Ok(None);
-        };
-        if self.state.needs_acl_check(caller.principal)
-            && let Err(error) = self.state.authorize(caller, spec, argv)
-        {
-            return Ok(Some(Reply::Error(error)));
-        }
-        let invocation =
-            Invocation { principal: None, spec, db: 0, seed: 0, source, is_top_level: false };
-        let is_local = || sink.is_local_gateway(source.node, source.incarnation);
-        if is_injected(Canary::SettingNotReplicated) && !is_local() {
-            return Ok(Some(Reply::Ok));
-        }
-        let outcome = self.execute(invocation, argv, sandbox, sink)?;
-        let result = outcome.map(|blocking| match blocking {
-            Blocking::Done(reply) => reply,
-            Blocking::Wait(_) => Reply::Nil, // these commands never block
-        });
-        if result == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
-            self.announce(argv);
-        }
-        if result == Ok(Reply::Ok) && spec.name == "ACL|LOAD" {
-            sink.acl_file_loaded();
-        }
-        Ok(Some(result.unwrap_or_else(Reply::Error)))
-    }
 
     /// Applies CLIENT UNBLOCK if the caller still has permission. No permission is needed when a
     /// gateway reports a closed connection.
     pub(super) fn unblock_client(
         &mut self,
+        state: &mut State,
         caller: AclCaller<'_>,
         source: RequestSource,
         client: u64,
         mode: UnblockMode,
     ) -> Reply<'static> {
         if !mode.is_disconnect()
-            && self.state.needs_acl_check(caller.principal)
-            && let Err(error) =
-                self.state.authorize(caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
+            && needs_acl_check(state, caller.principal)
+            && let Err(error) = authorize(state, caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
         {
             return Reply::Error(error);
         }
         let mut was_blocked = false;
-        for waiter_id in self.waiters_of((source.node, source.incarnation), client) {
-            was_blocked |= !self.deferred.unblocked.contains_key(&waiter_id);
-            self.deferred.unblocked.entry(waiter_id).or_insert(mode);
+        for waiter_id in waiters_of(state, (source.node, source.incarnation), client) {
+            was_blocked |= !self.unblocked.contains_key(&waiter_id);
+            self.unblocked.entry(waiter_id).or_insert(mode);
         }
         Reply::flag(was_blocked)
     }
@@ -185,37 +99,127 @@ impl StateMachine {
             pairs.iter().find(|[parameter, _]| *parameter == name).map(|[_, value]| *value)
         };
         if let Some(address) = find_value(ADDRESS_PARAMETER) {
-            self.deferred.announced = Some(String::from_utf8_lossy(address).into_owned());
+            self.announced = Some(String::from_utf8_lossy(address).into_owned());
         }
         if let Some(value) = find_value(CAPACITY_PARAMETER) {
             let mut numbers =
                 value.split(|byte| *byte == b' ').map_while(parse_int).map(i64::unsigned_abs);
-            self.deferred.capacity = numbers.next().map(|bytes| (bytes, numbers.collect()));
+            self.capacity = numbers.next().map(|bytes| (bytes, numbers.collect()));
         }
     }
 
     /// Runs the deferred effects of a committed request from `source`.
     #[cold]
-    pub(super) fn run_deferred(&mut self, source: RequestSource, sink: &mut dyn Sink) {
+    pub(super) fn run(&mut self, state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
         let Deferred { unblocked, announced, capacity, start_config, disconnected, purges } =
-            core::mem::take(&mut self.deferred);
+            core::mem::take(self);
         if purges {
-            self.state.purge_replies();
+            purge_replies(state);
         }
         if let Some(config) = start_config {
-            self.apply_start_config(source.node, *config, sink);
+            apply_start_config(state, source.node, *config, sink);
         }
-        disconnected.iter().for_each(|user| self.end_remote_waiters(user, source.node, sink));
+        disconnected.iter().for_each(|user| end_remote_waiters(state, user, source.node, sink));
         if !sink.is_local_gateway(source.node, source.incarnation) {
             disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
         }
-        unblocked.into_iter().for_each(|(waiter_id, mode)| self.end_waiter(waiter_id, mode, sink));
+        unblocked
+            .into_iter()
+            .for_each(|(waiter_id, mode)| end_waiter(state, waiter_id, mode, sink));
         if let Some(address) = announced {
-            self.state.gateways_mut().announce(source.node, address);
+            state.gateways_mut().announce(source.node, address);
         }
         if let Some((bytes, voters)) = capacity {
-            let stored = self.stored_bytes();
-            self.state.gateways_mut().set_capacity(source.node, bytes, stored, &voters);
+            let stored = state.stored_bytes();
+            state.gateways_mut().set_capacity(source.node, bytes, stored, &voters);
         }
+    }
+}
+
+impl Executor<'_> {
+    /// Runs a command that only gateways send. Returns `None` if `argv` is not such a command.
+    pub(super) fn internal_command(
+        &mut self,
+        source: RequestSource,
+        db: usize,
+        caller: AclCaller<'_>,
+        argv: &[&[u8]],
+    ) -> Result<Option<Reply<'static>>, AbortReason> {
+        if let [b"CLIENT", b"UNBLOCK", client, mode] = argv {
+            let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
+            let unblock_mode =
+                if *mode == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
+            return Ok(client.map(|client| {
+                self.deferred.unblock_client(self.state, caller, source, client, unblock_mode)
+            }));
+        }
+        if let [EVICT, pairs @ ..] = argv {
+            return Ok(Some(evict(self.state, db, pairs, self.sink)));
+        }
+        if let [MAKE_ROOM, bytes] = argv {
+            return Ok(Some(apply_make_room(self.state, bytes, self.sink)));
+        }
+        if let [RESUME_SCRIPTS, clients @ ..] = argv {
+            return Ok(Some(self.resume_scripts(source.node, clients)));
+        }
+        if let [REMOVED, node] = argv {
+            return Ok(Some(clear_capacity(self.state, node)));
+        }
+        if let [b"FENCEFLOOR", token] = argv {
+            self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
+            return Ok(Some(Reply::Ok));
+        }
+        if let [USED, pairs @ ..] = argv {
+            return Ok(Some(merge_read_reports(self.state, db, pairs)));
+        }
+        if let [CONFIGURE, arguments @ ..] = argv {
+            self.deferred.start_config = parse_start_config(self.state, arguments).map(Box::new);
+            let is_valid = self.deferred.start_config.is_some();
+            return Ok(Some(if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }));
+        }
+        if let [b"RAFT", b"PURGE"] = argv {
+            self.deferred.purges = true;
+            return Ok(Some(Reply::Ok));
+        }
+        if let [b"CLIENT", b"KILL", user] = argv {
+            self.deferred.disconnected.push(user.to_vec());
+            return Ok(Some(Reply::Ok));
+        }
+        self.change_configuration(source, caller, argv)
+    }
+
+    /// Runs a change to the ACL users or the settings. Returns `None` for any other command.
+    fn change_configuration(
+        &mut self,
+        source: RequestSource,
+        caller: AclCaller<'_>,
+        argv: &[&[u8]],
+    ) -> Result<Option<Reply<'static>>, AbortReason> {
+        let Some(spec) = acl::resolve(argv).or_else(|| config::resolve(argv)) else {
+            return Ok(None);
+        };
+        if needs_acl_check(self.state, caller.principal)
+            && let Err(error) = authorize(self.state, caller, spec, argv)
+        {
+            return Ok(Some(Reply::Error(error)));
+        }
+        let invocation =
+            Invocation { principal: None, spec, db: 0, seed: 0, source, is_top_level: false };
+        let is_local = || self.sink.is_local_gateway(source.node, source.incarnation);
+        if is_injected(Canary::SettingNotReplicated) && !is_local() {
+            return Ok(Some(Reply::Ok));
+        }
+        let outcome = execute(self.state, invocation, argv, self.sandbox, self.sink)?;
+        let result = outcome.map(|blocking| match blocking {
+            Blocking::Done(reply) => reply,
+            Blocking::Wait(_) => Reply::Nil, // these commands never block
+        });
+        if result == Ok(Reply::Ok) && spec.name == "CONFIG|SET" {
+            self.deferred.announce(argv);
+        }
+        if result == Ok(Reply::Ok) && spec.name == "ACL|LOAD" {
+            self.sink.acl_file_loaded();
+        }
+        Ok(Some(result.unwrap_or_else(Reply::Error)))
     }
 }

@@ -1,12 +1,14 @@
 //! Read-only accessors that find the keys used as locks and queues, and describe their use. They
 //! read the state as of the last applied entry, and do not count as an access to a key.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::StateMachine;
+use super::reads::read_view;
 use crate::base::glob;
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::state::tables::jobs::pending_jobs;
+use crate::state::tables::queue_rules::queue_rule;
 use crate::types::value::TypeName;
 
 /// How clients use one key. See [`StateMachine::key_usage`].
@@ -43,24 +45,11 @@ impl StateMachine {
             dead_letter: None,
         };
         if type_name.is_none_or(|it| it == TypeName::List) {
-            let jobs = self.state().pending_jobs();
+            let jobs = pending_jobs(&self.state);
             usage.pending_jobs = jobs.filter(|job| job.db == db && job.key == key).count();
-            usage.dead_letter = self.state.queue_rule(db, key).map(|it| it.dead_letter_key(key));
+            usage.dead_letter = queue_rule(&self.state, db, key).map(|it| it.dead_letter_key(key));
         }
         usage
-    }
-
-    /// Returns up to `count` keys that have blocked requests or pending jobs, in ascending order.
-    /// Such a key need not exist.
-    pub fn awaited_keys(&self, db: usize, count: usize) -> Vec<&[u8]> {
-        let mut keys: BTreeSet<&[u8]> = self.state.waiters.keys_in(db).take(count).collect();
-        for job in self.state().pending_jobs().filter(|job| job.db == db) {
-            keys.insert(job.key);
-            if keys.len() > count {
-                keys.pop_last();
-            }
-        }
-        keys.into_iter().collect()
     }
 
     /// Runs one step of a SCAN that visits about `count` keys. Returns the next cursor, and the
@@ -73,15 +62,19 @@ impl StateMachine {
         pattern: &[u8],
     ) -> (u64, Vec<&[u8]>) {
         let mut found = Vec::new();
-        let next = self.view(db, self.state.stamp.time, 0).scan(cursor, count, &mut |key, kind| {
-            let is_selected = match kind {
-                TypeName::String => self.is_lock_like(db, key),
-                other => other == TypeName::List || other == TypeName::Stream,
-            };
-            if is_selected && glob::matches(pattern, key) {
-                found.push(key);
-            }
-        });
+        let next = read_view(&self.state, db, self.state.stamp.time, 0).scan(
+            cursor,
+            count,
+            &mut |key, kind| {
+                let is_selected = match kind {
+                    TypeName::String => self.is_lock_like(db, key),
+                    other => other == TypeName::List || other == TypeName::Stream,
+                };
+                if is_selected && glob::matches(pattern, key) {
+                    found.push(key);
+                }
+            },
+        );
         (next, found)
     }
 }

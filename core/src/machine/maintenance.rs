@@ -1,52 +1,20 @@
 //! Incremental work that a node does between entries: writing snapshots, scrubbing memory and
-//! freeing deleted values. This module also restores snapshots.
+//! freeing deleted values. This module also restores snapshots, and prepares a state for the
+//! offline tools.
 
 use alloc::vec::Vec;
 
-use super::StateMachine;
-use crate::snapshot::{self, SnapshotDecoder, SnapshotEncoder, SnapshotError};
+use super::blocking::cancel_waiters;
+use super::jobs::return_and_report;
+use super::{Sink, StateMachine};
+use crate::base::stamp::Stamp;
+use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
 use crate::state::scrub::Corruption;
+use crate::state::tables::TableId;
+use crate::state::tables::jobs::sort_for_return;
+use crate::state::tables::suspended_clients::resume_scripts_of_node;
 
 impl StateMachine {
-    /// Starts a snapshot of the current state, and returns its index. [`Self::step_snapshot`] then
-    /// writes it incrementally while entries continue to be applied. Any snapshot that is already
-    /// in progress is abandoned.
-    pub fn begin_snapshot(&mut self) -> u64 {
-        self.snapshot_encoder = Some(SnapshotEncoder::begin(&mut self.state));
-        self.renew_snapshot_allowance();
-        self.state.applied
-    }
-
-    /// Encodes about `budget` more bytes of the snapshot in progress. Returns the chunk and whether
-    /// it is the last one. A chunk holds at most 256 KiB plus one key, but the first chunk also
-    /// holds all partially received requests. Returns `None` if no snapshot is in progress,
-    /// including when it was abandoned to free memory.
-    ///
-    /// # Errors
-    /// The data does not match its digest. The snapshot is abandoned, and its final chunk is never
-    /// returned.
-    pub fn step_snapshot(&mut self, budget: usize) -> Option<Result<(Vec<u8>, bool), Corruption>> {
-        if self.state.keyspace.has_snapshot_overflowed() {
-            self.abandon_snapshot_for_memory();
-        }
-        let step = self.snapshot_encoder.as_mut()?.step_frozen(&mut self.state, budget);
-        match step {
-            Err(_) => self.abandon_snapshot(),
-            Ok((_, true)) => {
-                self.snapshot_encoder = None;
-                self.local_limits.note_snapshot_written();
-            }
-            Ok(_) => self.renew_snapshot_allowance(),
-        }
-        Some(step)
-    }
-
-    /// Abandons the snapshot in progress, if there is one.
-    pub fn abandon_snapshot(&mut self) {
-        self.snapshot_encoder = None;
-        self.state.thaw();
-    }
-
     /// Encodes the whole state in a single call, passing each chunk to `emit`.
     pub fn snapshot(&self, emit: &mut dyn FnMut(Vec<u8>)) {
         snapshot::encode(&self.state, emit);
@@ -77,7 +45,7 @@ impl StateMachine {
     /// Frees deleted values, doing about as much work as freeing `keys` keys. Returns true if
     /// nothing is left to free.
     pub fn reclaim(&mut self, keys: usize) -> bool {
-        self.state.reclaim(keys)
+        self.state.local.lazy_free.step(keys)
     }
 
     /// Moves small values to new allocations, so that the gaps between them merge. Call it
@@ -89,7 +57,7 @@ impl StateMachine {
 
     /// The number of databases and tree nodes that are queued for [`Self::reclaim`].
     pub fn unfreed(&self) -> usize {
-        self.state.unfreed()
+        self.state.local.lazy_free.len()
     }
 
     /// Queues all keys to be freed by [`Self::reclaim`]. Called when another state is about to
@@ -103,5 +71,37 @@ impl StateMachine {
     /// [`Self::reclaim`].
     pub fn defer_free(&mut self, previous: Self) {
         self.state.free_later(previous.state);
+    }
+
+    /// Returns all pending jobs to their queues, so that a copy of the keys includes them.
+    pub fn return_all_jobs(&mut self, sink: &mut dyn Sink) {
+        let mut jobs: Vec<_> =
+            self.state.tables.get(TableId::PendingJobs).keys().cloned().collect();
+        sort_for_return(&mut jobs);
+        jobs.iter().for_each(|job| return_and_report(&mut self.state, job, sink));
+    }
+
+    /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
+    /// and settings are kept. The old members are removed, along with their blocked clients,
+    /// subscriptions, partially received requests and memory limits. Pending jobs go back to their
+    /// queues.
+    ///
+    /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
+    /// applied here. Log time and fencing tokens continue from this stamp. The stamp's wall offset
+    /// is kept too. If an older offset were used, any later clock step would be mistaken for
+    /// downtime.
+    pub fn move_to_new_cluster(
+        &mut self,
+        cluster_id: u128,
+        newest_stamp: Stamp,
+        sink: &mut dyn Sink,
+    ) {
+        self.return_all_jobs(sink);
+        for node in self.state.gateways_mut().clear() {
+            resume_scripts_of_node(&mut self.state, node);
+            cancel_waiters(&mut self.state, node, sink);
+            self.state.unsubscribe_node(node);
+        }
+        self.state.move_to_cluster(cluster_id, newest_stamp);
     }
 }

@@ -6,11 +6,11 @@
 
 use alloc::vec::Vec;
 
-use super::StateMachine;
 use crate::base::error::ReplyError;
 use crate::commands::resolve;
 use crate::entry::{Call, INTERNAL_CLIENT, Request, RequestBody};
 use crate::spec::CommandSpec;
+use crate::state::State;
 
 const TRANSACTION_ABORTED: ReplyError = ReplyError::from_static(
     "EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.",
@@ -18,31 +18,6 @@ const TRANSACTION_ABORTED: ReplyError = ReplyError::from_static(
 
 /// This many leading arguments are enough to identify any command and satisfy its arity.
 const LEADING_ARGUMENTS: usize = 16;
-
-impl StateMachine {
-    /// Returns the number of followers that the leader has been in contact with within
-    /// `min-replicas-max-lag`, as of the last entry. Returns `None` if writes do not require any
-    /// replicas.
-    #[inline]
-    pub fn good_replicas(&self) -> Option<u64> {
-        self.state.good_replicas()
-    }
-
-    /// Returns whether there are fewer good replicas than `min-replicas-to-write` requires.
-    #[inline]
-    pub fn lacks_replicas(&self) -> bool {
-        self.state.has_too_few_replicas()
-    }
-
-    /// Returns an error if the request writes and there are too few replicas. Also records whether
-    /// the request's scripts may write.
-    #[inline]
-    pub(super) fn check_replicas(&mut self, request: &Request<'_>) -> Option<ReplyError> {
-        // Imports are exempt: they run before the node serves clients, when it has no replicas yet.
-        self.state.check_replicas(request.client == INTERNAL_CLIENT);
-        if self.state.lacks_replicas() { reject_if_write(&request.body) } else { None }
-    }
-}
 
 #[cold]
 fn reject_if_write(body: &RequestBody<'_>) -> Option<ReplyError> {
@@ -57,4 +32,14 @@ fn reject_if_write(body: &RequestBody<'_>) -> Option<ReplyError> {
         }
         RequestBody::Unblock { .. } => None,
     }
+}
+
+/// Returns an error if the request writes and there are too few replicas. Also records whether
+/// the request's scripts may write.
+#[inline]
+pub(super) fn check_replicas(state: &mut State, request: &Request<'_>) -> Option<ReplyError> {
+    // Imports are exempt: they run before the node serves clients, when it has no replicas yet.
+    state.request.lacks_replicas =
+        state.has_too_few_replicas() && request.client != INTERNAL_CLIENT;
+    if state.request.lacks_replicas { reject_if_write(&request.body) } else { None }
 }

@@ -7,6 +7,7 @@
 
 use alloc::vec::Vec;
 
+use super::blocking::{finish_waiter, move_waiter};
 use super::{Outcome, RequestStatus, Sink, StateMachine};
 use crate::acl::DEFAULT;
 use crate::base::canary::{Canary, is_injected};
@@ -14,8 +15,13 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::entry::{OnceId, Request};
+use crate::state::State;
 use crate::state::pubsub::Subscriber;
-use crate::state::tables::sessions::{LastRequest, RequestResult, session_key};
+use crate::state::tables::jobs::{move_job, pending_job};
+use crate::state::tables::sessions::{
+    LastRequest, RequestResult, can_add_session, last_request, record_request, renew_session,
+    session_key,
+};
 use crate::state::waiters::RequestSource;
 
 const TOO_MANY_SESSIONS: ReplyError = ReplyError::from_static(
@@ -62,7 +68,7 @@ const fn replied(reply: Reply<'static>) -> RequestStatus {
 impl StateMachine {
     /// Returns whether a request of `user`, or of `default` if that is `None`, is blocked on keys.
     pub fn is_once_blocked(&self, user: Option<&[u8]>, id: OnceId<'_>) -> bool {
-        let last = self.state.last_request(&session_key(user.unwrap_or(DEFAULT), id.session));
+        let last = last_request(&self.state, &session_key(user.unwrap_or(DEFAULT), id.session));
         last.is_some_and(|last| {
             last.number == id.number && matches!(last.result, RequestResult::Blocked(_))
         })
@@ -71,123 +77,117 @@ impl StateMachine {
     /// Returns the error for a retry by `user`, or by `default` if that is `None`, if the request has
     /// run and its reply was erased.
     pub fn erased_once_reply(&self, user: Option<&[u8]>, id: OnceId<'_>) -> Option<ReplyError> {
-        let last = self.state.last_request(&session_key(user.unwrap_or(DEFAULT), id.session))?;
+        let last = last_request(&self.state, &session_key(user.unwrap_or(DEFAULT), id.session))?;
         (last.number == id.number && last.result == RequestResult::ReplyErased)
             .then_some(REPLY_ERASED)
     }
+}
 
-    /// Checks a request against its session. Returns `None` if the request must run, in which case
-    /// [`Self::record_once`] must follow.
-    #[inline(never)]
-    pub(super) fn check_once(
-        &mut self,
-        request: &Request<'_>,
-        id: OnceId<'_>,
-        source: RequestSource,
-        sink: &mut dyn Sink,
-    ) -> Option<RequestStatus> {
-        let (session, is_settle) = (session_of(request, id), request.body.is_settle());
-        let fail = |error| Some(replied(Reply::Error(error)));
-        let reply = match self.state.last_request(&session) {
-            None if !self.state.can_add_session(user_of(request), &session) => {
-                return fail(TOO_MANY_SESSIONS);
-            }
-            None => None,
-            Some(last) if id.number < last.number && !is_injected(Canary::OnceLowerNumberRuns) => {
-                return fail(NUMBER_TOO_LOW);
-            }
-            Some(last) => {
-                let is_retry = id.number == last.number;
-                match last.result {
-                    RequestResult::Cancelled if is_retry => Some(Reply::Error(CANCELLED)),
-                    _ if is_retry
-                        && !is_settle
-                        && !last.has_fingerprint(request.body.fingerprint()) =>
-                    {
-                        return fail(NUMBER_REUSED);
-                    }
-                    RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
-                    RequestResult::ReplyDiscarded if is_retry => {
-                        Some(Reply::Error(REPLY_DISCARDED))
-                    }
-                    RequestResult::ReplyErased if is_injected(Canary::OnceErasedRequestRuns) => {
-                        None
-                    }
-                    RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),
-                    RequestResult::JobPopped(job) if is_retry => {
-                        self.take_over_job(&session, &job, source)
-                    }
-                    RequestResult::Blocked(waiter) if is_retry && !is_settle => {
-                        self.statistics.once_retries += 1;
-                        coverage::reached(Mark::OnceTakenOver);
-                        self.move_waiter(waiter, source, TAKEN_OVER, sink);
-                        return Some(RequestStatus::Blocked);
-                    }
-                    RequestResult::Blocked(waiter) => {
-                        // The client has given up on the blocked request, so it must not pop an
-                        // element or take a lock later.
-                        self.finish_waiter(
-                            waiter,
-                            Some(Outcome::Reply(Reply::Error(CANCELLED))),
-                            sink,
-                        );
-                        None
-                    }
-                    _ => None,
-                }
-            }
-        };
-        if let Some(reply) = reply {
-            self.statistics.once_retries += 1;
-            coverage::reached(Mark::OnceRepeated);
-            self.state.renew_session(&session);
-            return Some(replied(reply));
+/// Checks a request against its session. Returns `None` if the request must run, in which case
+/// [`record_once`] must follow.
+#[inline(never)]
+pub(super) fn check_once(
+    state: &mut State,
+    request: &Request<'_>,
+    id: OnceId<'_>,
+    source: RequestSource,
+    sink: &mut dyn Sink,
+) -> Option<RequestStatus> {
+    let (session, is_settle) = (session_of(request, id), request.body.is_settle());
+    let fail = |error| Some(replied(Reply::Error(error)));
+    let reply = match last_request(state, &session) {
+        None if !can_add_session(state, user_of(request), &session) => {
+            return fail(TOO_MANY_SESSIONS);
         }
-        is_settle.then(|| {
-            coverage::reached(Mark::OnceCancelled);
-            let result = RequestResult::Cancelled;
-            let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
-            self.state.record_request(&session, &cancelled);
-            replied(Reply::Error(CANCELLED))
-        })
-    }
-
-    /// Gives the job that a session has popped to the connection of its retry. Returns the reply of
-    /// the pop, or `None` if the job is no longer pending.
-    fn take_over_job(
-        &mut self,
-        session: &[u8],
-        job: &[u8],
-        source: RequestSource,
-    ) -> Option<Reply<'static>> {
-        let LastRequest { number, fingerprint, .. } = self.state.last_request(session)?;
-        let reply = self.state.pending_job(job)?.reply();
-        let owner = Subscriber { node: source.node, client: source.client };
-        let result = RequestResult::JobPopped(self.state.move_job(job, owner)?);
-        self.state.commit();
-        self.state.record_request(session, &LastRequest { number, fingerprint, result });
-        Some(reply)
-    }
-
-    /// Records the result of a request that has just run. `result` is `None` if it has blocked.
-    #[inline(never)]
-    pub(super) fn record_once(
-        &mut self,
-        request: &Request<'_>,
-        id: OnceId<'_>,
-        result: Option<RequestResult<'_>>,
-    ) {
-        let result = match result {
-            Some(RequestResult::Replied(Reply::Nil))
-                if is_injected(Canary::OnceNoOpNotRecorded) =>
-            {
-                return;
+        None => None,
+        Some(last) if id.number < last.number && !is_injected(Canary::OnceLowerNumberRuns) => {
+            return fail(NUMBER_TOO_LOW);
+        }
+        Some(last) => {
+            let is_retry = id.number == last.number;
+            match last.result {
+                RequestResult::Cancelled if is_retry => Some(Reply::Error(CANCELLED)),
+                _ if is_retry
+                    && !is_settle
+                    && !last.has_fingerprint(request.body.fingerprint()) =>
+                {
+                    return fail(NUMBER_REUSED);
+                }
+                RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
+                RequestResult::ReplyDiscarded if is_retry => Some(Reply::Error(REPLY_DISCARDED)),
+                RequestResult::ReplyErased if is_injected(Canary::OnceErasedRequestRuns) => None,
+                RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),
+                RequestResult::JobPopped(job) if is_retry => {
+                    take_over_job(state, &session, &job, source)
+                }
+                RequestResult::Blocked(waiter) if is_retry && !is_settle => {
+                    state.local.counters.once_retries += 1;
+                    coverage::reached(Mark::OnceTakenOver);
+                    move_waiter(state, waiter, source, TAKEN_OVER, sink);
+                    return Some(RequestStatus::Blocked);
+                }
+                RequestResult::Blocked(waiter) => {
+                    // The client has given up on the blocked request, so it must not pop an
+                    // element or take a lock later.
+                    finish_waiter(
+                        state,
+                        waiter,
+                        Some(Outcome::Reply(Reply::Error(CANCELLED))),
+                        sink,
+                    );
+                    None
+                }
+                _ => None,
             }
-            Some(result) => result,
-            None => RequestResult::Blocked(self.state.waiters.next_number() - 1),
-        };
-        let last =
-            LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result };
-        self.state.record_request(&session_of(request, id), &last);
+        }
+    };
+    if let Some(reply) = reply {
+        state.local.counters.once_retries += 1;
+        coverage::reached(Mark::OnceRepeated);
+        renew_session(state, &session);
+        return Some(replied(reply));
     }
+    is_settle.then(|| {
+        coverage::reached(Mark::OnceCancelled);
+        let result = RequestResult::Cancelled;
+        let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
+        record_request(state, &session, &cancelled);
+        replied(Reply::Error(CANCELLED))
+    })
+}
+
+/// Gives the job that a session has popped to the connection of its retry. Returns the reply of
+/// the pop, or `None` if the job is no longer pending.
+fn take_over_job(
+    state: &mut State,
+    session: &[u8],
+    job: &[u8],
+    source: RequestSource,
+) -> Option<Reply<'static>> {
+    let LastRequest { number, fingerprint, .. } = last_request(state, session)?;
+    let reply = pending_job(state, job)?.reply();
+    let owner = Subscriber { node: source.node, client: source.client };
+    let result = RequestResult::JobPopped(move_job(state, job, owner)?);
+    state.commit();
+    record_request(state, session, &LastRequest { number, fingerprint, result });
+    Some(reply)
+}
+
+/// Records the result of a request that has just run. `result` is `None` if it has blocked.
+#[inline(never)]
+pub(super) fn record_once(
+    state: &mut State,
+    request: &Request<'_>,
+    id: OnceId<'_>,
+    result: Option<RequestResult<'_>>,
+) {
+    let result = match result {
+        Some(RequestResult::Replied(Reply::Nil)) if is_injected(Canary::OnceNoOpNotRecorded) => {
+            return;
+        }
+        Some(result) => result,
+        None => RequestResult::Blocked(state.waiters.next_number() - 1),
+    };
+    let last = LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result };
+    record_request(state, &session_of(request, id), &last);
 }

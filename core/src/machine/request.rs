@@ -2,13 +2,17 @@
 
 use alloc::vec::Vec;
 
-use super::RequestContext;
 use super::admission::{AbortReason, READ_PANICKED};
-use super::blocking::empty_reply;
+use super::blocking::{empty_reply, register_waiter};
+use super::eviction::check_memory_limit;
+use super::jobs::return_jobs_of;
+use super::min_replicas::check_replicas;
+use super::once::{check_once, record_once};
+use super::reports::{gather_deliveries, report_command};
 use super::script_reads::{ScriptRead, is_logged_read};
-use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, uses_lua};
+use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, suspend_connection, uses_lua};
 use super::transaction_budget::TransactionBudget;
-use super::{Invocation, Outcome, RequestStatus, Sink, StateMachine};
+use super::{Executor, Invocation, Outcome, RequestContext, RequestStatus, Sink};
 use crate::acl::{AclContext, DEFAULT};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_injected};
@@ -18,40 +22,43 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
+use crate::state::State;
 use crate::state::pubsub::Subscriber;
+use crate::state::tables::jobs::cancel_delivery;
+use crate::state::tables::sessions::result_of;
+use crate::state::tables::suspended_clients::has_suspended_scripts;
+use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
 use crate::txn::{Blocking, Handler, Sandbox, Txn};
 
-impl StateMachine {
+impl Executor<'_> {
     pub(super) fn request<'e>(
         &mut self,
         request: &Request<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> RequestStatus {
         if self.state.stamp.time > request.latest && !is_injected(Canary::LatestIgnored) {
-            self.statistics.too_late += 1;
+            self.state.local.counters.too_late += 1;
             coverage::reached(Mark::TooLate);
             return RequestStatus::Outcome(Outcome::TooLate);
         }
-        if self.state.has_revoked_password(request) {
+        if has_revoked_password(self.state, request) {
             let error = ReplyError::from_static("NOAUTH Authentication required.");
             return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
         }
-        self.statistics.requests += 1;
+        self.state.local.counters.requests += 1;
         if let Some(id) = request.once
-            && let Some(status) = self.check_once(request, id, context.source, sink)
+            && let Some(status) = check_once(self.state, request, id, context.source, self.sink)
         {
             return status;
         }
         let revision = self.state.revision;
-        let reply = self.run_request(request, context, argv, sandbox, sink);
+        let reply = self.run_request(request, context, argv);
         if let Some(id) = request.once {
             let result =
-                reply.as_ref().map(|it| self.state.result_of(context.source, revision, it));
-            self.record_once(request, id, result);
+                reply.as_ref().map(|it| result_of(self.state, context.source, revision, it));
+            record_once(self.state, request, id, result);
         }
         reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
     }
@@ -64,59 +71,64 @@ impl StateMachine {
         request: &Request<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Option<Reply<'static>> {
-        if let Some(rejection) = self.check_replicas(request) {
+        if let Some(rejection) = check_replicas(self.state, request) {
             return Some(Reply::Error(rejection));
         }
-        if self.state.has_suspended_scripts(context.source.node, request.client)
+        if has_suspended_scripts(self.state, context.source.node, request.client)
             && let Some(rejection) = reject_scripts(request)
         {
             return Some(Reply::Error(rejection));
         }
         let is_client = request.client != entry::INTERNAL_CLIENT;
-        let rejection = is_client.then(|| self.check_memory_limit(&request.body)).flatten();
+        let rejection = is_client.then(|| check_memory_limit(self.state, &request.body)).flatten();
         if let Some(error) = rejection {
-            self.statistics.rejected_oom += 1;
-            self.statistics.rejected_protected += u64::from(self.is_full_of_protected_keys());
+            self.state.local.counters.rejected_oom += 1;
+            self.state.local.counters.rejected_protected +=
+                u64::from(self.state.is_full_of_protected_keys());
             return Some(Reply::Error(error));
         }
         // Imports never evict. An import arrives in chunks, so a key evicted between two chunks
         // would be recreated with only part of its data.
         let evicts_for = is_client.then_some(&request.body);
         let outcome = match request.body {
-            RequestBody::Command(call) => self.atomically(evicts_for, sink, |machine, sink| {
-                machine.command(&call, context, argv, sandbox, sink)
-            }),
+            RequestBody::Command(call) => {
+                self.atomically(evicts_for, |executor| executor.command(&call, context, argv))
+            }
             RequestBody::Transaction(transaction) => {
-                let outcome = self.atomically(evicts_for, sink, |machine, sink| {
-                    machine.transaction(&transaction, context, argv, sandbox, sink)
+                let outcome = self.atomically(evicts_for, |executor| {
+                    executor.transaction(&transaction, context, argv)
                 });
                 if context.is_local {
-                    sink.transaction_finished();
+                    self.sink.transaction_finished();
                 }
                 outcome.map(Some)
             }
             RequestBody::Unblock { client, mode } => {
                 if mode == UnblockMode::Unanswered {
-                    self.state.cancel_delivery(Subscriber { node: context.source.node, client });
+                    cancel_delivery(self.state, Subscriber { node: context.source.node, client });
                 }
                 if mode.is_disconnect() {
-                    self.return_jobs_of(context.source.node, Some(client), sink);
+                    return_jobs_of(self.state, context.source.node, Some(client), self.sink);
                 }
-                Ok(Some(self.unblock_client(context.acl_caller(), context.source, client, mode)))
+                Ok(Some(self.deferred.unblock_client(
+                    self.state,
+                    context.acl_caller(),
+                    context.source,
+                    client,
+                    mode,
+                )))
             }
         };
-        if self.state.is_script_exhausted() {
-            self.suspend_scripts(context.source, sink);
+        if self.state.request.is_script_exhausted {
+            suspend_connection(self.state, context.source, self.sink);
         }
         if !self.deferred.is_empty() {
-            self.run_deferred(context.source, sink);
+            self.deferred.run(self.state, context.source, self.sink);
         }
         outcome.unwrap_or_else(|error| {
             if context.is_local {
-                sink.rolled_back(&error);
+                self.sink.rolled_back(&error);
             }
             Some(Reply::Error(error))
         })
@@ -129,18 +141,22 @@ impl StateMachine {
         call: &Call<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Result<Option<Reply<'static>>, AbortReason> {
-        if !self.reserve_argv(core::iter::once(*call), argv) {
+        if !reserve_argv(self.state, core::iter::once(*call), argv) {
             return Ok(None);
         }
-        match self.call(call, context, argv, &mut 0, sandbox, sink)? {
+        match self.call(call, context, argv, &mut 0)? {
             Blocking::Done(reply) => Ok(Some(reply)),
             Blocking::Wait(wait) => {
                 if self.state.budget().try_reserve(Waiter::bytes_max(argv)) {
                     let user = context.principal.map(|user_name| user_name.user);
-                    self.register_waiter((context.source, user), usize::from(call.db), argv, &wait);
+                    register_waiter(
+                        self.state,
+                        (context.source, user),
+                        usize::from(call.db),
+                        argv,
+                        &wait,
+                    );
                 }
                 Ok(None)
             }
@@ -152,17 +168,15 @@ impl StateMachine {
         transaction: &Transaction<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Result<Reply<'static>, AbortReason> {
-        let watch_holds = transaction.watches().all(|watch| {
-            self.watch_holds(usize::from(watch.db), watch.key, watch.present, watch.revision)
+        let is_unchanged = transaction.watches().all(|watch| {
+            watch_holds(self.state, usize::from(watch.db), watch.key, watch.present, watch.revision)
         });
-        if !watch_holds && !is_injected(Canary::WatchesIgnored) {
+        if !is_unchanged && !is_injected(Canary::WatchesIgnored) {
             coverage::reached(Mark::ExecAborted);
             return Ok(Reply::NilArray);
         }
-        if !self.reserve_argv(transaction.calls(), argv) {
+        if !reserve_argv(self.state, transaction.calls(), argv) {
             return Ok(Reply::Nil);
         }
         let mut rng = Rng::seeded(context.seed);
@@ -176,8 +190,8 @@ impl StateMachine {
             // replicas, and their seeds must stay in sync.
             let command_context =
                 RequestContext { seed: rng.next(), context: AclContext::Multi, ..context };
-            let mut rejection = work.admit(&self.state, &call)?;
-            if self.state.is_script_exhausted() && uses_lua(&call, context.principal) {
+            let mut rejection = work.admit(self.state, &call)?;
+            if self.state.request.is_script_exhausted && uses_lua(&call, context.principal) {
                 rejection = Some(SCRIPT_NOT_RUN);
             }
             if let Some(rejection) = rejection {
@@ -185,62 +199,16 @@ impl StateMachine {
                 continue;
             }
 
-            let reply =
-                match self.call(&call, command_context, argv, &mut read_bytes, sandbox, sink)? {
-                    Blocking::Done(reply) => reply,
-                    Blocking::Wait(_) => empty_reply(argv),
-                };
-            work.charge(&self.state, argv, &reply);
+            let reply = match self.call(&call, command_context, argv, &mut read_bytes)? {
+                Blocking::Done(reply) => reply,
+                Blocking::Wait(_) => empty_reply(argv),
+            };
+            work.charge(self.state, argv, &reply);
             if context.needs_reply() {
                 replies.push(reply);
             }
         }
         Ok(Reply::Array(replies))
-    }
-
-    /// Reserves capacity in `argv` for the call with the most arguments. Returns false if the
-    /// budget does not allow it.
-    #[inline]
-    fn reserve_argv<'e>(
-        &self,
-        calls: impl Iterator<Item = Call<'e>>,
-        argv: &mut Vec<&'e [u8]>,
-    ) -> bool {
-        // Only a multipart request can have enough arguments to affect the budget.
-        if self.state.gateways.partial_bytes() == 0 {
-            return true;
-        }
-        let count = calls.map(|call| call.arguments().count()).max().unwrap_or(0);
-        let fits = self.state.budget().try_reserve(count * size_of::<&[u8]>());
-        if fits {
-            argv.clear();
-            argv.reserve_exact(count);
-        }
-        fits
-    }
-
-    /// Returns whether a watched key is unchanged since `revision`.
-    fn watch_holds(&self, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
-        if self.state.keyspace.db(db).swapped_at() > revision {
-            return false;
-        }
-        if !present && self.state.may_have_existed_since(db, key, revision) {
-            return false;
-        }
-        let Some(location) = self.state.keyspace.find(db, key) else {
-            return !present || is_injected(Canary::WatchMissesExpiry);
-        };
-        // An expired key that has not been deleted yet counts as missing. It still counts as
-        // changed if it was created after WATCH.
-        let record = self.state.keyspace.item(location).record;
-        let now = self.state.stamp.time.0;
-        // A hash may have expired fields that have not been deleted yet. Its contents at the time
-        // of WATCH are then unknown, so treat it as changed.
-        let has_expired_fields =
-            record.value.as_ttl_hash().is_some_and(|hash| hash.has_expired_fields(now));
-        present == record.is_live(now)
-            && record.modified_revision <= revision
-            && !has_expired_fields
     }
 
     /// Runs one command of a request. `read_bytes` accumulates the size of the request's read
@@ -253,8 +221,6 @@ impl StateMachine {
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
         read_bytes: &mut u64,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Result<Blocking, AbortReason> {
         let reject = |error| Ok(Blocking::Done(Reply::Error(error)));
         call.argv_into(argv);
@@ -267,19 +233,18 @@ impl StateMachine {
             Ok(spec) => spec,
             Err(error) => {
                 let caller = context.acl_caller();
-                let reply =
-                    self.internal_command(context.source, db, caller, argv, sandbox, sink)?;
+                let reply = self.internal_command(context.source, db, caller, argv)?;
                 return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
         // A recorded read runs like a read in a script: on all replicas, with the same result.
-        let is_read = is_logged_read(&self.state, spec, argv) && !context.is_recorded;
-        if !context.is_local && is_read && !self.notifies_misses() {
+        let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;
+        if !context.is_local && is_read && !self.state.notifies_misses() {
             // the client is on another node, and a read changes nothing
             return Ok(Blocking::Done(Reply::Nil));
         }
-        if self.state.needs_acl_check(context.principal)
-            && let Err(rejection) = self.state.authorize(context.acl_caller(), spec, argv)
+        if needs_acl_check(self.state, context.principal)
+            && let Err(rejection) = authorize(self.state, context.acl_caller(), spec, argv)
         {
             return reject(rejection);
         }
@@ -292,18 +257,24 @@ impl StateMachine {
             is_top_level: context.context == AclContext::Toplevel,
         };
         let mut outcome = if is_read {
-            self.execute_read(invocation, argv, *read_bytes, sandbox, sink)
+            self.execute_read(invocation, argv, *read_bytes)
         } else {
-            self.execute(invocation, argv, sandbox, sink)?
+            execute(self.state, invocation, argv, self.sandbox, self.sink)?
         };
         if is_injected(Canary::ReplicaDependentOrder) {
-            self.inject_replica_dependent_order(&mut outcome);
+            inject_replica_dependent_order(self.state, &mut outcome);
         }
         if outcome.is_err() && self.state.budget().is_exceeded() {
             return Ok(Blocking::Done(Reply::Nil)); // the request will be rolled back
         }
         let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
-        self.report_command(invocation, argv, &outcome, context.is_local.then_some(sink));
+        report_command(
+            self.state,
+            invocation,
+            argv,
+            &outcome,
+            context.is_local.then_some(&mut *self.sink),
+        );
         // A transaction buffers its replies until it ends.
         if let (AclContext::Multi, Blocking::Done(reply)) = (context.context, &outcome) {
             if is_read {
@@ -315,14 +286,6 @@ impl StateMachine {
         Ok(outcome)
     }
 
-    /// An injected bug: the order of a set's members depends on the replica.
-    fn inject_replica_dependent_order(&self, outcome: &mut Result<Blocking>) {
-        if let Ok(Blocking::Done(Reply::Set(members))) = outcome {
-            let shift = self.statistics.requests as usize % members.len().max(1);
-            members.rotate_left(shift);
-        }
-    }
-
     /// Runs a read that is part of a request. Other replicas may skip the read, so a failure must
     /// not affect the rest of the request.
     fn execute_read(
@@ -330,8 +293,6 @@ impl StateMachine {
         invocation: Invocation<'_>,
         argv: &[&[u8]],
         earlier_bytes: u64,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Result<Blocking> {
         if let Handler::Script { .. } = invocation.spec.handler {
             let Invocation { principal, spec, db, seed, source, .. } = invocation;
@@ -345,61 +306,102 @@ impl StateMachine {
                 caller,
                 principal,
             };
-            return self
-                .execute_logged_local_script(&read, earlier_bytes, sandbox, sink)
-                .map(Blocking::Done);
+            return self.execute_logged_local_script(&read, earlier_bytes).map(Blocking::Done);
         }
         let mark = self.state.mark();
         self.state.local.lru.set_read_private(true);
-        let outcome = self.within_read_budget(earlier_bytes, |machine| {
-            machine.execute(invocation, argv, sandbox, sink).unwrap_or_else(|_| {
-                machine.state.roll_back(mark);
-                machine.statistics.contained_panics += 1;
+        let outcome = self.memory.within_read_budget(self.state, earlier_bytes, |state| {
+            execute(state, invocation, argv, self.sandbox, self.sink).unwrap_or_else(|_| {
+                state.roll_back(mark);
+                state.local.counters.contained_panics += 1;
                 Err(READ_PANICKED)
             })
         });
         self.state.local.lru.set_read_private(false);
         outcome
     }
+}
 
-    /// Runs a command and returns its result. Its changes stay in the undo list until the request
-    /// ends.
-    #[inline(always)]
-    #[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
-    pub(super) fn execute(
-        &mut self,
-        invocation: Invocation<'_>,
-        argv: &[&[u8]],
-        sandbox: &mut dyn Sandbox,
-        sink: &dyn Sink,
-    ) -> Result<Result<Blocking>, AbortReason> {
-        let Invocation { principal, spec, db, seed, source, is_top_level } = invocation;
-        let caller = Subscriber { node: source.node, client: source.client };
-        let (mut outcome, now) = (None, self.state.stamp.now());
-        let skew = is_injected(Canary::ReplicaDependentSeed).then_some(self.statistics.requests);
-        let seed = seed ^ skew.unwrap_or(0);
-        let state = &mut self.state;
-        let completed = sandbox.contain(&mut |engine, monitor| {
-            let mut txn = Txn::new(
-                state,
-                &CALLABLE,
-                db,
-                now,
-                (seed, caller, principal),
-                engine,
-                (monitor, argv),
-            );
-            outcome = Some(txn.run_blocking(spec, argv, is_top_level));
-        });
-        if !completed {
-            self.state.assert_can_roll_back();
-            return Err(AbortReason::Panicked);
-        }
-        self.state.end_command();
-        if self.state.has_feed_entries() {
-            self.state.attribute_feed_entries(principal.map_or(DEFAULT, |it| it.user));
-        }
-        self.gather_deliveries(sink);
-        Ok(outcome.expect("the sandbox runs the closure exactly once"))
+/// Reserves capacity in `argv` for the call with the most arguments. Returns false if the
+/// budget does not allow it.
+#[inline]
+fn reserve_argv<'e>(
+    state: &State,
+    calls: impl Iterator<Item = Call<'e>>,
+    argv: &mut Vec<&'e [u8]>,
+) -> bool {
+    // Only a multipart request can have enough arguments to affect the budget.
+    if state.gateways.partial_bytes() == 0 {
+        return true;
     }
+    let count = calls.map(|call| call.arguments().count()).max().unwrap_or(0);
+    let fits = state.budget().try_reserve(count * size_of::<&[u8]>());
+    if fits {
+        argv.clear();
+        argv.reserve_exact(count);
+    }
+    fits
+}
+
+/// Returns whether a watched key is unchanged since `revision`.
+fn watch_holds(state: &State, db: usize, key: &[u8], present: bool, revision: u64) -> bool {
+    if state.keyspace.db(db).swapped_at() > revision {
+        return false;
+    }
+    if !present && state.may_have_existed_since(db, key, revision) {
+        return false;
+    }
+    let Some(location) = state.keyspace.find(db, key) else {
+        return !present || is_injected(Canary::WatchMissesExpiry);
+    };
+    // An expired key that has not been deleted yet counts as missing. It still counts as
+    // changed if it was created after WATCH.
+    let record = state.keyspace.item(location).record;
+    let now = state.stamp.time.0;
+    // A hash may have expired fields that have not been deleted yet. Its contents at the time
+    // of WATCH are then unknown, so treat it as changed.
+    let has_expired_fields =
+        record.value.as_ttl_hash().is_some_and(|hash| hash.has_expired_fields(now));
+    present == record.is_live(now) && record.modified_revision <= revision && !has_expired_fields
+}
+
+/// An injected bug: the order of a set's members depends on the replica.
+fn inject_replica_dependent_order(state: &State, outcome: &mut Result<Blocking>) {
+    if let Ok(Blocking::Done(Reply::Set(members))) = outcome {
+        let shift = state.local.counters.requests as usize % members.len().max(1);
+        members.rotate_left(shift);
+    }
+}
+
+/// Runs a command and returns its result. Its changes stay in the undo list until the request
+/// ends.
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
+pub(super) fn execute(
+    state: &mut State,
+    invocation: Invocation<'_>,
+    argv: &[&[u8]],
+    sandbox: &mut dyn Sandbox,
+    sink: &dyn Sink,
+) -> Result<Result<Blocking>, AbortReason> {
+    let Invocation { principal, spec, db, seed, source, is_top_level } = invocation;
+    let caller = Subscriber { node: source.node, client: source.client };
+    let (mut outcome, now) = (None, state.stamp.now());
+    let skew = is_injected(Canary::ReplicaDependentSeed).then_some(state.local.counters.requests);
+    let seed = seed ^ skew.unwrap_or(0);
+    let completed = sandbox.contain(&mut |engine, monitor| {
+        let mut txn =
+            Txn::new(state, &CALLABLE, db, now, (seed, caller, principal), engine, (monitor, argv));
+        outcome = Some(txn.run_blocking(spec, argv, is_top_level));
+    });
+    if !completed {
+        state.assert_can_roll_back();
+        return Err(AbortReason::Panicked);
+    }
+    state.end_command();
+    if !state.request.feeds.is_empty() {
+        state.request.feeds.attribute(principal.map_or(DEFAULT, |it| it.user));
+    }
+    gather_deliveries(state, sink);
+    Ok(outcome.expect("the sandbox runs the closure exactly once"))
 }

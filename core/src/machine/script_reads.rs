@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 
 use super::StateMachine;
 use super::admission::READ_PANICKED;
+use super::local_memory::LocalMemory;
+use super::reads::read_view;
 use crate::acl::Denial;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
@@ -15,9 +17,10 @@ use crate::commands::CALLABLE;
 use crate::entry::Principal;
 use crate::script::report::ScriptReport;
 use crate::spec::{CommandSpec, Flags};
-use crate::state::Replicated;
 use crate::state::local::tracking::TrackedKeys;
 use crate::state::pubsub::Subscriber;
+use crate::state::scripts::has_replicated_script;
+use crate::state::{Replicated, State};
 use crate::txn::{Handler, Sandbox, Txn, View};
 
 /// A script command that only this node runs.
@@ -89,7 +92,7 @@ fn is_local_script(state: &Replicated, spec: &CommandSpec<Handler>, argv: &[&[u8
     spec.flags.contains(Flags::SCRIPT_BY_SHA)
         // every replica would have to publish the script's `keymiss` events
         && !state.settings().notifies_misses()
-        && argv.get(1).is_some_and(|sha| !state.has_replicated_script(sha))
+        && argv.get(1).is_some_and(|sha| !has_replicated_script(state, sha))
 }
 
 impl StateMachine {
@@ -115,58 +118,60 @@ impl StateMachine {
         if !self.is_read_only_script(read.spec, read.argv) {
             return ScriptReadOutcome::MayWrite;
         }
-        let (start, earlier_denials) = (self.state.savepoint(), self.state.denial_count());
+        let (start, earlier_denials) =
+            (self.state.savepoint(), self.state.request.acl.denial_count());
         let earlier_touches = core::mem::take(&mut self.state.local.tracking);
         self.set_key_tracking(tracks_keys);
-        let reply = self.execute_local_script(read, 0, sandbox).unwrap_or_else(Reply::Error);
-        let is_exhausted = self.state.replace_script_exhausted(false);
+        let reply = execute_local_script(&mut self.state, &self.memory, read, 0, sandbox)
+            .unwrap_or_else(Reply::Error);
+        let is_exhausted = core::mem::take(&mut self.state.request.is_script_exhausted);
         let touched = core::mem::replace(&mut self.state.local.tracking, earlier_touches).take();
         let report = core::mem::take(&mut self.state.local.script_report);
         if let Some(stamp) = self.state.local.overdue() {
             self.state.rewind(start); // the lookups and denials of this run do not count
             return ScriptReadOutcome::AwaitStamp(stamp);
         }
-        let denials = self.state.take_denials(earlier_denials);
+        let denials = self.state.request.acl.take_denials(earlier_denials);
         ScriptReadOutcome::Done(FinishedScript { reply, report, touched, denials, is_exhausted })
     }
+}
 
-    /// Runs a script on this replica only. `earlier_bytes` is the memory still held by earlier
-    /// reads in the same transaction.
-    pub(super) fn execute_local_script(
-        &mut self,
-        read: &ScriptRead<'_>,
-        earlier_bytes: u64,
-        sandbox: &mut dyn Sandbox,
-    ) -> Result<Reply<'static>> {
-        let ScriptRead { spec, argv, clock, seed, caller, principal, .. } = *read;
-        let view = self.view(read.db, clock, seed);
-        let (db, now) = (view.db(), view.now_with_offset());
-        self.within_read_budget(earlier_bytes, |machine| {
-            let state = &mut machine.state;
-            // Call `end_script` here as well. A panic would skip the call that the script normally
-            // makes, and the rest of the transaction would then diverge on this replica.
-            let (mark, request) = (state.mark(), state.begin_script());
-            let mut reply = Err(READ_PANICKED);
-            let completed = sandbox.contain(&mut |engine, monitor| {
-                let txn = Txn::new(
-                    state,
-                    &CALLABLE,
-                    db,
-                    now,
-                    (seed, caller, principal),
-                    engine,
-                    (monitor, argv),
-                );
-                reply = txn.run_locally(clock, spec, argv);
-            });
-            if !completed {
-                state.assert_can_roll_back();
-            }
-            debug_assert_eq!(state.mark(), mark, "a read-only script has changed the state");
-            state.roll_back(mark);
-            state.end_script(request);
-            machine.statistics.contained_panics += u64::from(!completed);
-            reply
-        })
-    }
+/// Runs a script on this replica only. `earlier_bytes` is the memory still held by earlier
+/// reads in the same transaction.
+pub(super) fn execute_local_script(
+    state: &mut State,
+    memory: &LocalMemory,
+    read: &ScriptRead<'_>,
+    earlier_bytes: u64,
+    sandbox: &mut dyn Sandbox,
+) -> Result<Reply<'static>> {
+    let ScriptRead { spec, argv, clock, seed, caller, principal, .. } = *read;
+    let view = read_view(state, read.db, clock, seed);
+    let (db, now) = (view.db(), view.now_with_offset());
+    memory.within_read_budget(state, earlier_bytes, |state| {
+        // Call `end_script` here as well. A panic would skip the call that the script normally
+        // makes, and the rest of the transaction would then diverge on this replica.
+        let (mark, request) = (state.mark(), state.begin_script());
+        let mut reply = Err(READ_PANICKED);
+        let completed = sandbox.contain(&mut |engine, monitor| {
+            let txn = Txn::new(
+                state,
+                &CALLABLE,
+                db,
+                now,
+                (seed, caller, principal),
+                engine,
+                (monitor, argv),
+            );
+            reply = txn.run_locally(clock, spec, argv);
+        });
+        if !completed {
+            state.assert_can_roll_back();
+        }
+        debug_assert_eq!(state.mark(), mark, "a read-only script has changed the state");
+        state.roll_back(mark);
+        state.end_script(request);
+        state.local.counters.contained_panics += u64::from(!completed);
+        reply
+    })
 }

@@ -4,8 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::script_reads::ScriptRead;
-use super::{Sink, StateMachine};
+use super::script_reads::{ScriptRead, execute_local_script};
+use super::{Executor, Sink, StateMachine};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
@@ -13,9 +13,11 @@ use crate::base::reply::Reply;
 use crate::commands::TABLE;
 use crate::entry::{Call, INTERNAL_CLIENT, Principal, Request, RequestBody};
 use crate::spec::{Flags, Keys};
+use crate::state::State;
 use crate::state::tables::TableId;
+use crate::state::tables::suspended_clients::{resume_scripts, suspend_scripts, suspended_clients};
 use crate::state::waiters::RequestSource;
-use crate::txn::{Handler, Sandbox};
+use crate::txn::Handler;
 
 /// `RESUMESCRIPTS client [client ...]`: the internal command with which a gateway ends the
 /// suspension of its clients.
@@ -59,38 +61,11 @@ pub(super) fn reject_scripts(request: &Request<'_>) -> Option<ReplyError> {
     }
 }
 
-impl StateMachine {
-    /// Returns whether the scripts of any client are suspended.
-    #[inline]
-    pub fn has_suspended_clients(&self) -> bool {
-        !self.state.tables.get(TableId::SuspendedClients).is_empty()
-            || !self.suspended_readers.is_empty()
-    }
-
-    /// Returns the ids of the clients for which `node` has yet to log [`RESUME_SCRIPTS`].
-    pub fn suspended_clients(&self, node: u64) -> Vec<u64> {
-        let mut clients = self.state.suspended_clients(node);
-        clients.extend(self.suspended_readers.range((node, 0)..=(node, u64::MAX)).map(|it| it.1));
-        clients
-    }
-
-    /// Suspends the scripts of the connection whose request has just exhausted a script's budget.
-    #[cold]
-    pub(super) fn suspend_scripts(&mut self, source: RequestSource, sink: &mut dyn Sink) {
-        self.state.replace_script_exhausted(false);
-        if source.client == INTERNAL_CLIENT || is_injected(Canary::ScriptsNotSuspended) {
-            return;
-        }
-        self.state.suspend_scripts(source.node, source.client);
-        if sink.is_local_gateway(source.node, source.incarnation) {
-            sink.scripts_suspended(source.client);
-        }
-    }
-
+impl Executor<'_> {
     /// Applies [`RESUME_SCRIPTS`] from `node`.
     pub(super) fn resume_scripts(&mut self, node: u64, clients: &[&[u8]]) -> Reply<'static> {
         for client in clients.iter().filter_map(|id| parse_int(id)).map(i64::unsigned_abs) {
-            self.state.resume_scripts(node, client);
+            resume_scripts(self.state, node, client);
             self.suspended_readers.remove(&(node, client));
         }
         Reply::status("RESUMED")
@@ -102,19 +77,47 @@ impl StateMachine {
         &mut self,
         read: &ScriptRead<'_>,
         earlier_bytes: u64,
-        sandbox: &mut dyn Sandbox,
-        sink: &mut dyn Sink,
     ) -> Result<Reply<'static>> {
         let reader = (read.caller.node, read.caller.client);
         if self.suspended_readers.contains(&reader) {
             return Err(SCRIPT_NOT_RUN);
         }
-        let replicated = self.state.replace_script_exhausted(false);
-        let reply = self.execute_local_script(read, earlier_bytes, sandbox);
-        if self.state.replace_script_exhausted(replicated) {
+        let replicated = core::mem::take(&mut self.state.request.is_script_exhausted);
+        let reply =
+            execute_local_script(self.state, self.memory, read, earlier_bytes, self.sandbox);
+        if core::mem::replace(&mut self.state.request.is_script_exhausted, replicated) {
             self.suspended_readers.insert(reader);
-            sink.scripts_suspended(read.caller.client);
+            self.sink.scripts_suspended(read.caller.client);
         }
         reply
+    }
+}
+
+impl StateMachine {
+    /// Returns whether the scripts of any client are suspended.
+    #[inline]
+    pub fn has_suspended_clients(&self) -> bool {
+        !self.state.tables.get(TableId::SuspendedClients).is_empty()
+            || !self.suspended_readers.is_empty()
+    }
+
+    /// Returns the ids of the clients for which `node` has yet to log [`RESUME_SCRIPTS`].
+    pub fn suspended_clients(&self, node: u64) -> Vec<u64> {
+        let mut clients = suspended_clients(&self.state, node);
+        clients.extend(self.suspended_readers.range((node, 0)..=(node, u64::MAX)).map(|it| it.1));
+        clients
+    }
+}
+
+/// Suspends the scripts of the connection whose request has just exhausted a script's budget.
+#[cold]
+pub(super) fn suspend_connection(state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
+    state.request.is_script_exhausted = false;
+    if source.client == INTERNAL_CLIENT || is_injected(Canary::ScriptsNotSuspended) {
+        return;
+    }
+    suspend_scripts(state, source.node, source.client);
+    if sink.is_local_gateway(source.node, source.incarnation) {
+        sink.scripts_suspended(source.client);
     }
 }

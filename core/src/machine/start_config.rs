@@ -8,10 +8,12 @@
 
 use alloc::vec::Vec;
 
-use super::{Sink, StateMachine};
+use super::Sink;
+use super::reports::{is_local_node, report_users};
 use crate::acl::{AclPart, Users};
 use crate::base::canary::{Canary, is_injected};
 use crate::commands::TABLE;
+use crate::state::State;
 use crate::state::settings::Settings;
 
 /// `CONFIGURE record (name value)*`. Each name is a setting or an [`AclPart`]. The value of an ACL
@@ -26,47 +28,39 @@ pub(super) struct StartConfig {
     users: Users,
 }
 
-impl StateMachine {
-    /// Returns the last start record that a node stored, or an empty slice if there is none. The
-    /// bytes are opaque to the core; only the server interprets them.
-    pub fn start_record(&self, node: u64) -> &[u8] {
-        self.state.gateways.get(node).map_or(&[], |gateway| &gateway.start_record)
-    }
-
-    /// Parses the arguments of CONFIGURE. Returns `None` if any of them is invalid.
-    pub(super) fn parse_start_config(&self, arguments: &[&[u8]]) -> Option<StartConfig> {
-        let (record, pairs) = arguments.split_first()?;
-        let (pairs, []) = pairs.as_chunks::<2>() else { return None };
-        let (mut settings, mut users) = (self.settings().clone(), self.users().clone());
-        for [name, value] in pairs {
-            match AclPart::from_name(name) {
-                Some(part) => users = users.with(part, &Users::read(value, &TABLE)?),
-                None => settings.set(name, value)?.ok()?,
-            }
+/// Parses the arguments of CONFIGURE. Returns `None` if any of them is invalid.
+pub(super) fn parse_start_config(state: &State, arguments: &[&[u8]]) -> Option<StartConfig> {
+    let (record, pairs) = arguments.split_first()?;
+    let (pairs, []) = pairs.as_chunks::<2>() else { return None };
+    let (mut settings, mut users) = (state.settings().clone(), state.users().clone());
+    for [name, value] in pairs {
+        match AclPart::from_name(name) {
+            Some(part) => users = users.with(part, &Users::read(value, &TABLE)?),
+            None => settings.set(name, value)?.ok()?,
         }
-        Some(StartConfig { record: record.to_vec(), settings, users })
     }
+    Some(StartConfig { record: record.to_vec(), settings, users })
+}
 
-    /// Applies a CONFIGURE request from `node`.
-    pub(super) fn apply_start_config(
-        &mut self,
-        node: u64,
-        config: StartConfig,
-        sink: &mut dyn Sink,
-    ) {
-        let StartConfig { record, settings, users } = config;
+/// Applies a CONFIGURE request from `node`.
+pub(super) fn apply_start_config(
+    state: &mut State,
+    node: u64,
+    config: StartConfig,
+    sink: &mut dyn Sink,
+) {
+    let StartConfig { record, settings, users } = config;
 
-        let is_ignored =
-            is_injected(Canary::StartupSettingsNotReplicated) && !self.is_local_node(node, sink);
-        if settings != *self.settings() && !is_ignored {
-            self.state.configure(settings);
-        }
-        for changed in users.changes_since(self.users()) {
-            self.state.put_user(&changed.name, changed.after);
-        }
-        self.state.commit();
-        self.report_users(sink);
-        let is_stored = self.state.gateways_mut().set_start_record(node, record);
-        assert!(is_stored, "requests come only from registered nodes");
+    let is_ignored =
+        is_injected(Canary::StartupSettingsNotReplicated) && !is_local_node(state, node, sink);
+    if settings != *state.settings() && !is_ignored {
+        state.configure(settings);
     }
+    for changed in users.changes_since(state.users()) {
+        state.put_user(&changed.name, changed.after);
+    }
+    state.commit();
+    report_users(state, sink);
+    let is_stored = state.gateways_mut().set_start_record(node, record);
+    assert!(is_stored, "requests come only from registered nodes");
 }

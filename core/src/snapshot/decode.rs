@@ -28,6 +28,7 @@ use crate::script::functions::Library;
 use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
+use crate::state::tables::indexes::{index_restored_keys, restore_index};
 use crate::state::tables::jobs::PendingJob;
 use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
@@ -431,8 +432,7 @@ fn row_section(
         ) => return Ok(()),
     }
     if table == TableId::Indexes {
-        state
-            .restore_index(key, &row, &Budget::unlimited())
+        restore_index(state, key, &row, &Budget::unlimited())
             .ok_or(SnapshotError::Damaged("invalid index definition"))?;
     }
     match state.tables.put(table, key.into(), Some(row)) {
@@ -515,7 +515,7 @@ impl ItemSink<'_> {
             let lru_word = self.state.initial_lru().initial_word();
             let is_new = self.state.keyspace.restore_item(db, slot, key, record, lru_word);
             if self.state.keyspace.has_changed_keys() {
-                self.state.index_restored_keys(&Budget::unlimited());
+                index_restored_keys(&mut self.state, &Budget::unlimited());
             }
             return is_new;
         };

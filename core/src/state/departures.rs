@@ -6,12 +6,13 @@
 //! so a `ONCE` retry that comes earlier can still take one over.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use super::State;
 use super::gateways::Gateways;
 use super::waiters::RequestSource;
 use crate::base::canary::{Canary, is_injected};
-use crate::entry::{self, Op, Proposal, RequestBody};
+use crate::entry::{Op, Proposal, Request, RequestBody};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Departure {
@@ -27,8 +28,16 @@ enum Departure {
 pub(crate) struct Departures(BTreeSet<(u64, u64, Departure)>);
 
 impl Departures {
-    /// Adds the gateway that `op` reports as gone, if any.
-    pub(crate) fn add_gateway(&mut self, op: &Op<'_>, gateways: &Gateways) {
+    /// Collects the departures from the operations of an entry, each with its whole batch.
+    /// Cancelled requests count too, because a cancellation must not change the results of the
+    /// requests before it.
+    pub(crate) fn of(ops: &[(Op<'_>, Vec<Request<'_>>)], gateways: &Gateways) -> Self {
+        let mut departures = Self::default();
+        ops.iter().for_each(|(op, requests)| departures.add(op, requests, gateways));
+        departures
+    }
+
+    fn add(&mut self, op: &Op<'_>, requests: &[Request<'_>], gateways: &Gateways) {
         match *op {
             Op::Register { node, incarnation, .. } => {
                 let registered = gateways.get(node).map(|gateway| gateway.state.incarnation);
@@ -44,21 +53,21 @@ impl Departures {
             Op::Unreachable { node, incarnation, is_unreachable: false } => {
                 self.0.remove(&(node, incarnation, Departure::Unreachable));
             }
+            Op::Proposal(Proposal { node, incarnation, .. }) => {
+                for request in requests {
+                    if let RequestBody::Unblock { client, mode } = request.body
+                        && mode.is_disconnect()
+                    {
+                        self.0.insert((node, incarnation, Departure::Closed(client)));
+                    }
+                }
+            }
             _ => {}
         }
     }
 
-    /// Adds the connections that a valid, whole batch reports as closed. Cancelled requests count
-    /// too, because a cancellation must not change the results of the requests before it.
-    #[cold]
-    pub(crate) fn add_connections(&mut self, proposal: &Proposal<'_>) {
-        for request in entry::decode_batch(proposal.bytes).flatten() {
-            if let RequestBody::Unblock { client, mode } = request.body
-                && mode.is_disconnect()
-            {
-                self.0.insert((proposal.node, proposal.incarnation, Departure::Closed(client)));
-            }
-        }
+    pub(super) fn forget_session_end(&mut self, node: u64, incarnation: u64) {
+        self.0.remove(&(node, incarnation, Departure::SessionEnded));
     }
 
     fn includes(&self, source: RequestSource) -> bool {
@@ -69,41 +78,27 @@ impl Departures {
     }
 }
 
-impl State {
-    /// Sets the departures of the entry that is about to be applied.
-    pub(crate) fn set_departures(&mut self, departures: Departures) {
-        self.pending.departures = departures;
-    }
+/// Returns whether the client of a waiter would get a reply, as far as the log shows.
+pub(crate) fn is_waiter_reachable(state: &State, waiter: u64) -> bool {
+    state.waiters.get(waiter).is_none_or(|waiter| {
+        state.gateways.get(waiter.source.node).is_none_or(|it| it.unreachable_since.is_none())
+            && !state.request.departures.includes(waiter.source)
+    })
+}
 
-    /// Expires the session of a gateway incarnation. Returns false if it is not the registered one.
-    pub(crate) fn expire_session(&mut self, node: u64, incarnation: u64) -> bool {
-        // A gateway that is still running can block new requests in the same entry.
-        self.pending.departures.0.remove(&(node, incarnation, Departure::SessionEnded));
-        self.replicated.gateways.expire_session(node, incarnation)
-    }
-
-    /// Returns whether the client of a waiter would get a reply, as far as the log shows.
-    pub(crate) fn is_waiter_reachable(&self, waiter: u64) -> bool {
-        self.waiters.get(waiter).is_none_or(|waiter| {
-            self.gateways.get(waiter.source.node).is_none_or(|it| it.unreachable_since.is_none())
-                && !self.pending.departures.includes(waiter.source)
-        })
-    }
-
-    /// Returns the waiter that gets the lock at `key` next, among those numbered `from` or higher.
-    /// While the lock is held, only a waiter with the holder's value can get it: that waiter is
-    /// another attempt of the same client.
-    pub(crate) fn next_lock_waiter(&self, db: usize, key: &[u8], from: u64) -> Option<u64> {
-        let mut waiters = self.waiters.awaiting_absence(db, key, from).peekable();
-        waiters.peek()?;
-        let held = self.keyspace.live(db, key, self.stamp.time.0);
-        let has_value = |waiter: u64, holder: Option<&[u8]>| {
-            self.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
-        };
-        let mut eligible = waiters.filter(|waiter| {
-            held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
-                && self.is_waiter_reachable(*waiter)
-        });
-        if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }
-    }
+/// Returns the waiter that gets the lock at `key` next, among those numbered `from` or higher.
+/// While the lock is held, only a waiter with the holder's value can get it: that waiter is
+/// another attempt of the same client.
+pub(crate) fn next_lock_waiter(state: &State, db: usize, key: &[u8], from: u64) -> Option<u64> {
+    let mut waiters = state.waiters.awaiting_absence(db, key, from).peekable();
+    waiters.peek()?;
+    let held = state.keyspace.live(db, key, state.stamp.time.0);
+    let has_value = |waiter: u64, holder: Option<&[u8]>| {
+        state.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
+    };
+    let mut eligible = waiters.filter(|waiter| {
+        held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
+            && is_waiter_reachable(state, *waiter)
+    });
+    if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }
 }

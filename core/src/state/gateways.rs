@@ -155,7 +155,7 @@ impl Gateway {
 
 /// All gateways, by node id.
 #[derive(Debug, Default)]
-pub(crate) struct Gateways {
+pub struct Gateways {
     all: BTreeMap<u64, Gateway>,
     min_capacity: Option<u64>,
     partial_bytes: u64,
@@ -352,5 +352,39 @@ impl Gateways {
     /// Removes all gateways, and returns their node ids.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
         core::mem::take(self).all.into_keys().collect()
+    }
+
+    /// Returns the replicated state of a gateway.
+    pub fn state_of(&self, node: u64) -> Option<GatewayState> {
+        self.get(node).map(|gateway| gateway.state)
+    }
+
+    /// All gateways, by node id.
+    pub fn states(&self) -> impl Iterator<Item = (u64, GatewayState)> {
+        self.iter().map(|(node, gateway)| (node, gateway.state))
+    }
+
+    /// Returns the client address (`host:port`) that a node last announced, if any.
+    pub fn announced(&self, node: u64) -> Option<&str> {
+        let gateway = self.get(node)?;
+        Some(&*gateway.announced).filter(|address| !address.is_empty())
+    }
+
+    /// Returns the data capacity that a node has announced, in bytes, or 0 if it has announced
+    /// none.
+    pub fn capacity_of(&self, node: u64) -> u64 {
+        self.get(node).map_or(0, |gateway| gateway.capacity_bytes)
+    }
+
+    /// Returns whether a node was too small for the data when it announced its capacity. Its
+    /// capacity does not limit the cluster, and it must not serve clients.
+    pub fn is_too_small(&self, node: u64) -> bool {
+        self.get(node).is_some_and(|gateway| gateway.is_too_small)
+    }
+
+    /// Returns the last start record that a node stored, or an empty slice if there is none. The
+    /// bytes are opaque to the core; only the server interprets them.
+    pub fn start_record(&self, node: u64) -> &[u8] {
+        self.get(node).map_or(&[], |gateway| &gateway.start_record)
     }
 }

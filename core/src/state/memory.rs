@@ -54,7 +54,7 @@ impl Replicated {
 
     /// Estimated bytes of the keys, their values and the search indexes. `maxmemory` limits this.
     #[inline]
-    pub(crate) const fn used_bytes(&self) -> u64 {
+    pub const fn used_bytes(&self) -> u64 {
         self.keyspace.used_bytes() + self.indexes.used_bytes()
     }
 
@@ -121,35 +121,14 @@ impl Replicated {
     }
 }
 
-impl State {
-    /// Counts work between requests that copies `bytes` of one stored item. The size of the item
-    /// must include `reserved_in_advance(bytes)`, so that the copies fit.
-    pub(crate) fn charge_due_item(&mut self, bytes: usize) {
-        self.pending.due_bytes = self.pending.due_bytes.max(bytes);
-        self.work().insert(1);
-        self.work().add_bytes(bytes);
-    }
-
-    /// Returns the largest amount that [`Self::charge_due_item`] has counted since the last call.
-    pub(crate) fn take_due_bytes(&mut self) -> u64 {
-        core::mem::take(&mut self.pending.due_bytes) as u64
-    }
-
-    /// Estimated bytes of the state and of the undo list.
-    #[inline]
-    pub(crate) fn held_bytes(&self) -> u64 {
-        self.stored_bytes() + self.pending.undo.bytes()
-    }
-
-    /// Returns the maximum total size of the keyspace notifications that the running request may
-    /// produce. Notifications are not charged to the request's budget, because they must never
-    /// prevent a deletion.
-    pub(crate) fn notification_bytes_max(&self) -> usize {
-        let Some(capacity) = self.gateways.min_capacity() else {
-            return NOTIFICATION_BYTES_MAX as usize;
-        };
-        let headroom = headroom(capacity);
-        let available = (capacity + headroom).saturating_sub(self.held_bytes()).max(headroom);
-        (available / 4).min(NOTIFICATION_BYTES_MAX) as usize
-    }
+/// Returns the maximum total size of the keyspace notifications that the running request may
+/// produce. Notifications are not charged to the request's budget, because they must never
+/// prevent a deletion.
+pub(crate) fn notification_bytes_max(state: &State) -> usize {
+    let Some(capacity) = state.gateways.min_capacity() else {
+        return NOTIFICATION_BYTES_MAX as usize;
+    };
+    let headroom = headroom(capacity);
+    let available = (capacity + headroom).saturating_sub(state.held_bytes()).max(headroom);
+    (available / 4).min(NOTIFICATION_BYTES_MAX) as usize
 }

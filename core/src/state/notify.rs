@@ -9,9 +9,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::State;
-use super::pubsub::SubscriptionKind;
+use super::pubsub::{SubscriptionKind, Subscriptions, publish_notification};
 use super::settings::InvalidSettingValue;
-use crate::base::cost::{self, FREE_PASSES, VISIT};
+use super::tables::feeds::{feed_event, has_feeds};
+use crate::base::cost::{self, FREE_PASSES, VISIT, Work};
 use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::number::int_bytes;
@@ -119,102 +120,119 @@ impl EventClasses {
     }
 }
 
-impl State {
-    /// Publishes a keyspace event if its class is enabled, and records it in the matching feeds.
-    pub(crate) fn notify(&mut self, db: usize, class: EventClass, event: &str, key: &[u8]) {
-        if self.settings().events().has(class) {
-            self.publish_event(db, event.as_bytes(), key);
-        }
-        if self.has_feeds() {
-            self.feed_event(db, class, event, key);
-        }
+/// Publishes a keyspace event if its class is enabled, and records it in the matching feeds.
+pub(crate) fn notify(state: &mut State, db: usize, class: EventClass, event: &str, key: &[u8]) {
+    if state.settings().events().has(class) {
+        publish_event(state, db, event.as_bytes(), key);
     }
-
-    /// Publishes the events that precede storing a value at `key`. If the old value has expired but
-    /// has not been deleted yet, its expiry events are published first. `new` is published if the
-    /// key does not exist, or if the command deletes it first (`is_recreated`).
-    #[inline]
-    pub(crate) fn notify_new(&mut self, db: usize, key: &[u8], now: u64, is_recreated: bool) {
-        if self.settings().events().is_on() || self.has_feeds() {
-            self.publish_new(db, key, now, is_recreated);
-        }
+    if has_feeds(state) {
+        feed_event(state, db, class, event, key);
     }
+}
 
-    #[inline(never)]
-    fn publish_new(&mut self, db: usize, key: &[u8], now: u64, is_recreated: bool) {
-        let old = self.keyspace.find(db, key).map(|location| self.keyspace.item(location).record);
-        let is_live = old.is_some_and(|old| old.is_live(now));
-        if old.is_some_and(|old| old.expires_at <= now) {
-            self.notify(db, EventClass::Expired, "expired", key);
-        } else if old.is_some() && !is_live {
-            self.notify(db, EventClass::Hash, "hexpired", key);
-            self.notify(db, EventClass::Generic, "del", key);
-        }
-        if is_recreated || !is_live {
-            self.notify(db, EventClass::New, "new", key);
-        }
+/// Publishes the events that precede storing a value at `key`. If the old value has expired but
+/// has not been deleted yet, its expiry events are published first. `new` is published if the
+/// key does not exist, or if the command deletes it first (`is_recreated`).
+#[inline]
+pub(crate) fn notify_new(state: &mut State, db: usize, key: &[u8], now: u64, is_recreated: bool) {
+    if state.settings().events().is_on() || has_feeds(state) {
+        publish_new(state, db, key, now, is_recreated);
     }
+}
 
-    /// Charges the work of matching a channel against all pattern subscriptions.
-    pub(super) fn charge_matching(&self, channel: &[u8]) {
-        self.work().add_bytes(self.matching_work(channel.len(), 0));
+#[inline(never)]
+fn publish_new(state: &mut State, db: usize, key: &[u8], now: u64, is_recreated: bool) {
+    let old = state.keyspace.find(db, key).map(|location| state.keyspace.item(location).record);
+    let is_live = old.is_some_and(|old| old.is_live(now));
+    if old.is_some_and(|old| old.expires_at <= now) {
+        notify(state, db, EventClass::Expired, "expired", key);
+    } else if old.is_some() && !is_live {
+        notify(state, db, EventClass::Hash, "hexpired", key);
+        notify(state, db, EventClass::Generic, "del", key);
     }
-
-    /// Returns whether a notification on `channel` can be matched against all pattern subscriptions in
-    /// time. The patterns may have been added after the key, whose expiry cannot be rejected.
-    pub(super) fn can_match_notification(&self, channel: &[u8]) -> bool {
-        channel.len() <= SHORT_CHANNEL_BYTES_MAX
-            || self.matching_work(channel.len(), FREE_PASSES) as u64 <= cost::DUE_WORK_MAX
+    if is_recreated || !is_live {
+        notify(state, db, EventClass::New, "new", key);
     }
+}
 
-    /// Returns the work of matching a channel name of length `channel_bytes` against all pattern
-    /// subscriptions except the first `skipped`.
-    fn matching_work(&self, channel_bytes: usize, skipped: usize) -> usize {
-        let patterns = self.subscriptions.patterns().skip(skipped);
-        // The estimate itself visits every pattern, even if nothing is published.
-        let patterns = patterns.inspect(|pattern| self.work().read(pattern));
-        patterns.map(|pattern| VISIT + glob::work(pattern, channel_bytes)).sum()
+/// Charges the work of matching a channel against all pattern subscriptions.
+pub(super) fn charge_matching(state: &State, channel: &[u8]) {
+    state.work().add_bytes(matching_work(&state.subscriptions, state.work(), channel.len(), 0));
+}
+
+/// Returns whether a notification on `channel` can be matched against all pattern subscriptions in
+/// time. The patterns may have been added after the key, whose expiry cannot be rejected.
+pub(super) fn can_match_notification(state: &State, channel: &[u8]) -> bool {
+    channel.len() <= SHORT_CHANNEL_BYTES_MAX
+        || matching_work(&state.subscriptions, state.work(), channel.len(), FREE_PASSES) as u64
+            <= cost::DUE_WORK_MAX
+}
+
+/// Checks, before a command runs, that the notifications for its keys stay within the work
+/// limit.
+#[cold]
+pub(crate) fn check_notification_work<'k, K: ExactSizeIterator<Item = &'k [u8]>>(
+    state: &State,
+    keys: impl FnOnce() -> K,
+) -> Result<()> {
+    if state.subscriptions.count(SubscriptionKind::Pattern) <= FREE_PASSES {
+        return Ok(());
     }
+    let keys = keys();
+    let count = keys.len();
+    let Some(average) = keys.map(<[u8]>::len).sum::<usize>().checked_div(count) else {
+        return Ok(());
+    };
+    check_matching_work(
+        &state.subscriptions,
+        state.work(),
+        2 * count,
+        CHANNEL_PREFIX_BYTES + average,
+    )
+}
 
-    /// Checks that matching `messages` channel names of length `channel_bytes` against all pattern
-    /// subscriptions stays within the work limit.
-    pub(crate) fn check_matching_work(&self, messages: usize, channel_bytes: usize) -> Result<()> {
-        let cause = "its messages must be matched against many pattern subscriptions";
-        cost::check_excess(messages, self.matching_work(channel_bytes, FREE_PASSES), cause)
-    }
-
-    /// Checks, before a command runs, that the notifications for its keys stay within the work
-    /// limit.
-    #[cold]
-    pub(crate) fn check_notification_work<'k, K: ExactSizeIterator<Item = &'k [u8]>>(
-        &self,
-        keys: impl FnOnce() -> K,
-    ) -> Result<()> {
-        if self.subscriptions.count(SubscriptionKind::Pattern) <= FREE_PASSES {
-            return Ok(());
-        }
-        let keys = keys();
-        let count = keys.len();
-        let Some(average) = keys.map(<[u8]>::len).sum::<usize>().checked_div(count) else {
-            return Ok(());
-        };
-        self.check_matching_work(2 * count, CHANNEL_PREFIX_BYTES + average)
-    }
-
-    #[cold]
-    fn publish_event(&mut self, db: usize, event: &[u8], key: &[u8]) {
-        let classes = self.settings().events();
-        let db = int_bytes(db as i64);
-        let channel =
-            |space: &[u8], name: &[u8]| -> Vec<u8> { [space, &db, b"__:", name].concat() };
-        let to_key = (EventClasses::KEYSPACE, channel(b"__keyspace@", key), event);
-        let to_event = (EventClasses::KEYEVENT, channel(b"__keyevent@", event), key);
-        for (kind, channel, payload) in [to_key, to_event] {
-            if classes.contains(kind) {
-                self.publish_notification(&channel, payload);
-            }
+#[cold]
+fn publish_event(state: &mut State, db: usize, event: &[u8], key: &[u8]) {
+    let classes = state.settings().events();
+    let db = int_bytes(db as i64);
+    let channel = |space: &[u8], name: &[u8]| -> Vec<u8> { [space, &db, b"__:", name].concat() };
+    let to_key = (EventClasses::KEYSPACE, channel(b"__keyspace@", key), event);
+    let to_event = (EventClasses::KEYEVENT, channel(b"__keyevent@", event), key);
+    for (kind, channel, payload) in [to_key, to_event] {
+        if classes.contains(kind) {
+            publish_notification(state, &channel, payload);
         }
     }
+}
+
+/// Returns the work of matching a channel name of length `channel_bytes` against all pattern
+/// subscriptions except the first `skipped`.
+fn matching_work(
+    subscriptions: &Subscriptions,
+    work: &Work,
+    channel_bytes: usize,
+    skipped: usize,
+) -> usize {
+    let patterns = subscriptions.patterns().skip(skipped);
+    // The estimate itself visits every pattern, even if nothing is published.
+    let patterns = patterns.inspect(|pattern| work.read(pattern));
+    patterns.map(|pattern| VISIT + glob::work(pattern, channel_bytes)).sum()
+}
+
+/// Checks that matching `messages` channel names of length `channel_bytes` against all pattern
+/// subscriptions stays within the work limit.
+pub(crate) fn check_matching_work(
+    subscriptions: &Subscriptions,
+    work: &Work,
+    messages: usize,
+    channel_bytes: usize,
+) -> Result<()> {
+    let cause = "its messages must be matched against many pattern subscriptions";
+    cost::check_excess(
+        messages,
+        matching_work(subscriptions, work, channel_bytes, FREE_PASSES),
+        cause,
+    )
 }
 
 #[cfg(test)]

@@ -11,9 +11,12 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::State;
 use super::local::observed_messages::ObservedMessage;
+use super::memory::notification_bytes_max;
+use super::notify::{can_match_notification, charge_matching};
+use super::tables::feeds::{feed_message, has_feeds};
 use super::undo::Undo;
-use super::{Replicated, State};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::glob;
@@ -183,7 +186,7 @@ type SubscribersByName = BTreeMap<Arc<[u8]>, BTreeSet<Subscriber>>;
 
 /// All subscriptions of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Subscriptions {
+pub struct Subscriptions {
     /// For each kind, maps each name to its subscribers. The sets are never empty.
     names: [SubscribersByName; 3],
     /// For each subscribed client, the names that it subscribes to, by kind.
@@ -194,10 +197,12 @@ pub(crate) struct Subscriptions {
     count: usize,
 }
 
-/// The running request's messages that have not been routed to their receivers yet.
+/// The running request's messages that have not been delivered yet.
 #[derive(Debug, Default)]
-pub(super) struct PendingMessages {
+pub(crate) struct PendingMessages {
+    /// The messages that have not been routed to their receivers.
     published: Vec<PublishedMessage>,
+    routed: Vec<Delivery>,
     published_bytes: usize,
     /// Estimated bytes of the request's keyspace notifications.
     notification_bytes: usize,
@@ -231,209 +236,22 @@ impl PendingMessages {
         self.notification_bytes = 0;
     }
 
-    /// Whether a subscriber has missed a keyspace notification.
-    pub(super) fn has_missed(&self) -> bool {
-        !self.missed.is_empty()
-    }
-}
-
-impl Replicated {
-    /// Returns whether a client is subscribed to a channel or pattern.
-    pub fn is_subscribed(
-        &self,
-        subscriber: Subscriber,
-        kind: SubscriptionKind,
-        name: &[u8],
-    ) -> bool {
-        self.subscriptions.names[kind as usize]
-            .get(name)
-            .is_some_and(|all| all.contains(&subscriber))
-    }
-}
-
-impl State {
-    /// Returns the number of subscribers to a name, without those on unreachable nodes.
-    pub(crate) fn reachable_subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.subscriptions.names[kind as usize].get(name).map_or(0, |all| self.count_reachable(all))
+    /// Returns whether [`Self::take_routed`] would return anything.
+    pub(super) fn has_routed(&self) -> bool {
+        !self.routed.is_empty() || !self.missed.is_empty()
     }
 
-    /// Iterates over the subscribed names of a kind in sorted order, each with the number of its
-    /// subscribers on reachable nodes.
-    pub(crate) fn subscribed(
-        &self,
-        kind: SubscriptionKind,
-    ) -> impl Iterator<Item = (&[u8], usize)> {
-        let names = self.subscriptions.names[kind as usize].iter();
-        names.map(|(name, all)| (&**name, self.count_reachable(all)))
+    pub(super) const fn routed_count(&self) -> usize {
+        self.routed.len()
     }
 
-    /// The subscribers of an unreachable node get their messages if the node returns. They are not
-    /// counted, because a publisher may wait for an answer from each subscriber.
-    fn count_reachable(&self, all: &BTreeSet<Subscriber>) -> usize {
-        let on_node = |node| all.range(Subscriber::first_of(node)..=Subscriber::last_of(node));
-        let unreachable = self.gateways.unreachable().flat_map(on_node).count();
-        self.work().visit(unreachable);
-        all.len() - unreachable
+    pub(super) fn truncate_routed(&mut self, count: usize) {
+        self.routed.truncate(count);
     }
 
-    /// Returns the number of subscriptions that match a channel, and how many of them are on
-    /// reachable nodes.
-    fn receivers(&self, is_shard: bool, channel: &[u8]) -> (usize, usize) {
-        let (mut total, mut reachable) = (0, 0);
-        for (pattern, all) in self.subscriptions.routes(is_shard, channel) {
-            total += all.len();
-            if pattern.is_none() || !is_injected(Canary::PatternsUncounted) {
-                reachable += self.count_reachable(all);
-            }
-        }
-        (total, reachable)
-    }
-
-    /// Adds a subscription. Returns false if it already exists.
-    pub(crate) fn subscribe(
-        &mut self,
-        kind: SubscriptionKind,
-        name: &[u8],
-        subscriber: Subscriber,
-    ) -> bool {
-        self.change_subscriptions(|subscriptions| subscriptions.add(kind, name, subscriber))
-    }
-
-    /// Removes a subscription. Returns false if it does not exist.
-    pub(crate) fn unsubscribe(
-        &mut self,
-        kind: SubscriptionKind,
-        name: &[u8],
-        subscriber: Subscriber,
-    ) -> bool {
-        self.change_subscriptions(|subscriptions| subscriptions.remove(kind, name, subscriber))
-    }
-
-    fn change_subscriptions(
-        &mut self,
-        change: impl FnOnce(&mut Subscriptions) -> Option<SubscriptionChange>,
-    ) -> bool {
-        self.mutate(|Self { replicated, pending, .. }| {
-            let change = change(&mut replicated.subscriptions);
-            change.map(|change| pending.undo.push(Undo::Subscription(change))).is_some()
-        })
-    }
-
-    /// Ends all subscriptions of a node between requests, and returns the clients that had any.
-    pub(crate) fn unsubscribe_node(&mut self, node: u64) -> Vec<Subscriber> {
-        self.assert_committed();
-        self.replicated.subscriptions.remove_node(node)
-    }
-
-    /// Queues a message, and returns the number of its reachable receivers. A client counts once
-    /// for the channel, and once for each matching pattern. Returns `None` if the command has
-    /// exceeded its limit on published bytes.
-    pub(crate) fn publish(
-        &mut self,
-        is_shard: bool,
-        channel: &[u8],
-        payload: &[u8],
-    ) -> Option<usize> {
-        let (receivers, reachable) = self.receivers(is_shard, channel);
-        let position = self.pending.messages.published.len();
-        self.charge_matching(channel);
-        if receivers > 0 {
-            let (messages, bytes) = (&mut self.pending.messages, channel.len() + payload.len());
-            if !messages.published.is_empty()
-                && messages.published_bytes + bytes > PUBLISHED_BYTES_MAX
-            {
-                return None;
-            }
-            messages.push(is_shard, channel, payload);
-            self.pending
-                .undo
-                .push(Undo::Message(MessageUndo::Published(message_bytes(bytes, receivers))));
-        }
-        if self.has_feeds() {
-            self.feed_message(channel, payload);
-        }
-        self.local.messages.record(position, is_shard, channel, payload);
-        self.work().visit(reachable);
-        Some(reachable)
-    }
-
-    /// Queues a keyspace notification. If it would push the request's notifications over their
-    /// limit, this notification and all later ones are dropped, and their receivers are marked as
-    /// having missed a message. If matching the channel would take too long, it is dropped too, and
-    /// the expensive patterns count as matches.
-    pub(super) fn publish_notification(&mut self, channel: &[u8], payload: &[u8]) {
-        self.local.messages.record(self.pending.messages.published.len(), false, channel, payload);
-        if !self.can_match_notification(channel) {
-            let share = DUE_WORK_MAX as usize / self.subscriptions.count(SubscriptionKind::Pattern);
-            self.work().add_bytes(DUE_WORK_MAX as usize);
-            return self.drop_notification(channel, |pattern| {
-                glob::work(pattern, channel.len()) > share || glob::matches(pattern, channel)
-            });
-        }
-        let (receivers, _) = self.receivers(false, channel);
-        self.charge_matching(channel);
-        self.work().visit(receivers);
-        if receivers == 0 {
-            return;
-        }
-        let bytes = message_bytes(channel.len() + payload.len(), receivers);
-        let bytes_max = self.notification_bytes_max();
-        let (messages, undo) = (&mut self.pending.messages, &mut self.pending.undo);
-        if messages.missed.is_empty() && messages.notification_bytes + bytes <= bytes_max {
-            messages.notification_bytes += bytes;
-            messages.push(false, channel, payload);
-            return undo.push(Undo::Message(MessageUndo::Notification(bytes)));
-        }
-        self.drop_notification(channel, |pattern| glob::matches(pattern, channel));
-    }
-
-    /// Records a missed message for the subscribers of `channel` and of the patterns that `is_match`
-    /// accepts.
-    fn drop_notification(&mut self, channel: &[u8], is_match: impl Fn(&[u8]) -> bool) {
-        let ([channels, patterns, _], pending) =
-            (&self.replicated.subscriptions.names, &mut self.pending);
-        let matched = patterns.iter().filter(|(pattern, _)| is_match(pattern)).map(|(_, all)| all);
-        for subscriber in channels.get(channel).into_iter().chain(matched).flatten() {
-            pending.work.visit(1);
-            if pending.messages.missed.insert(*subscriber) {
-                pending.undo.push(Undo::Message(MessageUndo::Missed(*subscriber)));
-            }
-        }
-    }
-
-    /// Returns whether there are messages for [`Self::take_messages`].
-    pub(crate) const fn has_published(&self) -> bool {
-        !self.pending.messages.published.is_empty() || self.local.messages.len() > 0
-    }
-
-    /// Takes the queued messages, and routes them to the currently subscribed clients on `nodes`.
-    pub(crate) fn take_messages(&mut self, nodes: &[u64], into: &mut Vec<Delivery>) {
-        self.pending.messages.published_bytes = 0;
-        let mut observed = self.local.messages.take().into_iter().peekable();
-        for (position, message) in (0..).zip(core::mem::take(&mut self.pending.messages.published))
-        {
-            while let Some((_, earlier)) = observed.next_if(|(at, _)| *at <= position) {
-                into.push(Delivery::Observed(earlier));
-            }
-            let message = Arc::new(message);
-            for node in nodes {
-                for (pattern, all) in self.subscriptions.routes(message.is_shard, &message.channel)
-                {
-                    into.extend(delivery(*node, all, &message, pattern));
-                }
-            }
-        }
-        into.extend(observed.map(|(_, message)| Delivery::Observed(message)));
-    }
-
-    /// Returns whether there are subscribers for [`Self::take_missed`].
-    pub(crate) fn has_missed(&self) -> bool {
-        self.pending.messages.has_missed()
-    }
-
-    /// Takes the subscribers that have missed a keyspace notification.
-    pub(crate) fn take_missed(&mut self) -> BTreeSet<Subscriber> {
-        core::mem::take(&mut self.pending.messages.missed)
+    /// Takes the routed messages, and the subscribers that have missed a keyspace notification.
+    pub(crate) fn take_routed(&mut self) -> (Vec<Delivery>, BTreeSet<Subscriber>) {
+        (core::mem::take(&mut self.routed), core::mem::take(&mut self.missed))
     }
 }
 
@@ -489,7 +307,7 @@ impl Subscriptions {
     }
 
     /// Removes all subscriptions of a node's clients, and returns those clients.
-    fn remove_node(&mut self, node: u64) -> Vec<Subscriber> {
+    pub(super) fn remove_node(&mut self, node: u64) -> Vec<Subscriber> {
         let range = Subscriber::first_of(node)..=Subscriber::last_of(node);
         let removed: Vec<Subscriber> =
             self.clients.range(range).map(|(subscriber, _)| *subscriber).collect();
@@ -544,16 +362,12 @@ impl Subscriptions {
     }
 
     /// Returns the number of distinct subscribed names of a kind.
-    pub(crate) fn count(&self, kind: SubscriptionKind) -> usize {
+    pub fn count(&self, kind: SubscriptionKind) -> usize {
         self.names[kind as usize].len()
     }
 
     /// Returns the names that a client subscribes to, in sorted order.
-    pub(crate) fn names_of(
-        &self,
-        kind: SubscriptionKind,
-        subscriber: Subscriber,
-    ) -> Vec<Arc<[u8]>> {
+    pub fn names_of(&self, kind: SubscriptionKind, subscriber: Subscriber) -> Vec<Arc<[u8]>> {
         let client_names = self
             .clients
             .get(&subscriber)
@@ -562,7 +376,7 @@ impl Subscriptions {
     }
 
     /// Returns a client's number of subscriptions of each kind.
-    pub(crate) fn counts_of(&self, subscriber: Subscriber) -> SubscriptionCounts {
+    pub fn counts_of(&self, subscriber: Subscriber) -> SubscriptionCounts {
         let client_names = self.clients.get(&subscriber);
         client_names.map_or_else(SubscriptionCounts::default, |[channels, patterns, shards]| {
             SubscriptionCounts {
@@ -598,6 +412,16 @@ impl Subscriptions {
             }
         }
         chunks
+    }
+
+    /// Returns whether a client is subscribed to a channel or pattern.
+    pub fn is_subscribed(
+        &self,
+        subscriber: Subscriber,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) -> bool {
+        self.names[kind as usize].get(name).is_some_and(|all| all.contains(&subscriber))
     }
 }
 
@@ -637,4 +461,159 @@ fn digest_term(kind: SubscriptionKind, name: &[u8], subscriber: Subscriber) -> u
     encoded[10..18].copy_from_slice(&subscriber.node.to_le_bytes());
     encoded[18..].copy_from_slice(&subscriber.client.to_le_bytes());
     xxh3_128(&encoded)
+}
+
+/// Returns the number of subscribers to a name, without those on unreachable nodes.
+pub(crate) fn reachable_subscribers(state: &State, kind: SubscriptionKind, name: &[u8]) -> usize {
+    state.subscriptions.names[kind as usize].get(name).map_or(0, |all| count_reachable(state, all))
+}
+
+/// Iterates over the subscribed names of a kind in sorted order, each with the number of its
+/// subscribers on reachable nodes.
+pub(crate) fn subscribed(
+    state: &State,
+    kind: SubscriptionKind,
+) -> impl Iterator<Item = (&[u8], usize)> {
+    let names = state.subscriptions.names[kind as usize].iter();
+    names.map(|(name, all)| (&**name, count_reachable(state, all)))
+}
+
+/// The subscribers of an unreachable node get their messages if the node returns. They are not
+/// counted, because a publisher may wait for an answer from each subscriber.
+fn count_reachable(state: &State, all: &BTreeSet<Subscriber>) -> usize {
+    let on_node = |node| all.range(Subscriber::first_of(node)..=Subscriber::last_of(node));
+    let unreachable = state.gateways.unreachable().flat_map(on_node).count();
+    state.work().visit(unreachable);
+    all.len() - unreachable
+}
+
+/// Returns the number of subscriptions that match a channel, and how many of them are on
+/// reachable nodes.
+fn count_receivers(state: &State, is_shard: bool, channel: &[u8]) -> (usize, usize) {
+    let (mut total, mut reachable) = (0, 0);
+    for (pattern, all) in state.subscriptions.routes(is_shard, channel) {
+        total += all.len();
+        if pattern.is_none() || !is_injected(Canary::PatternsUncounted) {
+            reachable += count_reachable(state, all);
+        }
+    }
+    (total, reachable)
+}
+
+/// Adds a subscription. Returns false if it already exists.
+pub(crate) fn subscribe(
+    state: &mut State,
+    kind: SubscriptionKind,
+    name: &[u8],
+    subscriber: Subscriber,
+) -> bool {
+    state.change_subscriptions(|subscriptions| subscriptions.add(kind, name, subscriber))
+}
+
+/// Removes a subscription. Returns false if it does not exist.
+pub(crate) fn unsubscribe(
+    state: &mut State,
+    kind: SubscriptionKind,
+    name: &[u8],
+    subscriber: Subscriber,
+) -> bool {
+    state.change_subscriptions(|subscriptions| subscriptions.remove(kind, name, subscriber))
+}
+
+/// Queues a message, and returns the number of its reachable receivers. A client counts once
+/// for the channel, and once for each matching pattern. Returns `None` if the command has
+/// exceeded its limit on published bytes.
+pub(crate) fn publish(
+    state: &mut State,
+    is_shard: bool,
+    channel: &[u8],
+    payload: &[u8],
+) -> Option<usize> {
+    let (receivers, reachable) = count_receivers(state, is_shard, channel);
+    let position = state.request.messages.published.len();
+    charge_matching(state, channel);
+    if receivers > 0 {
+        let (messages, bytes) = (&mut state.request.messages, channel.len() + payload.len());
+        if !messages.published.is_empty() && messages.published_bytes + bytes > PUBLISHED_BYTES_MAX
+        {
+            return None;
+        }
+        messages.push(is_shard, channel, payload);
+        state.push_undo(Undo::Message(MessageUndo::Published(message_bytes(bytes, receivers))));
+    }
+    if has_feeds(state) {
+        feed_message(state, channel, payload);
+    }
+    state.local.messages.record(position, is_shard, channel, payload);
+    state.work().visit(reachable);
+    Some(reachable)
+}
+
+/// Queues a keyspace notification. If it would push the request's notifications over their
+/// limit, this notification and all later ones are dropped, and their receivers are marked as
+/// having missed a message. If matching the channel would take too long, it is dropped too, and
+/// the expensive patterns count as matches.
+pub(super) fn publish_notification(state: &mut State, channel: &[u8], payload: &[u8]) {
+    state.local.messages.record(state.request.messages.published.len(), false, channel, payload);
+    if !can_match_notification(state, channel) {
+        let share = DUE_WORK_MAX as usize / state.subscriptions.count(SubscriptionKind::Pattern);
+        state.work().add_bytes(DUE_WORK_MAX as usize);
+        return drop_notification(state, channel, |pattern| {
+            glob::work(pattern, channel.len()) > share || glob::matches(pattern, channel)
+        });
+    }
+    let (receivers, _) = count_receivers(state, false, channel);
+    charge_matching(state, channel);
+    state.work().visit(receivers);
+    if receivers == 0 {
+        return;
+    }
+    let bytes = message_bytes(channel.len() + payload.len(), receivers);
+    let bytes_max = notification_bytes_max(state);
+    let messages = &mut state.request.messages;
+    if messages.missed.is_empty() && messages.notification_bytes + bytes <= bytes_max {
+        messages.notification_bytes += bytes;
+        messages.push(false, channel, payload);
+        return state.push_undo(Undo::Message(MessageUndo::Notification(bytes)));
+    }
+    drop_notification(state, channel, |pattern| glob::matches(pattern, channel));
+}
+
+/// Records a missed message for the subscribers of `channel` and of the patterns that `is_match`
+/// accepts.
+fn drop_notification(state: &mut State, channel: &[u8], is_match: impl Fn(&[u8]) -> bool) {
+    let [channels, patterns, _] = &state.subscriptions.names;
+    let matched = patterns.iter().filter(|(pattern, _)| is_match(pattern)).map(|(_, all)| all);
+    let all = channels.get(channel).into_iter().chain(matched).flatten();
+    let all = all.inspect(|_| state.work().visit(1)).copied();
+    let new: BTreeSet<_> = all.filter(|it| !state.request.messages.missed.contains(it)).collect();
+    for subscriber in new {
+        state.request.messages.missed.insert(subscriber);
+        state.push_undo(Undo::Message(MessageUndo::Missed(subscriber)));
+    }
+}
+
+/// Returns whether there are messages for [`route_messages`].
+pub(crate) fn has_published(state: &State) -> bool {
+    !state.request.messages.published.is_empty() || state.local.messages.len() > 0
+}
+
+/// Routes the queued messages to the currently subscribed clients on `nodes`.
+pub(crate) fn route_messages(state: &mut State, nodes: &[u64]) {
+    let mut into = core::mem::take(&mut state.request.messages.routed);
+    state.request.messages.published_bytes = 0;
+    let mut observed = state.local.messages.take().into_iter().peekable();
+    for (position, message) in (0..).zip(core::mem::take(&mut state.request.messages.published)) {
+        while let Some((_, earlier)) = observed.next_if(|(at, _)| *at <= position) {
+            into.push(Delivery::Observed(earlier));
+        }
+        let message = Arc::new(message);
+        for node in nodes {
+            for (pattern, all) in state.subscriptions.routes(message.is_shard, &message.channel) {
+                into.extend(delivery(*node, all, &message, pattern));
+            }
+        }
+    }
+    into.extend(observed.map(|(_, message)| Delivery::Observed(message)));
+    state.request.messages.routed = into;
 }

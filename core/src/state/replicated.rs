@@ -7,6 +7,9 @@ use super::local::lru::Lru;
 use super::pubsub::Subscriptions;
 use super::settings::Settings;
 use super::tables::SystemTables;
+use super::tables::feeds::all_feeds;
+use super::tables::indexes::index_definitions;
+use super::tables::queue_rules::all_queue_rules;
 use super::waiters::Waiters;
 use crate::acl::Users;
 use crate::base::key_hash::slot_of;
@@ -110,10 +113,10 @@ impl Replicated {
     /// Returns the commands that define the queue rules, feeds and search indexes, each with the
     /// database to run it in.
     pub fn definitions(&self) -> impl Iterator<Item = (usize, Vec<Vec<u8>>)> {
-        let rules = self.queue_rules().map(|rule| (rule.db, rule.command()));
+        let rules = all_queue_rules(self).map(|rule| (rule.db, rule.command()));
         rules
-            .chain(self.feeds().map(|feed| (feed.db, feed.command())))
-            .chain(self.index_definitions().map(|command| (INDEXED_DB, command)))
+            .chain(all_feeds(self).map(|feed| (feed.db, feed.command())))
+            .chain(index_definitions(self).map(|command| (INDEXED_DB, command)))
     }
 
     /// The LRU clock of a replica that starts from this state.
@@ -124,7 +127,7 @@ impl Replicated {
     /// Returns the number of other nodes that the leader has been in contact with within
     /// `min-replicas-max-lag`, or `None` if writes do not require any replicas.
     #[inline]
-    pub(crate) fn good_replicas(&self) -> Option<u64> {
+    pub fn good_replicas(&self) -> Option<u64> {
         let (_, lag_seconds) = self.settings.min_replicas()?;
         let lag_ms = |since: UnixMillis| self.stamp.time.0.saturating_sub(since.0);
         let unreachable_since = self.gateways.iter().map(|(_, gateway)| gateway.unreachable_since);
@@ -135,7 +138,7 @@ impl Replicated {
 
     /// Returns whether there are fewer good replicas than `min-replicas-to-write` requires.
     #[inline]
-    pub(crate) fn has_too_few_replicas(&self) -> bool {
+    pub fn has_too_few_replicas(&self) -> bool {
         self.settings.min_replicas().is_some_and(|(count, _)| self.good_replicas() < Some(count))
     }
 
@@ -151,7 +154,7 @@ impl Replicated {
 
     /// Returns a hash of the whole state. Replicas that have applied the same entries have the same
     /// digest.
-    pub(crate) fn digest(&self) -> u128 {
+    pub fn digest(&self) -> u128 {
         let mut terms = Vec::new();
         let mut put = |number: u128| terms.extend_from_slice(&number.to_le_bytes());
         put(u128::from(self.stamp.time.0));

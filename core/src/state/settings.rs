@@ -2,16 +2,13 @@
 //! row in `TABLE`, which CONFIG GET, CONFIG SET, snapshots and the digest all use. Node-local
 //! settings are in `server/src/config/`.
 
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::State;
 use super::eviction::{EvictionOrder, EvictionPolicy, KeyPatterns};
 use super::local::lru::LruMode;
 use super::notify::{EventClass, EventClasses};
-use super::undo::Undo;
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_int, parse_memory};
 use crate::spec::args::keyword;
@@ -331,36 +328,6 @@ impl Settings {
         }
         let patterns = KeyPatterns::parse(&patterns);
         patterns.map(|patterns| self.protected_keys = patterns).is_ok() && is_known
-    }
-}
-
-impl State {
-    /// Changes the replicated settings. `databases` is raised if necessary to cover every database
-    /// that contains keys, a feed or a pending job.
-    pub(crate) fn configure(&mut self, mut settings: Settings) {
-        let others = self.feeds().map(|feed| feed.db).chain(self.pending_jobs().map(|job| job.db));
-        let highest = others.chain(self.keyspace.databases().in_use().last()).max();
-        settings.raise_databases(highest.map_or(0, |db| db + 1));
-        self.mutate(|state| {
-            // The new settings may allow the eviction of keys that were protected.
-            let (old, exhausted_at) = state.replace_settings(settings, u64::MAX);
-            state.pending.undo.push(Undo::Configured(Box::new(old), exhausted_at));
-        });
-    }
-
-    /// Replaces the settings and `exhausted_at`, which depends on them. Returns the previous
-    /// values.
-    pub(super) fn replace_settings(
-        &mut self,
-        settings: Settings,
-        exhausted_at: u64,
-    ) -> (Settings, u64) {
-        let Self { replicated, local, .. } = self;
-        if local.lru.set_mode(settings.lru_mode()) {
-            replicated.keyspace.reset_lru_words(local.lru.initial_word());
-        }
-        let old = core::mem::replace(&mut replicated.settings, settings);
-        (old, core::mem::replace(&mut replicated.exhausted_at, exhausted_at))
     }
 }
 

@@ -18,8 +18,8 @@ const LOAD_BUDGET_DIVISOR: u64 = 10;
 
 impl<'a> View<'a> {
     /// Returns all function libraries.
-    pub(crate) const fn libraries(&self) -> &'a Libraries {
-        &self.state.replicated().libraries
+    pub(crate) fn libraries(&self) -> &'a Libraries {
+        &self.state.libraries
     }
 }
 
@@ -30,8 +30,8 @@ impl Txn<'_> {
     );
 
     /// Returns all function libraries.
-    pub(crate) const fn libraries(&self) -> &Libraries {
-        &self.state.replicated().libraries
+    pub(crate) fn libraries(&self) -> &Libraries {
+        &self.state.libraries
     }
 
     /// Loads a library and returns its name.

@@ -13,6 +13,8 @@ use crate::search::indexes::Indexes;
 use crate::search::schema::Schema;
 use crate::search::source::Source;
 use crate::spec::KeyAccess;
+use crate::state::notify::check_notification_work;
+use crate::state::tables::indexes::{create_index, drop_index, is_backfill_paused};
 
 const INCOMPLETE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the index is not up to date yet, and this command cannot wait for it; it was not \
@@ -24,8 +26,8 @@ const PAUSED: ReplyError = ReplyError::from_static(
 );
 
 impl<'a> View<'a> {
-    pub(crate) const fn indexes(&self) -> &'a Indexes {
-        &self.state.replicated().indexes
+    pub(crate) fn indexes(&self) -> &'a Indexes {
+        &self.state.indexes
     }
 
     /// Checks that an index reflects all keys. If it will after more entries, a read outside the log
@@ -34,7 +36,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The backfill is incomplete, or expired hash fields have not been deleted yet.
     pub(crate) fn await_index(&self, index: &Index) -> Result<()> {
-        if self.state.is_backfill_paused(index) {
+        if is_backfill_paused(self.state, index) {
             return Err(PAUSED);
         }
         let fields = self.state.keyspace.db(INDEXED_DB).deadlines().first_field();
@@ -68,7 +70,7 @@ impl<'a> View<'a> {
             return Ok(None);
         }
         KeyPermissions::new(
-            self.state.replicated().users.get(self.user).map(|it| &**it),
+            self.state.users.get(self.user).map(|it| &**it),
             request,
             access,
             &schema.prefixes,
@@ -95,7 +97,7 @@ impl Txn<'_> {
                 "ERR Cannot create index on db != 0; the index was not created. Select database 0",
             ));
         }
-        self.state.create_index(definition, schema);
+        create_index(self.state, definition, schema);
         Ok(())
     }
 
@@ -105,9 +107,9 @@ impl Txn<'_> {
     /// The notifications for the keys would exceed the work limit.
     pub(crate) fn drop_index(&mut self, name: &[u8], keys: &[impl AsRef<[u8]>]) -> Result<()> {
         if self.settings().events().is_on() {
-            self.state.check_notification_work(|| keys.iter().map(AsRef::as_ref))?;
+            check_notification_work(self.state, || keys.iter().map(AsRef::as_ref))?;
         }
-        self.state.drop_index(name);
+        drop_index(self.state, name);
         let selected = core::mem::replace(&mut self.db, INDEXED_DB);
         self.state.work().insert(keys.len());
         self.state.work().add_bytes(keys.iter().map(|key| 8 * key.as_ref().len()).sum());

@@ -21,9 +21,6 @@ mod scripting;
 mod streams;
 mod strings;
 
-use alloc::borrow::Cow;
-use alloc::sync::Arc;
-
 pub(crate) use charges::{temporary_bytes, temporary_bytes_min};
 pub use database_stats::DatabaseStats;
 pub(crate) use handler::CallableCommands;
@@ -31,6 +28,9 @@ pub use handler::{
     BlockHandler, Blocking, EmptyReply, Handler, NoOpHandler, ReadHandler, Wait, WriteHandler,
 };
 pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
+
+use alloc::borrow::Cow;
+use alloc::sync::Arc;
 
 use charges::ArgumentCharges;
 use scripting::ScriptContext;
@@ -45,9 +45,11 @@ use crate::entry::Principal;
 use crate::keyspace::Location;
 use crate::script::ScriptEngine;
 use crate::state::State;
-use crate::state::local::lru::RestoredUsage;
-use crate::state::notify::EventClass;
-use crate::state::pubsub::{Subscriber, SubscriptionKind};
+use crate::state::databases::{flush_all, flush_database, swap_databases};
+use crate::state::local::lru::{RestoredUsage, lru_word};
+use crate::state::notify::{EventClass, notify, notify_new};
+use crate::state::pubsub::{Subscriber, SubscriptionKind, reachable_subscribers, subscribed};
+use crate::state::ready::signal;
 use crate::state::settings::Settings;
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
@@ -203,7 +205,7 @@ impl<'a> View<'a> {
     fn locate_value(&self, key: &[u8]) -> Option<(Location, ValueRef<'a>)> {
         let (location, item) = self.find(key)?;
         if self.state.local.lru.is_on() {
-            self.state.record_read(location, key);
+            self.state.local.lru.record_read(&self.state.keyspace, location, key);
         }
         let value = item.record.value;
         if value.type_name() != TypeName::String {
@@ -279,7 +281,7 @@ impl<'a> View<'a> {
     /// be exposed.
     pub fn idle_seconds(&self, key: &[u8]) -> Option<u64> {
         let (location, _) = self.find(key).filter(|_| self.may_expose_local_state())?;
-        self.state.local.lru.idle_seconds(self.state.lru_word(location))
+        self.state.local.lru.idle_seconds(lru_word(self.state, location))
     }
 
     /// Returns a live key's access frequency on Redis's scale from 0 to 255, or 0 if replica-local
@@ -289,7 +291,7 @@ impl<'a> View<'a> {
     /// Access frequency is not tracked.
     pub fn frequency(&self, key: &[u8]) -> Result<Option<u32>> {
         let Some((location, _)) = self.find(key) else { return Ok(None) };
-        let frequency = self.state.local.lru.frequency_of(self.state.lru_word(location));
+        let frequency = self.state.local.lru.frequency_of(lru_word(self.state, location));
         let frequency = frequency.ok_or(ReplyError::FREQUENCY_NOT_TRACKED)?;
         Ok(Some(if self.may_expose_local_state() { frequency } else { 0 }))
     }
@@ -393,13 +395,13 @@ impl<'a> View<'a> {
     /// sorted by name.
     pub fn subscribed(&self, kind: SubscriptionKind) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let state = self.state;
-        let names = state.subscribed(kind).inspect(move |_| state.work().visit(1));
+        let names = subscribed(state, kind).inspect(move |_| state.work().visit(1));
         names.filter(|(_, count)| *count > 0).map(|(name, _)| name)
     }
 
     /// Returns the number of subscribers to a channel or pattern on all reachable nodes.
     pub fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.state.reachable_subscribers(kind, name)
+        reachable_subscribers(self.state, kind, name)
     }
 }
 
@@ -509,18 +511,18 @@ impl<'a> Txn<'a> {
 
     /// Publishes a keyspace notification for a key in the selected database.
     pub(crate) fn notify(&mut self, class: EventClass, event: &str, key: &[u8]) {
-        self.state.notify(self.db, class, event, key);
+        notify(self.state, self.db, class, event, key);
     }
 
     /// Publishes a generic keyspace notification for a key in database `db`.
     pub(crate) fn notify_in_db(&mut self, db: usize, event: &str, key: &[u8]) {
-        self.state.notify(db, EventClass::Generic, event, key);
+        notify(self.state, db, EventClass::Generic, event, key);
     }
 
     /// Publishes the notifications that must be sent before a value is stored at `key` in the
     /// selected database.
     fn notify_new(&mut self, key: &[u8]) {
-        self.state.notify_new(self.db, key, self.now.0, false);
+        notify_new(self.state, self.db, key, self.now.0, false);
     }
 
     // ---- keys ----
@@ -534,7 +536,7 @@ impl<'a> Txn<'a> {
     /// waiter.
     pub(crate) fn wake(&mut self, key: &[u8]) {
         if self.state.waiters.is_blocked_on(self.db, key) {
-            self.state.signal(self.db, key);
+            signal(self.state, self.db, key);
         }
     }
 
@@ -626,7 +628,7 @@ impl<'a> Txn<'a> {
         usage: Option<RestoredUsage>,
     ) {
         let expires_at = expires_at.map_or(NEVER, |at| at.0.min(NEVER - 1));
-        self.state.notify_new(self.db, key, self.now.0, true);
+        notify_new(self.state, self.db, key, self.now.0, true);
         self.state.set(self.db, key, value, expires_at);
         if let Some(restored_usage) = usage {
             self.state.set_restored_usage(self.db, key, restored_usage);
@@ -685,7 +687,7 @@ impl<'a> Txn<'a> {
             return false;
         }
         let (value, expires_at) = (item.record.value.to_value(), item.record.expires_at);
-        self.state.notify_new(to_db, to, self.now.0, true);
+        notify_new(self.state, to_db, to, self.now.0, true);
         self.state.put(to_db, to, value, expires_at);
         true
     }
@@ -694,7 +696,7 @@ impl<'a> Txn<'a> {
     /// value. Does nothing if `from` is not live.
     pub fn rename(&mut self, from: &[u8], to_db: usize, to: &[u8]) {
         if let Some((location, _)) = self.live(from) {
-            self.state.notify_new(to_db, to, self.now.0, true);
+            notify_new(self.state, to_db, to, self.now.0, true);
             self.state.rename(location, to_db, to);
         }
     }
@@ -711,22 +713,22 @@ impl<'a> Txn<'a> {
 
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
-        self.state.flush(db);
+        flush_database(self.state, db);
     }
 
     /// Empties every database.
     pub fn flush_all(&mut self) {
-        self.state.flush_all();
+        flush_all(self.state);
     }
 
     /// Swaps two databases.
     pub fn swap_dbs(&mut self, one: usize, other: usize) {
-        self.state.swap(one, other);
+        swap_databases(self.state, one, other);
     }
 
     /// Returns the replicated settings.
-    pub const fn settings(&self) -> &Settings {
-        self.state.replicated().settings()
+    pub fn settings(&self) -> &Settings {
+        self.state.settings()
     }
 
     /// Replaces the replicated settings.
@@ -741,8 +743,8 @@ impl<'a> Txn<'a> {
     }
 
     /// Returns the replicated ACL users.
-    pub(crate) const fn users(&self) -> &Users {
-        &self.state.replicated().users
+    pub(crate) fn users(&self) -> &Users {
+        &self.state.users
     }
 
     /// Creates or replaces a user, or deletes it if `user` is `None`.

@@ -49,8 +49,8 @@ pub struct RunningScript<'a> {
 
 impl<'a> RunningScript<'a> {
     /// The ACL users.
-    pub const fn users(&self) -> &'a Users {
-        &self.state.replicated().users
+    pub fn users(&self) -> &'a Users {
+        &self.state.users
     }
 
     /// Returns whether a client has any channel or pattern subscriptions in the replicated state.

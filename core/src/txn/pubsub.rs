@@ -5,17 +5,18 @@ use alloc::vec::Vec;
 
 use super::Txn;
 use crate::base::error::Result;
-use crate::state::pubsub::{SubscriptionCounts, SubscriptionKind};
+use crate::state::notify::check_matching_work;
+use crate::state::pubsub::{SubscriptionCounts, SubscriptionKind, publish, subscribe, unsubscribe};
 
 impl Txn<'_> {
     /// Subscribes the calling client. Returns false if it was already subscribed.
     pub fn subscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
-        self.state.subscribe(kind, name, self.caller)
+        subscribe(self.state, kind, name, self.caller)
     }
 
     /// Unsubscribes the calling client. Returns false if it was not subscribed.
     pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
-        self.state.unsubscribe(kind, name, self.caller)
+        unsubscribe(self.state, kind, name, self.caller)
     }
 
     /// Returns the calling client's subscriptions of one kind, sorted by name.
@@ -40,9 +41,9 @@ impl Txn<'_> {
     /// if matching the channel against all pattern subscriptions would take too long.
     pub fn publish(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) -> Result<usize> {
         if !is_shard {
-            self.state.check_matching_work(1, channel.len())?;
+            check_matching_work(&self.state.subscriptions, self.state.work(), 1, channel.len())?;
         }
         self.state.budget().reserve(channel.len() + payload.len())?;
-        self.state.publish(is_shard, channel, payload).ok_or(Self::PUBLISH_LIMIT_EXCEEDED)
+        publish(self.state, is_shard, channel, payload).ok_or(Self::PUBLISH_LIMIT_EXCEEDED)
     }
 }

@@ -4,10 +4,12 @@ use alloc::vec::Vec;
 
 use super::{Txn, View};
 use crate::base::error::Result;
-use crate::state::tables::TableId;
-use crate::state::tables::feeds::Feed;
-use crate::state::tables::jobs::PendingJob;
-use crate::state::tables::queue_rules::QueueRule;
+use crate::state::tables::feeds::{Feed, all_feeds, define_feed, delete_feed};
+use crate::state::tables::jobs::{PendingJob, add_pending_job, jobs_of, pending_job, pending_jobs};
+use crate::state::tables::queue_rules::{
+    QueueRule, all_queue_rules, delete_queue_rule, put_queue_rule, queue_rule,
+};
+use crate::state::tables::{TableId, delete_row};
 use crate::types::ListEnd;
 
 /// A blocking pop is matched against the queue rules by at most this many of its keys.
@@ -16,18 +18,18 @@ const MATCHED_KEYS_MAX: usize = 1024;
 impl<'a> View<'a> {
     /// Returns the queue rules of all databases.
     pub(crate) fn queue_rules(&self) -> impl Iterator<Item = QueueRule<'a>> + use<'a> {
-        self.state.replicated().queue_rules()
+        all_queue_rules(self.state)
     }
 
     /// Returns the feeds of all databases.
     pub(crate) fn feeds(&self) -> impl Iterator<Item = Feed<'a>> + use<'a> {
-        self.state.replicated().feeds()
+        all_feeds(self.state)
     }
 
     /// Returns the pending jobs of the queue at `key`, oldest first.
     pub(crate) fn pending_jobs(&self, key: &[u8]) -> Vec<PendingJob<'a>> {
         self.work().visit(self.state.tables.get(TableId::PendingJobs).len());
-        let jobs = self.state.replicated().pending_jobs();
+        let jobs = pending_jobs(self.state);
         let jobs = jobs.filter(|job| job.db == self.db && job.key == key);
         let mut jobs: Vec<_> = jobs
             .take_while(|_| self.budget().try_reserve(2 * size_of::<PendingJob<'_>>()))
@@ -40,18 +42,18 @@ impl<'a> View<'a> {
 impl Txn<'_> {
     /// Adds a queue rule, or replaces the rule with the same database and pattern.
     pub(crate) fn put_queue_rule(&mut self, rule: &QueueRule<'_>) {
-        self.state.put_queue_rule(rule);
+        put_queue_rule(self.state, rule);
     }
 
     /// Deletes a queue rule. Returns false if it does not exist.
     pub(crate) fn delete_queue_rule(&mut self, db: usize, pattern: &[u8]) -> bool {
-        self.state.delete_queue_rule(db, pattern)
+        delete_queue_rule(self.state, db, pattern)
     }
 
     /// Acknowledges the pending job of the calling client. Returns false if it has none.
     pub(crate) fn acknowledge_job(&mut self) -> bool {
-        let jobs = self.state.jobs_of(self.caller.node, Some(self.caller.client));
-        jobs.iter().for_each(|job| drop(self.state.delete_row(TableId::PendingJobs, job)));
+        let jobs = jobs_of(self.state, self.caller.node, Some(self.caller.client));
+        jobs.iter().for_each(|job| drop(delete_row(self.state, TableId::PendingJobs, job)));
         !jobs.is_empty()
     }
 
@@ -62,9 +64,9 @@ impl Txn<'_> {
         if !self.is_top_level || self.state.tables.get(TableId::PendingJobs).is_empty() {
             return;
         }
-        let jobs = self.state.jobs_of(self.caller.node, Some(self.caller.client));
-        let Some(job) = jobs.first().and_then(|job| self.state.pending_job(job)) else { return };
-        let is_queue = |key: &&[u8]| self.state.queue_rule(self.db, key).is_some();
+        let jobs = jobs_of(self.state, self.caller.node, Some(self.caller.client));
+        let Some(job) = jobs.first().and_then(|job| pending_job(self.state, job)) else { return };
+        let is_queue = |key: &&[u8]| queue_rule(self.state, self.db, key).is_some();
         if job.db == self.db && keys.contains(&job.key)
             || keys.iter().take(MATCHED_KEYS_MAX).any(is_queue)
         {
@@ -82,22 +84,22 @@ impl Txn<'_> {
         if !self.is_top_level || self.state.tables.get(TableId::QueueRules).is_empty() {
             return Ok(());
         }
-        let Some(QueueRule { timeout_ms, .. }) = self.state.queue_rule(self.db, key) else {
+        let Some(QueueRule { timeout_ms, .. }) = queue_rule(self.state, self.db, key) else {
             return Ok(());
         };
         self.state.budget().reserve(key.len() + element.len())?;
         self.acknowledge_job();
-        self.state.add_pending_job(self.caller, (self.db, key, end), element, timeout_ms);
+        add_pending_job(self.state, self.caller, (self.db, key, end), element, timeout_ms);
         Ok(())
     }
 
     /// Defines a feed. Its key must be missing or hold a stream.
     pub(crate) fn define_feed(&mut self, feed: Feed<'_>) {
-        self.state.define_feed(feed);
+        define_feed(self.state, feed);
     }
 
     /// Deletes the definition of the feed at `key`. Returns false if it does not exist.
     pub(crate) fn delete_feed(&mut self, key: &[u8]) -> bool {
-        self.state.delete_feed(self.db, key)
+        delete_feed(self.state, self.db, key)
     }
 }

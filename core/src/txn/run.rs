@@ -6,7 +6,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{CommandSpec, Flags, KeyFlags};
-use crate::state::notify::EventClass;
+use crate::state::notify::{EventClass, check_notification_work};
 
 /// The maximum reply size for a read that goes through the log. The size is limited because the
 /// reply has to be copied.
@@ -110,8 +110,8 @@ impl Txn<'_> {
     /// Records the keys of a read for client-side caching.
     #[inline]
     pub(super) fn track_reads(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
-        if self.state.tracks_keys() && !spec.handler.is_write() {
-            self.state.track_reads(spec.keys.extract(argv));
+        if self.state.local.tracking.is_enabled() && !spec.handler.is_write() {
+            spec.keys.extract(argv).for_each(|key| self.state.local.tracking.read(key));
         }
     }
 
@@ -122,7 +122,7 @@ impl Txn<'_> {
         if !spec.handler.is_write() && !self.settings().notifies_misses() {
             return Ok(());
         }
-        self.state.check_notification_work(|| spec.keys.extract(argv))
+        check_notification_work(self.state, || spec.keys.extract(argv))
     }
 
     /// Sends a `keymiss` event for each missing key that a command is about to read. No events are

@@ -6,6 +6,7 @@ use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::local_commands::{self, SELECT};
 use crate::spec::{CommandSpec, Flags};
+use crate::state::users::{authorize, needs_acl_check};
 
 pub(super) const UNKNOWN_IN_SCRIPT: ReplyError =
     ReplyError::from_static("ERR Unknown Redis command called from script");
@@ -97,8 +98,8 @@ impl Txn<'_> {
             return self.reject_call(spec.name, WRONG_ARITY_IN_SCRIPT);
         }
 
-        if self.state.needs_acl_check(self.principal)
-            && let Err(error) = self.state.authorize(self.acl_caller(), spec, argv)
+        if needs_acl_check(self.state, self.principal)
+            && let Err(error) = authorize(self.state, self.acl_caller(), spec, argv)
         {
             return self.reject_call(spec.name, error);
         }

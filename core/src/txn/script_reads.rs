@@ -9,6 +9,7 @@ use crate::base::stamp::UnixMillis;
 use crate::script::Script;
 use crate::script::cache::{ScriptSha, parse_sha};
 use crate::spec::CommandSpec;
+use crate::state::scripts::{any_script, has_replicated_script};
 
 impl<'a> View<'a> {
     /// Returns the body of the script with this hex SHA-1, but only if `EVALSHA` on this node would
@@ -17,15 +18,15 @@ impl<'a> View<'a> {
     pub fn script(&self, sha: &[u8]) -> Option<&'a [u8]> {
         let (state, sha) = (self.state, parse_sha(sha)?);
         let sees_local = self.may_expose_local_state() && !state.settings().notifies_misses();
-        let body = state.any_script(&sha)?;
-        (state.has_replicated_script(&sha) || sees_local && Script::declares_no_writes(body))
+        let body = any_script(state, &sha)?;
+        (has_replicated_script(state, &sha) || sees_local && Script::declares_no_writes(body))
             .then_some(&**body)
     }
 
     /// Returns whether the script with this hex SHA-1 is cached on this node and declares the
     /// `no-writes` flag.
     pub(crate) fn is_no_writes_script(&self, sha: &[u8]) -> bool {
-        let body = parse_sha(sha).and_then(|sha| self.state.any_script(&sha));
+        let body = parse_sha(sha).and_then(|sha| any_script(self.state, &sha));
         body.is_some_and(|body| Script::declares_no_writes(body))
     }
 }
@@ -56,7 +57,7 @@ impl Txn<'_> {
             return self.state.use_script(sha);
         }
         self.state.local.scripts.mark_used(sha);
-        let body = self.state.any_script(sha)?;
+        let body = any_script(self.state, sha)?;
         (read_only || Script::declares_no_writes(body)).then(|| Arc::clone(body))
     }
 }

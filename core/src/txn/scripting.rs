@@ -16,6 +16,7 @@ use crate::script::{CallResult, Script, ScriptEngine, ScriptFailure, ScriptFlags
 use crate::spec::local_commands::{ANY, SELECT};
 use crate::spec::{CommandSpec, Flags};
 use crate::state::Savepoint;
+use crate::state::users::{authorize, check_permission, needs_acl_check};
 
 /// A script that any budget stops after this much work counts as having exhausted its work budget.
 /// An endless loop that allocates runs out of memory first, but can take almost as long.
@@ -122,7 +123,7 @@ impl Txn<'_> {
         if is_full && script.has_shebang && !no_writes {
             return Err(ReplyError::OUT_OF_MEMORY);
         }
-        if self.state.lacks_replicas() && script.has_shebang && !no_writes {
+        if self.state.request.lacks_replicas && script.has_shebang && !no_writes {
             return Err(ReplyError::NO_REPLICAS);
         }
         // The script cache may have grown.
@@ -218,11 +219,11 @@ impl ScriptHost for Txn<'_> {
     }
 
     fn report_exhausted_budget(&mut self) {
-        self.state.replace_script_exhausted(true);
+        self.state.request.is_script_exhausted = true;
     }
 
     fn may_call(&self, argv: &[&[u8]]) -> (bool, u64) {
-        if !self.state.needs_acl_check(self.principal) {
+        if !needs_acl_check(self.state, self.principal) {
             return (true, 0);
         }
         let request = match (self.commands.table.identify(argv), self.script_only_command(argv)) {
@@ -231,7 +232,7 @@ impl ScriptHost for Txn<'_> {
             (None, None) => AclRequest::new(&ANY, argv),
         };
         let work = self.state.work().mark();
-        let is_allowed = self.state.check_permission(self.principal, &request).is_ok();
+        let is_allowed = check_permission(self.state, self.principal, &request).is_ok();
         (is_allowed, self.state.work().instructions_since(work))
     }
 
@@ -273,9 +274,9 @@ impl<'a> Txn<'a> {
         let real = renamed.real_name(name).unwrap_or_default(); // a disabled command is unknown
         let real_argv: Vec<&[u8]> = core::iter::once(real).chain(rest.iter().copied()).collect();
         let spec = self.commands.table.resolve_fenced(&real_argv)?;
-        if self.state.needs_acl_check(self.principal) {
+        if needs_acl_check(self.state, self.principal) {
             let acl_caller = AclCaller { context: AclContext::Multi, ..self.acl_caller() };
-            self.state.authorize(acl_caller, spec, &real_argv)?;
+            authorize(self.state, acl_caller, spec, &real_argv)?;
         }
         if spec.flags.contains(Flags::DENY_OOM) && self.state.is_full() {
             return Err(ReplyError::OUT_OF_MEMORY);
@@ -316,17 +317,17 @@ impl<'a> Txn<'a> {
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        if self.state.lacks_replicas() && spec.writes_data() {
+        if self.state.request.lacks_replicas && spec.writes_data() {
             return Err(ReplyError::NO_REPLICAS);
         }
         // A script that has already written may continue, because a partial result is worse than
         // slightly exceeding the limit.
-        let has_not_written = !self.state.has_changed_since(&self.script.start);
+        let has_not_written = self.script.start.is_current(self.state);
         if self.script.is_full && has_not_written && spec.flags.contains(Flags::DENY_OOM) {
             return Err(ReplyError::OUT_OF_MEMORY);
         }
-        if self.state.needs_acl_check(self.principal) {
-            self.state.authorize(self.acl_caller(), spec, argv)?;
+        if needs_acl_check(self.state, self.principal) {
+            authorize(self.state, self.acl_caller(), spec, argv)?;
         }
         Ok(())
     }
@@ -342,9 +343,9 @@ impl<'a> Txn<'a> {
 
     /// Checks that the script's user may run SELECT. Outside scripts, the gateway handles SELECT.
     fn authorize_select(&mut self, argv: &[&[u8]]) -> Result<()> {
-        if !self.state.needs_acl_check(self.principal) {
+        if !needs_acl_check(self.state, self.principal) {
             return Ok(());
         }
-        self.state.authorize(self.acl_caller(), &SELECT, argv)
+        authorize(self.state, self.acl_caller(), &SELECT, argv)
     }
 }

@@ -5,6 +5,7 @@ use crate::base::budget::{Budget, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::state::departures::next_lock_waiter;
 use crate::types::value::{TtlClass, Value};
 
 /// The per-key overhead of a write, in bytes: the slot entry and the undo record.
@@ -66,7 +67,7 @@ impl Txn<'_> {
 
     /// Returns whether another client gets the lock at `key` before the calling client.
     pub(crate) fn has_earlier_lock_waiter(&self, key: &[u8]) -> bool {
-        let first = self.state.next_lock_waiter(self.db, key, 0);
+        let first = next_lock_waiter(self.state, self.db, key, 0);
         first.and_then(|first| self.state.waiters.get(first)).is_some_and(|waiter| {
             (waiter.source.node, waiter.source.client) != (self.caller.node, self.caller.client)
         })

@@ -295,13 +295,14 @@ fn startup_values_and_record_are_applied_atomically() {
     };
     let state = |world: &World| {
         let machine = &world.machine;
-        let record = String::from_utf8_lossy(machine.start_record(NODE)).into_owned();
+        let record = String::from_utf8_lossy(machine.gateways().start_record(NODE)).into_owned();
         (record, machine.users().is_default_open(), machine.settings().maxmemory())
     };
     assert_eq!(configure(&mut world, b"much"), "-ERR syntax error");
     assert_eq!(state(&world), (String::new(), true, 0));
     assert_eq!(configure(&mut world, b"9000000"), "Ok");
-    let incarnation = world.machine.gateway(NODE).expect("the gateway is registered").incarnation;
+    let incarnation =
+        world.machine.gateways().state_of(NODE).expect("the gateway is registered").incarnation;
     world.entry(&[encode_register(NODE, incarnation + 1, "")]);
     let restored = world.restored(100);
     assert_eq!(state(&restored), ("record".to_owned(), false, 9_000_000));

@@ -28,7 +28,7 @@ fn cluster(voters: &[u64]) -> World {
 fn outcome(world: &World) -> (u64, Vec<u64>) {
     let machine = world.restored(usize::MAX).machine;
     let limit = machine.memory_limit().expect("a node has announced its capacity").div_ceil(MB);
-    (limit, (1..=4).filter(|number| machine.is_too_small(10 + number)).collect())
+    (limit, (1..=4).filter(|number| machine.gateways().is_too_small(10 + number)).collect())
 }
 
 #[test]

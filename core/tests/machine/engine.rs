@@ -156,7 +156,10 @@ fn proposals_apply_exactly_once() {
         assert_eq!(world.entry(&[stray]), Recorded::default());
     }
     assert_eq!(world.entry(&[proposal(1, 2), proposal(1, 3)]).replies(), [":2", ":3"]);
-    assert_eq!(world.machine.gateway(NODE), Some(GatewayState { incarnation: 1, last_applied: 3 }));
+    assert_eq!(
+        world.machine.gateways().state_of(NODE),
+        Some(GatewayState { incarnation: 1, last_applied: 3 })
+    );
     world.entry(&[encode_register(NODE, 4, "")]);
     assert_eq!(world.entry(&[proposal(1, 4), proposal(4, 4)]), Recorded::default());
     assert_eq!(world.entry(&[proposal(4, 1)]).replies(), [":4"]);
@@ -239,10 +242,10 @@ fn waiters_on_unreachable_node_are_skipped() {
 #[test]
 fn addresses_are_announced() {
     let mut world = World::new();
-    assert_eq!(world.machine.announced(NODE), None, "no address was announced");
+    assert_eq!(world.machine.gateways().announced(NODE), None, "no address was announced");
     let before = world.machine.digest();
     world.entry(&[encode_register(NODE, 2, "redis-1:6379")]);
-    assert_eq!(world.machine.announced(NODE), Some("redis-1:6379"));
+    assert_eq!(world.machine.gateways().announced(NODE), Some("redis-1:6379"));
     assert_ne!(world.machine.digest(), before);
     world.entry(&[encode_register(NODE, 1, "older:1"), encode_register(7, 1, "[::1]:6380")]);
     let mut chunks = Vec::new();
@@ -250,8 +253,11 @@ fn addresses_are_announced() {
     let restored = StateMachine::restore(&mut chunks.iter().map(Vec::as_slice))
         .expect("the snapshot should be valid");
     for machine in [&world.machine, &restored] {
-        assert_eq!(machine.announced(NODE), Some("redis-1:6379"));
-        assert_eq!((machine.announced(7), machine.announced(8)), (Some("[::1]:6380"), None));
+        assert_eq!(machine.gateways().announced(NODE), Some("redis-1:6379"));
+        assert_eq!(
+            (machine.gateways().announced(7), machine.gateways().announced(8)),
+            (Some("[::1]:6380"), None)
+        );
     }
     let mut malformed = encode_register(NODE, 3, "x");
     *malformed.last_mut().expect("the operation ends with the address") = 0xFF;

@@ -270,7 +270,7 @@ fn smallest_node_sets_the_memory_limit() {
     let limit = world.machine.memory_limit();
     assert!(
         limit.is_some_and(|limit| (500..1000).contains(&limit))
-            && world.machine.capacity_of(NODE) == 1000
+            && world.machine.gateways().capacity_of(NODE) == 1000
     );
     assert_eq!(world.restored(100).machine.memory_limit(), limit);
     world.query("CONFIG SET maxmemory 0");

@@ -78,10 +78,10 @@ fn no_op_check_counts_at_most_one_access() {
     let before = frequency();
     assert_eq!(as_no_op(&replicas, "SETBIT used 0 0"), None);
     assert_eq!(frequency(), before);
-    let lookups = replicas.world.machine.lookups();
+    let lookups = replicas.world.machine.stats().lookups();
     assert!(
         as_no_op(&replicas, "SETBIT used 0 1").is_some() && as_no_op(&replicas, "DEL no").is_some()
     );
-    assert_eq!(replicas.world.machine.lookups(), lookups);
+    assert_eq!(replicas.world.machine.stats().lookups(), lookups);
     assert_eq!(frequency(), before + 1);
 }

@@ -156,7 +156,8 @@ fn subscriptions_are_bounded() {
         recorded.replies(),
         ["-ERR the subscription limit is reached; no subscription was added"]
     );
-    let counts = |client| world.machine.subscriptions_of(Subscriber { node: NODE, client });
+    let counts =
+        |client| world.machine.subscriptions().counts_of(Subscriber { node: NODE, client });
     assert_eq!(counts(3), SubscriptionCounts { channels: 2, ..SubscriptionCounts::default() });
     assert!(counts(4).is_empty());
     world.run_as(3, "UNSUBSCRIBE");
@@ -185,7 +186,7 @@ fn snapshots_hold_subscriptions() {
         assert_eq!(world.query("PUBSUB SHARDNUMSUB a b c"), "[a :1 b :0 c :1]");
         let recorded = world.run_as(1, "PUBLISH bb x");
         assert_eq!(messages(&recorded), [(5, ">[pmessage b* bb x]")]);
-        assert_eq!(world.machine.subscribed_name_count(SubscriptionKind::Shard), 2);
+        assert_eq!(world.machine.subscriptions().count(SubscriptionKind::Shard), 2);
     }
     assert_eq!(world.snapshot(), restored.snapshot());
 }

@@ -144,10 +144,10 @@ fn the_local_cache_is_bounded() {
 fn a_script_waits_for_the_log_to_expire_a_key() {
     let mut world = lua_world();
     world.query("PEXPIRE key 100");
-    let hits = world.machine.lookups().hits;
+    let hits = world.machine.stats().lookups().hits;
     assert_eq!(read_ahead(&mut world, "EVAL_RO", "return redis.call('PTTL', 'key')", 40), ":60");
     assert_eq!(read_ahead(&mut world, "EVAL_RO", GET, 100), "await 100");
-    assert_eq!(world.machine.lookups().hits, hits + 1, "a discarded run counts no lookups");
+    assert_eq!(world.machine.stats().lookups().hits, hits + 1, "a discarded run counts no lookups");
     world.now += 100;
     world.query("PING");
     assert_eq!(read(&mut world, "EVAL_RO", GET), "Nil");

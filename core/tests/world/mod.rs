@@ -193,7 +193,12 @@ impl Sink for Recorded {
         self.messages.push((0, text, self.outcomes.len()));
     }
 
-    fn keys_touched(&mut self, client: Option<u64>, touched: &TrackedKeys, _state: &StateMachine) {
+    fn keys_touched(
+        &mut self,
+        client: Option<u64>,
+        touched: &TrackedKeys,
+        _state: &steadfast_core::state::State,
+    ) {
         self.touched.push((client, touched.clone()));
     }
 

@@ -156,7 +156,7 @@ impl Replica {
         let feeds = self.machine.read(0, &[b"FEED", b"LIST"], self.now, 0);
         let ReadOutcome::Reply(Reply::Array(feeds)) = feeds else { panic!("FEED LIST: {feeds:?}") };
         let kinds = [SubscriptionKind::Channel, SubscriptionKind::Pattern];
-        let has_subscribers = kinds.iter().any(|it| self.machine.subscribed_name_count(*it) > 0);
+        let has_subscribers = kinds.iter().any(|it| self.machine.subscriptions().count(*it) > 0);
         u64::from(!feeds.is_empty()) + u64::from(has_subscribers)
     }
 }

@@ -159,7 +159,7 @@ impl Proposals {
         // A malformed batch must not enter the log, because every node would stop when applying it.
         if let Op::Proposal(proposal) = &decoded
             && proposal.part == BatchPart::Whole
-            && let Err(error) = entry::check_batch(proposal.bytes)
+            && let Some(error) = entry::decode_batch(proposal.bytes).find_map(Result::err)
         {
             tracing::error!(
                 "dropped a malformed batch from node {from} without applying it: {error}"

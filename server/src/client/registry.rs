@@ -148,8 +148,10 @@ impl Clients {
         machine: &StateMachine,
         session: &Session,
     ) -> SubscriptionCounts {
-        let (logged, sentinel) =
-            (machine.subscriptions_of(self.subscriber(session.id)), session.events.counts());
+        let (logged, sentinel) = (
+            machine.subscriptions().counts_of(self.subscriber(session.id)),
+            session.events.counts(),
+        );
         SubscriptionCounts {
             channels: logged.channels + sentinel.channels,
             patterns: logged.patterns + sentinel.patterns,

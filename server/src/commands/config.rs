@@ -81,7 +81,9 @@ pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), Li
         // Another program may have taken the new port while the new address was being committed. If
         // the new address has already been announced, revert to the old one.
         let (old, new) = (node.config().announced(), config.announced());
-        if old != new && node.machine().announced(node.replica.node_id()).unwrap_or("") == new {
+        if old != new
+            && node.machine().gateways().announced(node.replica.node_id()).unwrap_or("") == new
+        {
             let args = ["CONFIG", "SET", "announced", &old].map(|arg| arg.as_bytes().to_vec());
             node.replica.propose_internal_until(UnixMillis(u64::MAX), 0, &args);
         }

@@ -156,8 +156,9 @@ fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutc
     let result = check_is_leader(node).and_then(|()| {
         let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
         let machine = node.replica.machine();
-        if !is_voter && machine.is_too_small(id) {
-            let (capacity, required) = (machine.capacity_of(id), node.replica.required_capacity());
+        if !is_voter && machine.gateways().is_too_small(id) {
+            let (capacity, required) =
+                (machine.gateways().capacity_of(id), node.replica.required_capacity());
             let error = ChangeError::TooSmall { id, capacity, required };
             return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
         }

@@ -26,7 +26,7 @@ const EARLY_REQUEST_BYTES_MAX: usize = 160 << 10;
 impl EventLoop {
     /// Whether new connections are logged in as `default` without a password, according to this
     /// node's current state.
-    pub(super) const fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.config()
             .allows_unauthenticated(self.machine().users(), self.front.lifecycle.is_serving())
     }
@@ -249,7 +249,7 @@ impl EventLoop {
     fn may_keep_subscriptions(&self, client: &Client, user: &User) -> bool {
         let subscriber = self.front.clients.subscriber(client.id);
         let is_allowed = |kind: SubscriptionKind| {
-            let names = self.machine().subscription_names(kind, subscriber);
+            let names = self.machine().subscriptions().names_of(kind, subscriber);
             names.iter().all(|name| user.allows_channel(name, kind == SubscriptionKind::Pattern))
         };
         SubscriptionKind::ALL.into_iter().all(is_allowed)

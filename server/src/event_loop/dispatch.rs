@@ -328,7 +328,7 @@ impl EventLoop {
                 if is_checked && spec.flags.contains(Flags::DENY_OOM) && self.machine().is_full() {
                     return Err(self.evictor.reject_out_of_memory(&self.replica, &mut self.front));
                 }
-                if self.machine().lacks_replicas() && is_checked && spec.writes_data() {
+                if self.machine().has_too_few_replicas() && is_checked && spec.writes_data() {
                     return Err(ReplyError::NO_REPLICAS);
                 }
                 self.replica.admit_write(spec.flags).or_else(|error| {

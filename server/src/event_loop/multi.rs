@@ -95,11 +95,11 @@ impl EventLoop {
             // for example, the disk has filled up since the command was queued
             return send_reply(client, call, &Reply::Error(error));
         }
-        let lookups = self.machine().lookups();
+        let lookups = self.machine().stats().lookups();
         if watched.is_empty() && self.exec_reads(client, call, &multi.calls) {
             return;
         }
-        self.machine().reset_lookups(lookups);
+        self.machine().stats().reset_lookups(lookups);
         let (plan, replacements) = if multi.local_bytes > 0 {
             self.plan_exec(client, &multi.calls)
         } else {

@@ -39,7 +39,7 @@ impl Frontend {
     }
 
     /// Returns the tracking table and the context for sending invalidation messages.
-    pub(crate) const fn split_tracking<'a>(
+    pub(crate) fn split_tracking<'a>(
         &'a mut self,
         state: &'a StateMachine,
     ) -> (&'a mut Tracking, InvalidationContext<'a>) {

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat};
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Outcome, Sink};
+use steadfast_core::state::State;
 use steadfast_core::state::local::tracking::TrackedKeys;
 
 use super::{History, HistoryError, Progress, ReplaySource as _};
@@ -103,8 +104,8 @@ impl Sink for FlushFinder {
         false
     }
 
-    fn keys_touched(&mut self, _client: Option<u64>, _: &TrackedKeys, state: &StateMachine) {
-        if state.flushed_keys().count > self.flushed_keys {
+    fn keys_touched(&mut self, _client: Option<u64>, _: &TrackedKeys, state: &State) {
+        if state.stats().flushed().count > self.flushed_keys {
             self.found.get_or_insert_with(|| self.started.saturating_sub(1));
         }
     }
@@ -193,7 +194,7 @@ impl History<'_> {
         replay.run_to(start)?;
         replay.track_keys();
         for index in start..end {
-            let flushed_keys = replay.machine().flushed_keys().count;
+            let flushed_keys = replay.machine().stats().flushed().count;
             let mut finder = FlushFinder { flushed_keys, started: 0, found: None };
             if replay.step(&mut finder)? > 0 {
                 last = Some(Position { index, requests: finder.found.unwrap_or(0) });

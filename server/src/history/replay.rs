@@ -158,7 +158,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Returns the index of the last applied entry.
-    pub const fn index(&self) -> u64 {
+    pub fn index(&self) -> u64 {
         self.machine.applied_index()
     }
 
@@ -200,9 +200,9 @@ impl<'a> Replay<'a> {
     /// Fails if the entry cannot be read or applied. After [`HistoryError::Digest`], the entry has
     /// been applied and the replay can go on.
     pub fn step(&mut self, sink: &mut dyn Sink) -> Result<u64, HistoryError> {
-        let before = self.machine.flushed_keys();
+        let before = self.machine.stats().flushed();
         self.apply_next(sink)?;
-        let flushed = self.machine.flushed_keys().since(before).unwrap_or_default();
+        let flushed = self.machine.stats().flushed().since(before).unwrap_or_default();
         if self.context.digests.check(self.index(), flushed.digest, || self.machine.digest())? {
             self.context.verified.set((self.base, self.index()));
         }

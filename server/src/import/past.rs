@@ -110,7 +110,7 @@ impl PastRestore<'_> {
             }
             if self.pattern == b"*" && is_selected(&0) {
                 // A flush drops the indexes along with the keys.
-                past.state().index_definitions().for_each(|command| copier.add_index(command));
+                past.index_definitions().for_each(|command| copier.add_index(command));
             }
             if self.is_dry_run { Ok(()) } else { copier.finish().await }
         })

@@ -208,7 +208,7 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
                  raise `maxmemory` and the memory of the smallest node",
             );
         }
-        if machine.lacks_replicas() {
+        if machine.has_too_few_replicas() {
             warn(
                 "too-few-replicas",
                 "writes are refused with NOREPLICAS. Start the missing nodes, or lower \

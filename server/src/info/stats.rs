@@ -1,6 +1,6 @@
 //! The INFO sections `stats` (totals since startup or CONFIG RESETSTAT) and `keyspace`.
 
-use steadfast_core::machine::Statistics;
+use steadfast_core::state::local::stats::Statistics;
 use steadfast_core::state::pubsub::SubscriptionKind;
 
 use super::eviction::EvictionInfo;
@@ -10,7 +10,7 @@ use crate::stats::Counter;
 pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     let counters = &node.front.stats.counters;
     let (activity, machine) = (&node.front.stats.activity, node.machine().statistics());
-    let (traffic, lookups) = (&activity.traffic, node.machine().lookups());
+    let (traffic, lookups) = (&activity.traffic, node.machine().stats().lookups());
     let [ops, input, output] =
         node.front.stats.samples().rates.each_ref().map(crate::stats::Rate::per_second);
     let zeros = |out: &mut SectionFields, names: &[&'static str]| {
@@ -42,7 +42,7 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
 
     out.put("keyspace_hits", lookups.hits);
     out.put("keyspace_misses", lookups.misses);
-    let names = |kind| node.machine().subscribed_name_count(kind);
+    let names = |kind| node.machine().subscriptions().count(kind);
     out.put("pubsub_channels", names(SubscriptionKind::Channel));
     out.put("pubsub_patterns", names(SubscriptionKind::Pattern));
     out.put("pubsubshard_channels", names(SubscriptionKind::Shard));

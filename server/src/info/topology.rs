@@ -122,7 +122,8 @@ fn nodes_for(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> Vec<TopologyN
 /// Returns another node's announced address. Falls back to its peer host combined with this node's
 /// ports.
 fn member_address(node: NodeView<'_>, member: &MemberInfo) -> AnnouncedAddress {
-    let announced = node.machine().announced(member.id).and_then(AnnouncedAddress::parse);
+    let announced =
+        node.machine().gateways().announced(member.id).and_then(AnnouncedAddress::parse);
     let config = node.config();
     let (port, tls_port) = (config.port, config.tls.port);
     announced.unwrap_or_else(|| AnnouncedAddress { host: member.host.clone(), port, tls_port })

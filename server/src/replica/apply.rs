@@ -13,10 +13,10 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
 use steadfast_core::spec::CommandSpec;
-use steadfast_core::state::Replicated;
 use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
+use steadfast_core::state::{Replicated, State};
 use steadfast_core::txn::{Handler, Sandbox};
 use steadfast_replication::types::{
     Checkpoint, CommittedEntry, DigestError, LogDigests, is_checkpoint,
@@ -138,8 +138,9 @@ impl Replica {
             let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
-            let (before, flushed) = (self.machine.last_stamp().time, self.machine.flushed_keys());
-            let flushall_count = self.machine.flushes();
+            let (before, flushed) =
+                (self.machine.last_stamp().time, self.machine.stats().flushed());
+            let flushall_count = self.machine.stats().flushes();
             let altered = self.observer.payload_to_apply(index, payload);
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
@@ -157,9 +158,9 @@ impl Replica {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
             check_replay(&self.expected_digests, &self.machine, flushed)?;
-            if let Some(removed) = self.machine.flushed_keys().since(flushed) {
+            if let Some(removed) = self.machine.stats().flushed().since(flushed) {
                 last_flush = Some(Checkpoint { index, digest: removed.digest });
-                let is_flushall = self.machine.flushes() != flushall_count;
+                let is_flushall = self.machine.stats().flushes() != flushall_count;
                 let (keys, db) = (removed.count, removed.database());
                 let flush = Event::Flush { index, keys, db, is_flushall };
                 sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
@@ -197,7 +198,7 @@ fn check_replay(
     machine: &StateMachine,
     flushed_before: FlushedKeys,
 ) -> Result<(), FatalError> {
-    let flushed = machine.flushed_keys().since(flushed_before).map_or(0, |it| it.digest);
+    let flushed = machine.stats().flushed().since(flushed_before).map_or(0, |it| it.digest);
     match expected.check(machine.applied_index(), flushed, || machine.digest()) {
         Err(error @ DigestError::Mismatch(_)) => return Err(FatalError::ReplayDiffers(error)),
         Err(error @ DigestError::OtherVersion(_)) => tracing::info!("{error}"),
@@ -367,7 +368,7 @@ impl Sink for ClientSink<'_, '_> {
         }
     }
 
-    fn request_finished(&mut self, machine: &StateMachine) {
+    fn request_finished(&mut self, machine: &State) {
         if !self.publishes.is_idle() {
             let ApplyContext { env, clients, activity, .. } = &mut self.cx;
             self.publishes.run(&mut Publisher {
@@ -444,12 +445,16 @@ impl Sink for ClientSink<'_, '_> {
         // A client's own commands keep their order: it does not get what it published earlier.
         let is_wanted = |client, kind, name: &[u8]| {
             self.running_client != Some(client)
-                && !state.is_subscribed(self.cx.clients.subscriber(client), kind, name)
+                && !state.subscriptions().is_subscribed(
+                    self.cx.clients.subscriber(client),
+                    kind,
+                    name,
+                )
         };
         self.early_messages.observe(message, is_wanted, send);
     }
 
-    fn keys_touched(&mut self, by: Option<u64>, touched: &TrackedKeys, state: &StateMachine) {
+    fn keys_touched(&mut self, by: Option<u64>, touched: &TrackedKeys, state: &State) {
         let cx = InvalidationContext { env: self.cx.env, clients: self.cx.clients, state };
         self.tracking_effects = self.cx.tracking.invalidate_keys(by, touched, &cx);
     }

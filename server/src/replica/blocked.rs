@@ -185,9 +185,9 @@ impl Replica {
         }
         for client in clients.iter().filter(|client| client.is_replicated_subscriber()) {
             let subscriber = clients.subscriber(client.id);
-            let had_subscriptions = !before.subscriptions_of(subscriber).is_empty();
+            let had_subscriptions = !before.subscriptions().counts_of(subscriber).is_empty();
 
-            if had_subscriptions || !self.machine.subscriptions_of(subscriber).is_empty() {
+            if had_subscriptions || !self.machine.subscriptions().counts_of(subscriber).is_empty() {
                 client.disconnect();
             }
         }

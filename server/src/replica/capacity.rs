@@ -30,14 +30,14 @@ impl Replica {
     /// Returns whether this process has registered, and must not serve because the data does not
     /// fit.
     pub(crate) fn is_too_small(&self) -> bool {
-        self.machine.is_too_small(self.node_id()) && self.local_gateway().is_some()
+        self.machine.gateways().is_too_small(self.node_id()) && self.local_gateway().is_some()
     }
 
     /// Returns whether the cluster has accepted this node's capacity.
     pub(super) fn has_accepted_capacity(&self, front: &Frontend) -> bool {
         let node = self.node_id();
-        self.machine.capacity_of(node) == front.env.config().data_limit_bytes()
-            && !self.machine.is_too_small(node)
+        self.machine.gateways().capacity_of(node) == front.env.config().data_limit_bytes()
+            && !self.machine.gateways().is_too_small(node)
     }
 
     fn voters(&self) -> Vec<u64> {
@@ -60,7 +60,7 @@ impl CapacityReporter {
             return;
         }
         let capacity = front.env.config().data_limit_bytes();
-        let is_recorded = replica.machine.capacity_of(replica.node_id()) == capacity;
+        let is_recorded = replica.machine.gateways().capacity_of(replica.node_id()) == capacity;
         if !is_recorded || replica.is_too_small() && capacity >= replica.required_capacity() {
             let numbers = std::iter::once(capacity).chain(replica.voters());
             let value = numbers.map(|it| it.to_string()).collect::<Vec<_>>().join(" ");
@@ -102,9 +102,9 @@ impl CapacityReporter {
         front: &Frontend,
         capacity: u64,
     ) {
-        let nodes = replica.machine.gateways().map(|(node, _)| node);
-        let mut smaller =
-            nodes.filter(|node| (1..capacity).contains(&replica.machine.capacity_of(*node)));
+        let nodes = replica.machine.gateways().states().map(|(node, _)| node);
+        let mut smaller = nodes
+            .filter(|node| (1..capacity).contains(&replica.machine.gateways().capacity_of(*node)));
         let removed = smaller.find(|node| replica.status().is_former_member(*node));
         drop(smaller);
         if let Some(node) = removed.filter(|_| front.lifecycle.has_started()) {

@@ -194,7 +194,8 @@ impl Replica {
     /// registered yet.
     fn local_gateway(&self) -> Option<GatewayState> {
         self.machine
-            .gateway(self.node_id())
+            .gateways()
+            .state_of(self.node_id())
             .filter(|gateway| gateway.incarnation == self.incarnation())
     }
 

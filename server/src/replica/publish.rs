@@ -15,8 +15,8 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::INTERNAL_CLIENT;
-use steadfast_core::machine::StateMachine;
 use steadfast_core::spec::{CommandSpec, Flags};
+use steadfast_core::state::State;
 use steadfast_core::state::pubsub::Subscriber;
 use steadfast_core::txn::Handler;
 
@@ -103,7 +103,7 @@ impl WaitingPublishes {
 
 /// The parts of a node that are needed to send a message.
 pub(super) struct Publisher<'a> {
-    pub(super) machine: &'a StateMachine,
+    pub(super) machine: &'a State,
     pub(super) node: u64,
     pub(super) env: &'a Env,
     pub(super) clients: &'a Clients,
@@ -111,7 +111,7 @@ pub(super) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    fn new(machine: &'a StateMachine, node: u64, front: &'a mut Frontend) -> Self {
+    fn new(machine: &'a State, node: u64, front: &'a mut Frontend) -> Self {
         let Frontend { env, clients, stats, .. } = front;
         Self { machine, node, env, clients, activity: &mut stats.activity }
     }

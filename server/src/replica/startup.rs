@@ -54,7 +54,9 @@ impl Startup {
             None if self.is_configured => {}
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
             None => self.apply_configured(replica, front),
-            Some(record) if record == replica.machine.start_record(replica.node_id()) => {
+            Some(record)
+                if record == replica.machine.gateways().start_record(replica.node_id()) =>
+            {
                 self.is_configured = true;
             }
             Some(_) => replica.stop(front, Err(FatalError::StartConfigNotApplied)),
@@ -112,7 +114,7 @@ impl Startup {
         if changes.is_empty() || self.sequence > 0 {
             self.is_configured = true;
         } else {
-            let record = replica.machine.start_record(replica.node_id()).to_vec();
+            let record = replica.machine.gateways().start_record(replica.node_id()).to_vec();
             self.propose_start_config(replica, record, changes);
         }
     }
@@ -196,13 +198,13 @@ fn start_kind(replica: &Replica, front: &Frontend, has_record: bool) -> StartKin
     } else if front.env.config().join {
         StartKind::Join
     } else {
-        let nodes = replica.machine.gateways().map(|(node, _)| node);
+        let nodes = replica.machine.gateways().states().map(|(node, _)| node);
         StartKind::Initial(nodes.filter_map(|node| start_record_of(replica, node)).collect())
     }
 }
 
 fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {
-    StartRecord::decode(replica.machine.start_record(node))
+    StartRecord::decode(replica.machine.gateways().start_record(node))
 }
 
 fn replicated_values(replica: &Replica) -> ReplicatedValues {

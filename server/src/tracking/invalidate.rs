@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::StateMachine;
+use steadfast_core::state::State;
 
 use crate::client::tracking_mode::TrackingMode;
 use crate::client::{Client, Clients};
@@ -22,7 +22,7 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 pub(crate) struct InvalidationContext<'a> {
     pub(crate) env: &'a Env,
     pub(crate) clients: &'a Clients,
-    pub(crate) state: &'a StateMachine,
+    pub(crate) state: &'a State,
 }
 
 /// An invalidation message and its receiver.
@@ -113,7 +113,7 @@ impl InvalidationContext<'_> {
             return Some(Invalidation { to, message: invalidate(keys) });
         }
         let subscriber = self.clients.subscriber(redirect);
-        let is_subscribed = !self.state.subscriptions_of(subscriber).is_empty();
+        let is_subscribed = !self.state.subscriptions().counts_of(subscriber).is_empty();
         let message = Reply::Push(vec![Reply::bulk(b"message"), Reply::bulk(CHANNEL), keys]);
         is_subscribed.then_some(Invalidation { to, message })
     }

@@ -50,7 +50,7 @@ pub struct Corruptions {
 /// Returns the fake gateways that have the wrong incarnation in `machine`. They identify which
 /// corruptions the state contains.
 pub fn fake_gateways(machine: &StateMachine) -> Vec<u64> {
-    let injected = machine.gateways().filter(|(id, _)| *id >= FIRST_FAKE_GATEWAY);
+    let injected = machine.gateways().states().filter(|(id, _)| *id >= FIRST_FAKE_GATEWAY);
     injected.filter(|(_, it)| it.incarnation == WRONG_INCARNATION).map(|(id, _)| id).collect()
 }
 

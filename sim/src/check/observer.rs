@@ -242,7 +242,8 @@ impl NodeObserver {
             return;
         }
         let mut observations = self.observations.borrow_mut();
-        let is_small = |node: u64| (1..machine.stored_bytes()).contains(&machine.capacity_of(node));
+        let is_small =
+            |node: u64| (1..machine.stored_bytes()).contains(&machine.gateways().capacity_of(node));
         let status = observations.statuses.get(&self.node).and_then(Weak::upgrade);
         let members = status.map_or_else(Vec::new, |status| status.members());
         let large_voters = members.iter().filter(|it| it.is_voter && !is_small(it.id)).count();

@@ -91,8 +91,7 @@ fn contents(machine: &StateMachine, now_ms: u64) -> Items {
 }
 
 /// Returns an item for each replicated setting, queue rule, feed and index.
-fn metadata(machine: &StateMachine) -> impl Iterator<Item = (Vec<u8>, Item)> {
-    let state = machine.state();
+fn metadata(state: &StateMachine) -> impl Iterator<Item = (Vec<u8>, Item)> {
     let settings = state.settings().all().map(|(name, value)| (name.into(), value.into_bytes()));
     let definitions = state.definitions().map(|(_, it)| (readable_argv(&it).into(), it.concat()));
     settings.chain(definitions).map(|(name, value)| (name, Item { value, deadline: None }))

@@ -561,13 +561,6 @@ impl<'a> EntryReader<'a> {
         Ok(Call { db, arguments: EntryReader { rest: &start[..used] } })
     }
 
-    /// Reads all remaining bytes as a call that has already been validated.
-    #[inline]
-    fn checked_call(&mut self) -> Result<Call<'a>, EntryError> {
-        let (db, _) = (self.db()?, self.u32()?);
-        Ok(Call { db, arguments: core::mem::take(self) })
-    }
-
     fn watch(&mut self) -> Result<Watch<'a>, EntryError> {
         let db = self.db()?;
         let present = match self.u8()? {
@@ -605,7 +598,7 @@ impl<'a> EntryReader<'a> {
     /// it.
     #[inline(always)]
     #[allow(clippy::inline_always)] // measurably faster
-    fn request(&mut self, is_checked: bool) -> Result<Request<'a>, EntryError> {
+    fn request(&mut self) -> Result<Request<'a>, EntryError> {
         let mut body = EntryReader { rest: self.bytes()? };
         let (mut kind, mut principal, mut password, mut once) = (body.u8()?, None, None, None);
         if kind == 4 || kind == 6 {
@@ -620,7 +613,6 @@ impl<'a> EntryReader<'a> {
         }
         let (client, latest) = (body.u64()?, UnixMillis(body.u64()?));
         let request_body = match kind {
-            1 if is_checked => RequestBody::Command(body.checked_call()?),
             1 => RequestBody::Command(body.call()?),
             2 => RequestBody::Transaction(body.transaction()?),
             3 => RequestBody::Unblock {
@@ -728,7 +720,7 @@ impl<'a> Iterator for RequestIter<'a> {
         if self.rest.rest.is_empty() {
             return None;
         }
-        let request = self.rest.request(false);
+        let request = self.rest.request();
         if request.is_err() {
             self.rest.rest = &[];
         }
@@ -755,26 +747,21 @@ pub fn decode_op(bytes: &[u8]) -> Result<Op<'_>, EntryError> {
     Ok(op)
 }
 
-/// Checks that every request of a batch can be decoded. Returns whether any of them unblocks a
-/// client.
-pub fn check_batch(bytes: &[u8]) -> Result<bool, EntryError> {
-    let (mut reader, mut unblocks) = (EntryReader { rest: bytes }, false);
-    while !reader.rest.is_empty() {
-        unblocks |= matches!(reader.request(false)?.body, RequestBody::Unblock { .. });
-    }
-    Ok(unblocks)
-}
-
 /// Returns an iterator over the requests of a batch.
 #[inline]
 pub fn decode_batch(bytes: &[u8]) -> RequestIter<'_> {
     RequestIter { rest: EntryReader { rest: bytes } }
 }
 
-/// Like `decode_batch`, but for a batch that has passed `check_batch`. It skips scanning for the
-/// end of each command's arguments.
+/// Decodes all requests of a batch.
+///
+/// # Errors
+/// A request is truncated or malformed, or has an unknown kind.
 #[inline]
-pub fn decode_checked_batch(bytes: &[u8]) -> impl Iterator<Item = Request<'_>> {
-    let mut rest = EntryReader { rest: bytes };
-    core::iter::from_fn(move || rest.request(true).ok())
+pub fn decode_whole_batch(bytes: &[u8]) -> Result<Vec<Request<'_>>, EntryError> {
+    let (mut reader, mut requests) = (EntryReader { rest: bytes }, Vec::new());
+    while !reader.rest.is_empty() {
+        requests.push(reader.request()?);
+    }
+    Ok(requests)
 }

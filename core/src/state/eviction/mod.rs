@@ -9,16 +9,17 @@
 mod patterns;
 mod victims;
 
+pub(crate) use patterns::KeyPatterns;
+pub(crate) use victims::VictimSearch;
+
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-pub(crate) use patterns::KeyPatterns;
-pub(crate) use victims::VictimSearch;
-
+use super::Replicated;
 use super::settings::InvalidSettingValue;
-use super::{Replicated, State};
+use super::tables::feeds::find_feed;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
@@ -26,7 +27,7 @@ use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::locks::{self, LockLike};
-use crate::keyspace::{ItemClass, Location};
+use crate::keyspace::{Database, ItemClass, Location};
 use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
 
 /// When the policy allows eviction, writes are still accepted while eviction catches up. The data
@@ -36,7 +37,7 @@ const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 
 /// The exhausted flag is cleared once the data is at least `limit / RECOVERY_DIVISOR` below the
 /// limit.
-const RECOVERY_DIVISOR: u64 = 64;
+pub(super) const RECOVERY_DIVISOR: u64 = 64;
 
 /// The number of keys sampled per victim when evicting to make room for a large request.
 const SAMPLES_FOR_REQUEST: usize = 5;
@@ -162,31 +163,9 @@ pub const REMOVED: &[u8] = b"REMOVED";
 /// request or reply that can fit. Its argument is the number of bytes in decimal.
 pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
-impl State {
-    /// Clears the exhausted flag once memory is available again, because newly written keys may be
-    /// evictable.
-    #[inline]
-    pub(super) fn clear_exhaustion_if_recovered(&mut self) {
-        let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
-        if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
-            self.replicated.exhausted_at = u64::MAX;
-        }
-    }
-
-    /// Records the result of an EVICT. If the leader proposed no key, writes are rejected until the
-    /// data shrinks.
-    pub(crate) const fn finish_eviction(&mut self, proposed: usize, evicted: usize) {
-        if proposed == 0 {
-            self.replicated.exhausted_at = self.replicated.used_bytes();
-        } else if evicted > 0 {
-            self.replicated.exhausted_at = u64::MAX;
-        }
-    }
-}
-
 impl Replicated {
     /// Returns the limit on the bytes of all keys and values, or `None` if there is no limit.
-    pub(crate) fn memory_limit(&self) -> Option<u64> {
+    pub fn memory_limit(&self) -> Option<u64> {
         let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
         maxmemory.into_iter().chain(self.capacity_for_keys()).min()
     }
@@ -197,21 +176,10 @@ impl Replicated {
         })
     }
 
-    /// Estimates how much evicting a key would reduce usage relative to [`Self::memory_limit`], in
-    /// bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
-    /// count towards `maxmemory`.
-    fn eviction_gain(&self, location: Location) -> u64 {
-        let tables = self.keyspace.db(location.db).table_bytes_per_key();
-        let tables_count = tables > 0 && self.memory_limit() == self.capacity_for_keys();
-        let item = self.keyspace.item(location);
-        let indexed = if location.db == INDEXED_DB { self.indexes.bytes_of(item.key) } else { 0 };
-        item.used_bytes() + indexed + if tables_count { tables } else { 0 }
-    }
-
     /// Returns whether commands that may need more memory are being rejected. If the policy allows
     /// eviction, this happens only when nothing is left to evict, or when eviction has fallen so
     /// far behind that a node would run out of memory.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
         // A limit that is too small for a single key counts as exceeded even when there are no
         // keys. Applications use `maxmemory 1` to test their OOM handling.
@@ -226,7 +194,7 @@ impl Replicated {
 
     /// Returns whether data is limited by the capacity of the smallest node rather than by
     /// `maxmemory`.
-    pub(crate) fn is_limited_by_capacity(&self) -> bool {
+    pub fn is_limited_by_capacity(&self) -> bool {
         let maxmemory = self.settings().maxmemory();
         self.gateways.min_capacity().is_some_and(|capacity| {
             maxmemory == 0 || capacity.saturating_sub(self.keyspace.table_bytes()) < maxmemory
@@ -236,45 +204,6 @@ impl Replicated {
     pub(crate) fn slack(&self, limit: u64) -> u64 {
         let slack = (limit / SLACK_DIVISOR).clamp(*SLACK_BYTES.start(), *SLACK_BYTES.end());
         if self.settings().policy().evicts() { slack } else { 0 }
-    }
-
-    /// Depends only on replicated state, so that every replica can verify the leader's choice.
-    fn protection(&self, location: Location) -> Protection {
-        let (item, settings) = (self.keyspace.item(location), self.settings());
-        let has_ttl = item.record.expires_at != NEVER;
-        let is_candidate = match settings.policy().candidates {
-            Candidates::NoKeys => false,
-            Candidates::All => true,
-            Candidates::Volatile => has_ttl,
-        };
-        let matches_pattern = || settings.protected_keys().matches(item.key);
-        if !is_candidate || matches_pattern() && !is_injected(Canary::ProtectedKeysEvicted) {
-            return Protection::Protected;
-        }
-        if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK)
-            && !is_injected(Canary::FairLockEvicted)
-            || self.feed(location.db, item.key).is_some()
-        {
-            return Protection::Protected;
-        }
-        if !settings.protects_locks_and_queues() {
-            return Protection::Evictable;
-        }
-        if let Some(lock) = LockLike::of(&item)
-            && self.keyspace.locks().protects(lock, self.lock_share())
-            && !is_injected(Canary::LocksEvicted)
-        {
-            return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
-        }
-        let may_be_queue = item.record.value.type_name().is_queue();
-        if may_be_queue && (!has_ttl || is_injected(Canary::ExpiringListsKept)) {
-            Protection::Protected
-        } else if may_be_queue && self.waiters.is_blocked_on(location.db, item.key) {
-            // the queue is in use, but blocked readers do not update its LRU word
-            Protection::LastResort
-        } else {
-            Protection::Evictable
-        }
     }
 
     /// Returns the bytes of the keys that the policy may evict. Protected locks and the keys that
@@ -300,75 +229,196 @@ impl Replicated {
         maxmemory.into_iter().chain(capacity).min().map_or(u64::MAX, locks::share_of)
     }
 
-    /// Returns the location of the key at `rank` across all databases.
-    fn location(&self, mut rank: u64) -> Option<Location> {
-        for (db, database) in self.keyspace.databases().numbered() {
-            let keys = database.key_count() as u64;
-            if rank < keys {
-                return self.keyspace.nth(db, rank as usize);
-            }
-            rank -= keys;
-        }
-        None
+    /// Returns how far the data may exceed [`Self::memory_limit`], in bytes, while eviction catches
+    /// up.
+    pub fn memory_slack(&self) -> u64 {
+        self.memory_limit().map_or(0, |limit| self.slack(limit))
     }
 
-    /// Samples keys and returns one to evict for a large request: the least recently written key,
-    /// or the first to expire. If that key is lock-like, a significantly heavier lock-like key is
-    /// preferred. Every replica must make the same choice, so the choice cannot depend on reads.
-    pub(crate) fn sample_for_request(
-        &self,
-        rng: &mut Rng,
-        spared: &BTreeSet<&[u8]>,
-        protection_max: Protection,
-        work: &Work,
-    ) -> Option<Location> {
-        let keys = self.keyspace.key_count() as u64;
-        let samples =
-            (0..SAMPLES_FOR_REQUEST).filter_map(|_| self.location(rng.below(keys.max(1))));
-        let passes = 1 + self.settings().protected_keys().count();
-        let samples: Vec<Location> = samples
-            .inspect(|location| work.add_bytes(passes * self.keyspace.item(*location).key.len()))
-            .filter(|location| self.protection(*location) <= protection_max)
-            .filter(|sample| !spared.contains(self.keyspace.item(*sample).key))
-            .collect();
-        let by_deadline = self.settings().policy().order == EvictionOrder::SoonestDeadline;
-        let oldest = samples.iter().copied().min_by_key(|location| {
-            let item = self.keyspace.item(*location);
-            // A large value may be the one that the waiting client is reading.
-            let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
-            (
-                is_large,
-                if by_deadline { item.record.expires_at } else { item.record.modified_revision },
-            )
-        })?;
-        let lock = |location: Location| LockLike::of(&self.keyspace.item(location));
-        let Some(oldest_lock) =
-            lock(oldest).filter(|_| self.settings().protects_locks_and_queues())
+    /// Returns whether eviction is pending. This is false once the leader has reported that nothing
+    /// is left to evict.
+    pub fn awaits_eviction(&self) -> bool {
+        self.exhausted_at == u64::MAX && self.exceeds_limit()
+    }
+
+    /// Returns whether the data exceeds its limit and the policy allows eviction.
+    pub fn exceeds_limit(&self) -> bool {
+        self.evicts() && self.memory_limit().is_some_and(|limit| self.used_bytes() > limit)
+    }
+
+    /// Returns whether the leader found nothing to evict and the data has not shrunk since.
+    pub fn is_eviction_exhausted(&self) -> bool {
+        self.used_bytes() >= self.exhausted_at
+    }
+
+    /// Returns whether writes are being rejected solely because all eviction candidates are
+    /// protected.
+    pub fn is_full_of_protected_keys(&self) -> bool {
+        let is_volatile = self.settings().policy().is_volatile();
+        let has_ttl = |database: &Database| database.deadlines().count() > 0;
+        self.is_eviction_exhausted()
+            && self.exceeds_limit()
+            && (!is_volatile || self.keyspace.databases().iter().any(has_ttl))
+    }
+
+    /// Estimated bytes of all lock-like keys: strings that one command created with `NX` and a TTL.
+    pub fn lock_like_bytes(&self) -> u64 {
+        self.keyspace.locks().bytes()
+    }
+
+    /// Returns how many bytes of lock-like keys are protected from eviction. Returns `None` if
+    /// there is no memory limit, the policy does not allow eviction, or `evict-protect` does not
+    /// cover locks.
+    pub fn lock_like_protection_limit(&self) -> Option<u64> {
+        let is_relevant = self.evicts() && self.settings().protects_locks_and_queues();
+        self.memory_limit().filter(|_| is_relevant).map(|_| self.lock_share())
+    }
+
+    /// Returns whether the policy evicts keys when memory is full.
+    pub fn evicts(&self) -> bool {
+        self.settings().policy().evicts()
+    }
+
+    /// Returns the maximum number of bytes that may be evicted for a request or reply of unknown
+    /// size. Such eviction never takes the data below half of the capacity. Otherwise a request
+    /// that turns out to be too large could empty the cache.
+    pub fn evictable_bytes(&self) -> u64 {
+        self.evictable_for(0)
+    }
+
+    /// Returns the most memory that a request can get if all keys that the policy allows are
+    /// evicted. Returns 0 if there is no such key or no limit.
+    pub fn request_bytes_after_eviction(&self) -> u64 {
+        let candidates = self.candidate_bytes();
+        let total = self.total_bytes_max().filter(|_| candidates > 0);
+        total.map_or(0, |total| total.saturating_sub(self.stored_bytes() - candidates))
+    }
+
+    /// Like [`Self::evictable_bytes`], but goes below half of the capacity as far as a request that
+    /// needs `needed` bytes requires.
+    pub(crate) fn evictable_for(&self, needed: u64) -> u64 {
+        let (Some(capacity), Some(total)) = (self.gateways.min_capacity(), self.total_bytes_max())
         else {
-            return Some(oldest);
+            return 0;
         };
-        let weights =
-            samples.into_iter().filter_map(|location| Some((lock(location)?.weight(), location)));
-        let heaviest = weights.filter(|(weight, _)| *weight >= oldest_lock.heavier_weight()).max();
-        Some(heaviest.map_or(oldest, |(_, location)| location))
+        let kept = (capacity / 2).min(total.saturating_sub(needed));
+        self.stored_bytes().saturating_sub(kept).min(self.candidate_bytes())
     }
+}
 
-    /// Returns the location of a key that the leader has chosen, unless it has since changed or
-    /// become protected.
-    pub(crate) fn confirm_victim(
-        &self,
-        db: usize,
-        key: &[u8],
-        revision: u64,
-        now: u64,
-    ) -> Option<Location> {
-        let (location, item) = self.keyspace.live(db, key, now)?;
-        let has_changed =
-            item.record.modified_revision != revision && !is_injected(Canary::ModifiedKeyEvicted);
-        if has_changed || self.protection(location) == Protection::Protected {
-            coverage::reached(Mark::VictimSpared);
-            return None;
-        }
-        Some(location)
+/// Estimates how much evicting a key would reduce usage relative to [`memory_limit`], in
+/// bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
+/// count towards `maxmemory`.
+fn eviction_gain(state: &Replicated, location: Location) -> u64 {
+    let tables = state.keyspace.db(location.db).table_bytes_per_key();
+    let tables_count = tables > 0 && state.memory_limit() == state.capacity_for_keys();
+    let item = state.keyspace.item(location);
+    let indexed = if location.db == INDEXED_DB { state.indexes.bytes_of(item.key) } else { 0 };
+    item.used_bytes() + indexed + if tables_count { tables } else { 0 }
+}
+
+/// Depends only on replicated state, so that every replica can verify the leader's choice.
+fn protection(state: &Replicated, location: Location) -> Protection {
+    let (item, settings) = (state.keyspace.item(location), state.settings());
+    let has_ttl = item.record.expires_at != NEVER;
+    let is_candidate = match settings.policy().candidates {
+        Candidates::NoKeys => false,
+        Candidates::All => true,
+        Candidates::Volatile => has_ttl,
+    };
+    let matches_pattern = || settings.protected_keys().matches(item.key);
+    if !is_candidate || matches_pattern() && !is_injected(Canary::ProtectedKeysEvicted) {
+        return Protection::Protected;
     }
+    if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK) && !is_injected(Canary::FairLockEvicted)
+        || find_feed(state, location.db, item.key).is_some()
+    {
+        return Protection::Protected;
+    }
+    if !settings.protects_locks_and_queues() {
+        return Protection::Evictable;
+    }
+    if let Some(lock) = LockLike::of(&item)
+        && state.keyspace.locks().protects(lock, state.lock_share())
+        && !is_injected(Canary::LocksEvicted)
+    {
+        return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
+    }
+    let may_be_queue = item.record.value.type_name().is_queue();
+    if may_be_queue && (!has_ttl || is_injected(Canary::ExpiringListsKept)) {
+        Protection::Protected
+    } else if may_be_queue && state.waiters.is_blocked_on(location.db, item.key) {
+        // the queue is in use, but blocked readers do not update its LRU word
+        Protection::LastResort
+    } else {
+        Protection::Evictable
+    }
+}
+
+/// Returns the location of the key at `rank` across all databases.
+fn location_at(state: &Replicated, mut rank: u64) -> Option<Location> {
+    for (db, database) in state.keyspace.databases().numbered() {
+        let keys = database.key_count() as u64;
+        if rank < keys {
+            return state.keyspace.nth(db, rank as usize);
+        }
+        rank -= keys;
+    }
+    None
+}
+
+/// Samples keys and returns one to evict for a large request: the least recently written key,
+/// or the first to expire. If that key is lock-like, a significantly heavier lock-like key is
+/// preferred. Every replica must make the same choice, so the choice cannot depend on reads.
+pub(crate) fn sample_for_request(
+    state: &Replicated,
+    rng: &mut Rng,
+    spared: &BTreeSet<&[u8]>,
+    protection_max: Protection,
+    work: &Work,
+) -> Option<Location> {
+    let keys = state.keyspace.key_count() as u64;
+    let samples =
+        (0..SAMPLES_FOR_REQUEST).filter_map(|_| location_at(state, rng.below(keys.max(1))));
+    let passes = 1 + state.settings().protected_keys().count();
+    let samples: Vec<Location> = samples
+        .inspect(|location| work.add_bytes(passes * state.keyspace.item(*location).key.len()))
+        .filter(|location| protection(state, *location) <= protection_max)
+        .filter(|sample| !spared.contains(state.keyspace.item(*sample).key))
+        .collect();
+    let by_deadline = state.settings().policy().order == EvictionOrder::SoonestDeadline;
+    let oldest = samples.iter().copied().min_by_key(|location| {
+        let item = state.keyspace.item(*location);
+        // A large value may be the one that the waiting client is reading.
+        let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
+        (is_large, if by_deadline { item.record.expires_at } else { item.record.modified_revision })
+    })?;
+    let lock = |location: Location| LockLike::of(&state.keyspace.item(location));
+    let Some(oldest_lock) = lock(oldest).filter(|_| state.settings().protects_locks_and_queues())
+    else {
+        return Some(oldest);
+    };
+    let weights =
+        samples.into_iter().filter_map(|location| Some((lock(location)?.weight(), location)));
+    let heaviest = weights.filter(|(weight, _)| *weight >= oldest_lock.heavier_weight()).max();
+    Some(heaviest.map_or(oldest, |(_, location)| location))
+}
+
+/// Returns the location of a key that the leader has chosen, unless it has since changed or
+/// become protected.
+pub(crate) fn confirm_victim(
+    state: &Replicated,
+    db: usize,
+    key: &[u8],
+    revision: u64,
+    now: u64,
+) -> Option<Location> {
+    let (location, item) = state.keyspace.live(db, key, now)?;
+    let has_changed =
+        item.record.modified_revision != revision && !is_injected(Canary::ModifiedKeyEvicted);
+    if has_changed || protection(state, location) == Protection::Protected {
+        coverage::reached(Mark::VictimSpared);
+        return None;
+    }
+    Some(location)
 }

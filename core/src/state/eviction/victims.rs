@@ -5,10 +5,11 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{EvictionOrder, LockLike, Protection, Victim};
+use super::{EvictionOrder, LockLike, Protection, Victim, eviction_gain, location_at, protection};
 use crate::base::rng::Rng;
 use crate::keyspace::Location;
 use crate::state::State;
+use crate::state::local::lru::lru_word;
 
 /// The number of adjacent keys in one sample.
 const SAMPLE_KEYS: u64 = 24;
@@ -86,12 +87,13 @@ impl<'a> VictimSearch<'a> {
     }
 
     fn is_candidate(&self, location: Location) -> bool {
-        !self.chosen.contains(&location) && self.state.protection(location) == Protection::Evictable
+        !self.chosen.contains(&location)
+            && protection(self.state, location) == Protection::Evictable
     }
 
     /// The key with the highest score is evicted first.
     fn eviction_score(&self, location: Location) -> u64 {
-        self.score_of_word(self.order(), self.state.lru_word(location))
+        self.score_of_word(self.order(), lru_word(self.state, location))
     }
 
     fn score_of_word(&self, order: EvictionOrder, lru_word: u32) -> u64 {
@@ -106,7 +108,7 @@ impl<'a> VictimSearch<'a> {
         let location = self.heavier_than(picked).unwrap_or(picked);
         let item = self.state.keyspace.item(location);
         let (key, revision) = (item.key.to_vec(), item.record.modified_revision.to_le_bytes());
-        let bytes = self.state.eviction_gain(location);
+        let bytes = eviction_gain(self.state, location);
         self.chosen.insert(location);
         self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
         self.victims.push(Victim { db: location.db as u16, key, revision, bytes });
@@ -123,7 +125,7 @@ impl<'a> VictimSearch<'a> {
     /// Returns up to `count` adjacent keys, starting at a random one.
     fn adjacent(&mut self, count: u64) -> impl Iterator<Item = Location> + use<'a> {
         let (state, keys, first) = (self.state, self.keys, self.rng.below(self.keys));
-        (0..count.min(keys)).filter_map(move |step| state.location((first + step) % keys))
+        (0..count.min(keys)).filter_map(move |step| location_at(state, (first + step) % keys))
     }
 
     /// Appends the scores of `SAMPLE_KEYS` adjacent keys. It looks up only one key per slot by its
@@ -132,7 +134,7 @@ impl<'a> VictimSearch<'a> {
         let (first, count) = (self.rng.below(self.keys), SAMPLE_KEYS.min(self.keys) as usize);
         let order = self.order();
         while sample.len() < count
-            && let Some(start) = self.state.location((first + sample.len() as u64) % self.keys)
+            && let Some(start) = location_at(self.state, (first + sample.len() as u64) % self.keys)
         {
             let words = self.state.keyspace.lru_words_from(start).zip(start.position..);
             sample.extend(words.take(count - sample.len()).map(|(word, position)| {
@@ -184,7 +186,7 @@ impl<'a> VictimSearch<'a> {
         for _ in 0..HEAVIER_SAMPLES_MAX {
             let sample = self.adjacent(SAMPLE_KEYS);
             let heaviest = sample
-                .filter(|location| !state.local.lru.was_reused(state.lru_word(*location)))
+                .filter(|location| !state.local.lru.was_reused(lru_word(state, *location)))
                 .filter_map(|candidate| {
                     Some((LockLike::of(&state.keyspace.item(candidate))?.weight(), candidate))
                 })
@@ -226,7 +228,7 @@ impl<'a> VictimSearch<'a> {
         let expiring = expiring.map(|(db, due)| self.state.keyspace.find_deadline(db, due));
         let mut last_resort = Vec::new();
         let mut is_evictable = |location: &Location| {
-            let protection = self.state.protection(*location);
+            let protection = protection(self.state, *location);
             if protection == Protection::LastResort {
                 last_resort.push(*location);
             }

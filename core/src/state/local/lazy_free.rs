@@ -5,9 +5,7 @@
 use alloc::vec::Vec;
 
 use crate::keyspace::Database;
-use crate::keyspace::cow::WriteProgress;
 use crate::search::index::Index;
-use crate::state::State;
 use crate::types::value::Value;
 use crate::types::{FreeQueue, Tree};
 
@@ -105,7 +103,7 @@ impl LazyFree {
 
     /// Frees the equivalent of about `keys` keys, and always makes progress. Returns true if
     /// nothing is left.
-    fn step(&mut self, keys: usize) -> bool {
+    pub(crate) fn step(&mut self, keys: usize) -> bool {
         let mut left = keys.max(1);
         while left > 0
             && let Some(database) = self.databases.last_mut()
@@ -127,80 +125,22 @@ impl LazyFree {
         }
         is_done
     }
-}
-
-impl State {
-    /// Frees the equivalent of about `keys` keys of deleted data. Returns true if nothing is left.
-    pub(crate) fn reclaim(&mut self, keys: usize) -> bool {
-        self.local.lazy_free.step(keys)
-    }
-
-    /// Defragments the heap if there is a memory limit. Returns the number of bytes copied.
-    pub(crate) fn defragment(&mut self) -> u64 {
-        self.memory_limit().map_or(0, |limit| self.replicated.keyspace.defragment(limit))
-    }
 
     /// The number of tree nodes, databases and indexes that are queued.
-    pub(crate) fn unfreed(&self) -> usize {
-        let LazyFree { free_queue, databases, indexes, .. } = &self.local.lazy_free;
-        free_queue.len() + databases.len() + indexes.len()
+    pub(crate) fn len(&self) -> usize {
+        self.free_queue.len() + self.databases.len() + self.indexes.len()
     }
 
     /// Returns an upper bound on the bytes of deleted values that have not been freed yet.
     pub(crate) const fn unfreed_bytes(&self) -> u64 {
-        self.local.lazy_free.unfreed_bytes
+        self.unfreed_bytes
     }
 
-    /// Returns whether this replica holds memory that other replicas may not: copies for a snapshot
-    /// in progress, or unfreed values.
-    #[inline]
-    pub(crate) const fn holds_local_memory(&self) -> bool {
-        self.replicated.keyspace.is_frozen() || self.unfreed_bytes() > 0
-    }
-
-    /// Queues all keys for freeing. The state must not be used afterwards, and must be replaced.
-    pub(crate) fn discard_keys(&mut self) {
-        self.local.lazy_free.add_databases(self.replicated.keyspace.take_databases());
-        self.local.lazy_free.add_indexes(self.replicated.indexes.take_all());
-    }
-
-    /// Queues all data of `old`, the state that this state replaces, for freeing.
-    pub(crate) fn free_later(&mut self, mut old: Self) {
-        old.thaw();
-        old.discard_keys();
-        let (current, mut other) = (&mut self.local.lazy_free, old.local.lazy_free);
-        current.databases.append(&mut other.databases);
-        current.indexes.append(&mut other.indexes);
-        current.free_queue.append(other.free_queue);
-        current.unfreed_bytes += other.unfreed_bytes;
-    }
-
-    /// Starts preserving old values for a snapshot. Values left over from an earlier snapshot are
-    /// queued for freeing.
-    pub(crate) fn freeze(&mut self) {
-        self.thaw();
-        self.replicated.keyspace.freeze();
-    }
-
-    /// Sets the copy budget of the snapshot in progress to `bytes`.
-    pub(crate) fn set_snapshot_copy_budget(&mut self, bytes: u64) {
-        self.replicated.keyspace.set_snapshot_copy_budget(bytes);
-    }
-
-    /// Queues old values for freeing once the snapshot no longer needs them. These are the values
-    /// before position `written` in database `db`.
-    pub(crate) fn release_written(&mut self, db: usize, written: WriteProgress) {
-        let lazy_free = &mut self.local.lazy_free;
-        let flushed =
-            self.replicated.keyspace.release_written(db, written, &mut lazy_free.free_queue);
-        lazy_free.add_databases(flushed);
-    }
-
-    /// Ends the snapshot in progress, and queues all its preserved values for freeing.
-    pub(crate) fn thaw(&mut self) {
-        let (keyspace, lazy_free) = (&mut self.replicated.keyspace, &mut self.local.lazy_free);
-        lazy_free.add_unfreed_bytes(keyspace.frozen_bytes());
-        let flushed = keyspace.thaw(&mut lazy_free.free_queue);
-        lazy_free.add_databases(flushed);
+    /// Takes over the queued data of `other`.
+    pub(crate) fn append(&mut self, mut other: Self) {
+        self.databases.append(&mut other.databases);
+        self.indexes.append(&mut other.indexes);
+        self.free_queue.append(other.free_queue);
+        self.unfreed_bytes += other.unfreed_bytes;
     }
 }

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 use crate::base::rng::Rng;
-use crate::keyspace::Location;
-use crate::state::State;
+use crate::keyspace::{Keyspace, Location};
+use crate::state::Replicated;
 
 /// The resolution of the LRU clock in milliseconds. The clock wraps around after about a year.
 const TICK_MS: u64 = 16;
@@ -141,7 +141,7 @@ impl Lru {
 
     /// Converts the usage data of RESTORE to a word. Returns `None` if it does not match the
     /// current mode.
-    fn word_from_restore(&self, usage: RestoredUsage) -> Option<u32> {
+    pub(in crate::state) fn word_from_restore(&self, usage: RestoredUsage) -> Option<u32> {
         match (self.mode, usage) {
             (LruMode::Time, RestoredUsage::Idle(seconds)) => {
                 let ticks = seconds.saturating_mul(1000).div_ceil(TICK_MS);
@@ -201,7 +201,8 @@ impl Lru {
     /// queued for the leader on its first read in each reporting period. Under LFU, it is queued
     /// whenever its frequency changes. The first read of a lock-like key is always queued, because
     /// that key could otherwise be evicted early.
-    fn record_read(
+    #[inline(never)]
+    fn report_read(
         &self,
         (old, new): (u32, u32),
         db: usize,
@@ -281,59 +282,41 @@ impl Lru {
         let lost = u64::from(self.idle_minutes(word)).checked_div(decay_minutes).unwrap_or(0);
         (word & 255).saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX))
     }
-}
 
-impl State {
     /// Counts a change of a key as a use.
     #[inline]
-    pub(in crate::state) fn record_write(&mut self, location: Location) {
-        let (keyspace, lru) = (&mut self.replicated.keyspace, &self.local.lru);
+    pub(in crate::state) fn record_write(&self, keyspace: &mut Keyspace, location: Location) {
         match keyspace.lru_word(location) {
-            Some(word) => word.set(lru.word_after_use(location, word.get())),
-            None => keyspace.set_lru_word(location, lru.word_after_create(location)),
+            Some(word) => word.set(self.word_after_use(location, word.get())),
+            None => keyspace.set_lru_word(location, self.word_after_create(location)),
         }
     }
 
     /// Counts a read of a key's value as a use.
     #[inline]
-    pub(crate) fn record_read(&self, location: Location, key: &[u8]) {
-        let (Some(word), lru) = (self.keyspace.lru_word(location), &self.local.lru) else { return };
-        if lru.reports_reads {
-            let old = word.replace(lru.word_after_use(location, word.get()));
-            self.report_read(location, key, (old, word.get()));
+    pub(crate) fn record_read(&self, keyspace: &Keyspace, location: Location, key: &[u8]) {
+        let Some(word) = keyspace.lru_word(location) else { return };
+        if self.reports_reads {
+            let old = word.replace(self.word_after_use(location, word.get()));
+            let is_lock_like = || keyspace.item(location).record.lock_ttl.is_some();
+            self.report_read((old, word.get()), location.db, key, is_lock_like);
         } else {
-            word.set(lru.word_after_use(location, word.get()));
-        }
-    }
-
-    #[inline(never)]
-    fn report_read(&self, location: Location, key: &[u8], words: (u32, u32)) {
-        let is_lock_like = || self.keyspace.item(location).record.lock_ttl.is_some();
-        self.local.lru.record_read(words, location.db, key, is_lock_like);
-    }
-
-    /// Sets the word of a key from the IDLETIME or FREQ argument of RESTORE.
-    pub(crate) fn set_restored_usage(&mut self, db: usize, key: &[u8], usage: RestoredUsage) {
-        if let (Some(word), Some(location)) =
-            (self.local.lru.word_from_restore(usage), self.keyspace.find(db, key))
-        {
-            self.replicated.keyspace.set_lru_word(location, word);
+            word.set(self.word_after_use(location, word.get()));
         }
     }
 
     /// Merges a word that another node reported for a key into the local word.
-    pub(crate) fn merge_lru_word(&self, db: usize, key: &[u8], remote: u32) {
-        if let Some(word) =
-            self.keyspace.find(db, key).and_then(|location| self.keyspace.lru_word(location))
+    pub(crate) fn merge_reported(&self, keyspace: &Keyspace, db: usize, key: &[u8], remote: u32) {
+        if let Some(word) = keyspace.find(db, key).and_then(|location| keyspace.lru_word(location))
         {
-            word.set(self.local.lru.merge(word.get(), remote));
+            word.set(self.merge(word.get(), remote));
         }
     }
+}
 
-    /// Returns the LRU word of a key, or 0 if it was never set.
-    pub(crate) fn lru_word(&self, location: Location) -> u32 {
-        self.keyspace.lru_word(location).map_or(0, Cell::get)
-    }
+/// Returns the LRU word of a key, or 0 if it was never set.
+pub(crate) fn lru_word(state: &Replicated, location: Location) -> u32 {
+    state.keyspace.lru_word(location).map_or(0, Cell::get)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use core::cell::Cell;
 use lazy_free::LazyFree;
 use lru::Lru;
 use observed_messages::ObservedMessages;
-use stats::KeyspaceStats;
+use stats::{KeyspaceStats, Statistics};
 use tracking::AccessRecorder;
 
 use crate::base::stamp::UnixMillis;
@@ -26,6 +26,7 @@ use crate::types::hyperloglog::EstimateCache;
 pub(crate) struct LocalState {
     pub(crate) lru: Lru,
     pub(crate) stats: KeyspaceStats,
+    pub(crate) counters: Statistics,
     /// The keys that the running request has read and changed.
     pub(crate) tracking: AccessRecorder,
     pub(crate) messages: ObservedMessages,
@@ -35,7 +36,7 @@ pub(crate) struct LocalState {
     pub(crate) script_report: ScriptReport,
     /// Recent results of PFCOUNT.
     pub(crate) estimates: EstimateCache,
-    pub(super) lazy_free: LazyFree,
+    pub(crate) lazy_free: LazyFree,
     /// Whether the report lists the arguments of a script's calls, for MONITOR.
     records_script_calls: bool,
     /// The latest overdue deadline that the running read has seen, or 0 if there is none. A

@@ -45,9 +45,48 @@ impl FlushedKeys {
     }
 }
 
+/// Counters since this replica was created or restored. They are not part of the digest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Statistics {
+    /// Keys deleted because their deadline passed.
+    pub expired_keys: u64,
+    /// Hash fields deleted because their deadline passed.
+    pub expired_fields: u64,
+    /// Requests executed.
+    pub requests: u64,
+    /// Keys evicted to free memory.
+    pub evicted_keys: u64,
+    /// The number of lock-like keys that were evicted because `evict-protect` could no longer
+    /// protect them.
+    pub evicted_lock_like_keys: u64,
+    /// Requests rejected because memory was full.
+    pub rejected_oom: u64,
+    /// The requests in `rejected_oom` that were rejected because only protected keys were left to
+    /// evict.
+    pub rejected_protected: u64,
+    /// Requests not executed because their deadline had passed.
+    pub too_late: u64,
+    /// Proposals dropped as duplicates.
+    pub duplicate_proposals: u64,
+    /// Proposals dropped because an earlier one was missing.
+    pub gap_proposals: u64,
+    /// Proposals dropped because their gateway incarnation is fenced.
+    pub fenced_proposals: u64,
+    /// Commands that panicked and were rolled back.
+    pub contained_panics: u64,
+    /// Requests that did not run because of an [`crate::entry::Op::Skip`].
+    pub cancelled_requests: u64,
+    /// Repeated `ONCE` requests that did not run again.
+    pub once_retries: u64,
+    /// Pending jobs that went back to their queue.
+    pub returned_jobs: u64,
+    /// Pending jobs that went to a dead-letter list.
+    pub dead_jobs: u64,
+}
+
 /// Counts lookups and changes. A rollback does not decrease the change count.
 #[derive(Debug, Default)]
-pub(crate) struct KeyspaceStats {
+pub struct KeyspaceStats {
     lookups: Cell<LookupCounts>,
     changes: u64,
     flushes: u64,
@@ -61,13 +100,14 @@ impl KeyspaceStats {
         self.lookups.set(LookupCounts { hits: hits + hit, misses: misses + miss });
     }
 
-    pub(crate) const fn lookups(&self) -> LookupCounts {
+    /// Returns `keyspace_hits` and `keyspace_misses`.
+    pub const fn lookups(&self) -> LookupCounts {
         self.lookups.get()
     }
 
     /// Resets the lookup counts to `before`. Used to discard lookups that were made by a write or
     /// that will be repeated.
-    pub(crate) fn reset_lookups(&self, before: LookupCounts) {
+    pub fn reset_lookups(&self, before: LookupCounts) {
         self.lookups.set(before);
     }
 
@@ -81,7 +121,7 @@ impl KeyspaceStats {
     }
 
     /// Returns the number of changes to keys and function libraries.
-    pub(crate) const fn changes(&self) -> u64 {
+    pub const fn changes(&self) -> u64 {
         self.changes
     }
 
@@ -103,12 +143,13 @@ impl KeyspaceStats {
         self.flushed.digest = self.flushed.digest.wrapping_sub(database.digest());
     }
 
-    pub(crate) const fn flushed(&self) -> FlushedKeys {
+    /// Returns the keys that flushes have removed.
+    pub const fn flushed(&self) -> FlushedKeys {
         self.flushed
     }
 
-    /// Returns how many times FLUSHALL has run.
-    pub(crate) const fn flushes(&self) -> u64 {
+    /// Returns how many times FLUSHALL has run, including runs that were rolled back.
+    pub const fn flushes(&self) -> u64 {
         self.flushes
     }
 }

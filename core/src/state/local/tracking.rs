@@ -5,9 +5,6 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::keyspace::Location;
-use crate::state::State;
-
 /// The maximum bytes of keys recorded per request, including overhead. If a request exceeds this
 /// limit, all keys are reported as changed.
 const RECORDED_BYTES_MAX: usize = 4 << 20;
@@ -81,12 +78,17 @@ impl AccessRecorder {
         self.is_enabled = is_enabled;
     }
 
+    pub(crate) const fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     pub(crate) const fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.all_changed_at == UNCHANGED
     }
 
     /// Records a read of `key`.
-    fn read(&mut self, key: &[u8]) {
+    #[cold]
+    pub(crate) fn read(&mut self, key: &[u8]) {
         if let Some(access) = self.access(key) {
             access.is_read = true;
         }
@@ -94,7 +96,11 @@ impl AccessRecorder {
 
     /// Records a change to `key`. The change's inverse is among the first `undo_len` entries of the
     /// undo list.
-    fn change(&mut self, key: &[u8], undo_len: usize) {
+    #[inline]
+    pub(crate) fn change(&mut self, key: &[u8], undo_len: usize) {
+        if !self.is_enabled {
+            return;
+        }
         let mark = self.mark(undo_len);
         if let Some(access) = self.access(key) {
             access.changed = access.changed.min(mark);
@@ -103,8 +109,10 @@ impl AccessRecorder {
     }
 
     /// Like [`Self::change`], but for all keys.
-    fn change_all(&mut self, undo_len: usize) {
-        self.all_changed_at = self.all_changed_at.min(self.mark(undo_len));
+    pub(crate) fn change_all(&mut self, undo_len: usize) {
+        if self.is_enabled {
+            self.all_changed_at = self.all_changed_at.min(self.mark(undo_len));
+        }
     }
 
     fn mark(&mut self, undo_len: usize) -> usize {
@@ -157,43 +165,6 @@ impl AccessRecorder {
             core::mem::replace(self, Self { is_enabled: self.is_enabled, ..Self::default() });
         keys.retain(|access| access.is_changed() || access.is_read);
         TrackedKeys { keys, all_changed: all_changed_at != UNCHANGED }
-    }
-}
-
-impl State {
-    /// Whether the keys that requests read and change are recorded.
-    pub(crate) const fn tracks_keys(&self) -> bool {
-        self.local.tracking.is_enabled
-    }
-
-    /// Records keys that a command is about to read.
-    #[cold]
-    pub(crate) fn track_reads<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
-        keys.for_each(|key| self.local.tracking.read(key));
-    }
-
-    /// Records that a key's value or deadline changed, or that the key was deleted.
-    #[inline]
-    pub(in crate::state) fn track_change(&mut self, key: &[u8]) {
-        if self.tracks_keys() {
-            self.local.tracking.change(key, self.pending.undo.len());
-        }
-    }
-
-    /// Like [`Self::track_change`], but for the key at `location`.
-    #[inline]
-    pub(in crate::state) fn track_change_at(&mut self, location: Location) {
-        if self.tracks_keys() {
-            let key = self.replicated.keyspace.item(location).key;
-            self.local.tracking.change(key, self.pending.undo.len());
-        }
-    }
-
-    /// Records that any key may have changed.
-    pub(in crate::state) fn track_all_changed(&mut self) {
-        if self.tracks_keys() {
-            self.local.tracking.change_all(self.pending.undo.len());
-        }
     }
 }
 

@@ -10,8 +10,8 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::TableId;
 use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use super::{TableId, add_to, can_hold, delete_row, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::number::{int_bytes, parse_int};
@@ -19,9 +19,8 @@ use crate::base::stamp::NEVER;
 use crate::state::notify::{EventClass, EventClasses};
 use crate::state::undo::Undo;
 use crate::state::{Replicated, State};
-use crate::types::{Stream, StreamId};
-
 use crate::types::value::CollectionVariant;
+use crate::types::{Stream, StreamId};
 
 /// All feeds together may use `1 / SHARE_DIVISOR` of the memory limit.
 const SHARE_DIVISOR: u64 = 4;
@@ -113,7 +112,7 @@ struct BufferedEntry {
 
 /// The entries that the running request will append when it commits.
 #[derive(Debug, Default)]
-pub(in crate::state) struct FeedBuffer {
+pub(crate) struct FeedBuffer {
     entries: Vec<BufferedEntry>,
     bytes: usize,
     /// The feeds that record nothing more from this request.
@@ -124,7 +123,7 @@ pub(in crate::state) struct FeedBuffer {
 
 impl FeedBuffer {
     #[inline]
-    pub(in crate::state) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
@@ -136,227 +135,15 @@ impl FeedBuffer {
         self.overflowed.remove(&entry.feed);
         self.attributed = self.attributed.min(self.entries.len());
     }
-}
-
-impl Replicated {
-    /// Returns whether any feed is defined.
-    #[inline]
-    pub(crate) fn has_feeds(&self) -> bool {
-        !self.tables.get(TableId::Feeds).is_empty()
-    }
-
-    /// Returns all feeds, sorted by database and key.
-    pub(crate) fn feeds(&self) -> impl Iterator<Item = Feed<'_>> {
-        let rows = self.tables.get(TableId::Feeds).rows.iter();
-        rows.filter_map(|(key, row)| Feed::decode(key, &row.value))
-    }
-
-    /// Returns the feed that appends to the stream at `key`.
-    pub(crate) fn feed(&self, db: usize, key: &[u8]) -> Option<Feed<'_>> {
-        self.feeds().find(|feed| feed.db == db && feed.key == key)
-    }
-
-    fn stream_at(&self, db: usize, key: &[u8]) -> Option<&Stream> {
-        let (_, item) = self.keyspace.live(db, key, self.stamp.time.0)?;
-        item.record.value.as_collection().and_then(Stream::of)
-    }
-
-    /// Returns how many bytes the entries of a feed may use. While memory is full, a feed does not
-    /// grow beyond its `current` size.
-    fn feed_bytes_max(&self, current: u64) -> u64 {
-        let Some(limit) = self.memory_limit() else { return u64::MAX };
-        let share = limit / SHARE_DIVISOR / self.tables.get(TableId::Feeds).len() as u64;
-        if self.is_full() { share.min(current) } else { share }.max(FEED_BYTES_MIN)
-    }
-}
-
-impl State {
-    /// Defines a feed and creates its stream, so that consumer groups can be added at once. The key
-    /// must be missing or hold a stream. `seq` continues from the previous definition or from the
-    /// stream's last entry, which may come from a backup.
-    pub(crate) fn define_feed(&mut self, mut feed: Feed<'_>) {
-        if let Some(old) = self.feed(feed.db, feed.key) {
-            (feed.sequence, feed.last_id) = (old.sequence, old.last_id);
-        }
-        if let Some(stream) = self.stream_at(feed.db, feed.key) {
-            let first_field = stream.last().and_then(|entry| entry.fields().next());
-            let last = first_field.filter(|(name, _)| **name == *b"seq");
-            let last = last.and_then(|(_, value)| u64::try_from(parse_int(&value)?).ok());
-            feed.sequence = feed.sequence.max(last.unwrap_or(0));
-        } else {
-            self.add_to(feed.db, feed.key, |_: &mut Stream| ());
-        }
-        self.put_feed(&feed);
-    }
-
-    fn put_feed(&mut self, feed: &Feed<'_>) {
-        let mut fields = FieldWriter::default();
-        fields.number(feed.length_max).number(feed.classes.map_or(0, |classes| classes.bits()));
-        fields.bytes(feed.pattern).number(feed.sequence);
-        fields.number(feed.last_id.ms).number(feed.last_id.seq);
-        self.put_row(TableId::Feeds, &key_in_db(feed.db, feed.key), NEVER, fields.finish());
-    }
-
-    /// Deletes the definition of a feed, but not its stream. Returns false if it does not exist.
-    pub(crate) fn delete_feed(&mut self, db: usize, key: &[u8]) -> bool {
-        self.delete_row(TableId::Feeds, &key_in_db(db, key)).is_some()
-    }
-
-    /// Records a published message in the feeds that match its channel.
-    #[cold]
-    pub(in crate::state) fn feed_message(&mut self, channel: &[u8], message: &[u8]) {
-        self.buffer_entries(
-            |state, feed| feed.classes.is_none() && state.work().matches(feed.pattern, channel),
-            channel.len() + message.len(),
-            || Content::Message { channel: channel.into(), message: message.into() },
-        );
-    }
-
-    /// Records a keyspace event in the feeds that match it. The stream of a feed causes no entries,
-    /// so that reading a feed cannot add to it.
-    #[cold]
-    pub(in crate::state) fn feed_event(
-        &mut self,
-        db: usize,
-        class: EventClass,
-        event: &str,
-        key: &[u8],
-    ) {
-        if self.feed(db, key).is_some()
-            || class == EventClass::Expired && is_injected(Canary::FeedLacksExpiry)
-        {
-            return;
-        }
-        let first = self.pending.feeds.entries.len();
-        self.buffer_entries(
-            |state, feed| {
-                feed.classes.is_some_and(|classes| classes.includes(class))
-                    && state.work().matches(feed.pattern, key)
-            },
-            key.len(),
-            || Content::Event { db, key: key.into(), event: event.into() },
-        );
-        if class == EventClass::Expired {
-            // A command may find an expired key, but it does not cause the expiry.
-            let entries = &mut self.pending.feeds.entries[first..];
-            entries.iter_mut().for_each(|entry| entry.user = Some(Arc::default()));
-        }
-    }
-
-    /// Records that the whole contents of one database, or of all, were replaced. Feeds of messages
-    /// record this only if it affects their own stream.
-    pub(in crate::state) fn feed_marker(&mut self, db: Option<usize>, event: &'static str) {
-        self.buffer_entries(
-            |_, feed| feed.classes.is_some() || db.is_none_or(|db| db == feed.db),
-            0,
-            || Content::Marker { db, event },
-        );
-    }
-
-    /// Buffers an entry with `length` bytes of data for each feed that `is_selected` accepts.
-    fn buffer_entries(
-        &mut self,
-        is_selected: impl Fn(&Self, &Feed<'_>) -> bool,
-        length: usize,
-        content: impl Fn() -> Content,
-    ) {
-        let rows = self.tables.get(TableId::Feeds).rows.iter();
-        let selected = rows.filter(|(key, row)| {
-            Feed::decode(key, &row.value).is_some_and(|feed| is_selected(self, &feed))
-        });
-        let selected: Vec<_> = selected.map(|(key, _)| Arc::clone(key)).collect();
-        self.work().visit(self.tables.get(TableId::Feeds).len());
-        let (bytes, bytes_max) = (ENTRY_BYTES + length, self.feed_buffer_bytes_max());
-        for feed in selected {
-            let buffer = &mut self.pending.feeds;
-            if buffer.overflowed.contains(&feed) {
-                continue;
-            }
-            let (content, bytes) = if buffer.bytes + bytes <= bytes_max {
-                (content(), bytes)
-            } else {
-                buffer.overflowed.insert(Arc::clone(&feed));
-                (OVERFLOW, 0)
-            };
-            buffer.bytes += bytes;
-            buffer.entries.push(BufferedEntry { feed, user: None, content, bytes });
-            if !is_injected(Canary::FeedKeepsRolledBack) {
-                self.pending.undo.push(Undo::FeedEntry);
-            }
-            self.work().insert(1);
-            self.work().write(bytes);
-        }
-    }
-
-    /// Returns whether the running request has buffered entries.
-    #[inline]
-    pub(crate) const fn has_feed_entries(&self) -> bool {
-        !self.pending.feeds.is_empty()
-    }
-
-    /// Commits if the buffer is half full. Expiry calls this between keys, because it chooses the size
-    /// of its batches itself, and must not overflow the buffer.
-    #[inline]
-    pub(in crate::state) fn commit_if_feed_buffer_fills(&mut self) {
-        if self.has_feed_entries() && self.pending.feeds.bytes > self.feed_buffer_bytes_max() / 2 {
-            self.commit();
-        }
-    }
 
     /// Names `user` in the entries of the command that has just ended.
     #[cold]
-    pub(crate) fn attribute_feed_entries(&mut self, user: &[u8]) {
-        let (buffer, user) = (&mut self.pending.feeds, Arc::<[u8]>::from(user));
-        for entry in &mut buffer.entries[buffer.attributed..] {
+    pub(crate) fn attribute(&mut self, user: &[u8]) {
+        let user = Arc::<[u8]>::from(user);
+        for entry in &mut self.entries[self.attributed..] {
             entry.user.get_or_insert_with(|| Arc::clone(&user));
         }
-        buffer.attributed = buffer.entries.len();
-    }
-
-    /// Appends the buffered entries to their streams. The request must commit next.
-    #[cold]
-    pub(in crate::state) fn append_feed_entries(&mut self) {
-        self.end_command();
-        let mut by_feed: BTreeMap<Arc<[u8]>, Vec<BufferedEntry>> = BTreeMap::new();
-        for entry in core::mem::take(&mut self.pending.feeds).entries {
-            by_feed.entry(Arc::clone(&entry.feed)).or_default().push(entry);
-        }
-        for (key, entries) in by_feed {
-            // The request may have deleted the feed.
-            let row = self.tables.get(TableId::Feeds).get(&key).cloned();
-            if let Some(feed) = row.as_ref().and_then(|row| Feed::decode(&key, &row.value)) {
-                self.append_to_feed(feed, &entries);
-            }
-        }
-    }
-
-    /// If the key has been overwritten with another type, the entries are lost. They still use up
-    /// their `seq` numbers, so that consumers notice.
-    fn append_to_feed(&mut self, mut feed: Feed<'_>, entries: &[BufferedEntry]) {
-        let sequences = feed.sequence.saturating_add(1)..;
-        feed.sequence = feed.sequence.saturating_add(entries.len() as u64);
-        if self.can_hold::<Stream>(feed.db, feed.key) {
-            let current = self.stream_at(feed.db, feed.key).map_or(0, |it| it.entries().bytes());
-            let bytes_max = self.feed_bytes_max(current as u64);
-            let (limits, wall_ms) = (self.settings.stream_node_limits(), self.stamp.wall_ms());
-            self.add_to(feed.db, feed.key, |stream: &mut Stream| {
-                // A client may have used up all ids in an earlier stream.
-                let last_id = Some(feed.last_id).filter(|id| *id != StreamId::MAX);
-                feed.last_id = last_id.unwrap_or(StreamId::MIN).max(stream.header().last_id);
-                for (entry, sequence) in entries.iter().zip(sequences) {
-                    let Some(id) = feed.last_id.next_at(wall_ms) else { break };
-                    let fits = entry.bytes as u64 <= bytes_max;
-                    let content = if fits { &entry.content } else { &OVERFLOW };
-                    let user = entry.user.as_deref().unwrap_or_default();
-                    content.with_fields(&feed, sequence, user, |fields| {
-                        stream.add(id, fields, limits);
-                    });
-                    feed.last_id = id;
-                }
-                trim(stream, feed.length_max, bytes_max);
-            });
-        }
-        self.put_feed(&feed);
+        self.attributed = self.entries.len();
     }
 }
 
@@ -402,4 +189,211 @@ fn trim(stream: &mut Stream, length_max: u64, bytes_max: u64) {
     if count > 0 {
         stream.trim(count);
     }
+}
+
+/// Returns whether any feed is defined.
+#[inline]
+pub(crate) fn has_feeds(state: &Replicated) -> bool {
+    !state.tables.get(TableId::Feeds).is_empty()
+}
+
+/// Returns all feeds, sorted by database and key.
+pub(crate) fn all_feeds(state: &Replicated) -> impl Iterator<Item = Feed<'_>> {
+    let rows = state.tables.get(TableId::Feeds).rows.iter();
+    rows.filter_map(|(key, row)| Feed::decode(key, &row.value))
+}
+
+/// Returns the feed that appends to the stream at `key`.
+pub(crate) fn find_feed<'s>(state: &'s Replicated, db: usize, key: &[u8]) -> Option<Feed<'s>> {
+    all_feeds(state).find(|feed| feed.db == db && feed.key == key)
+}
+
+fn stream_at<'s>(state: &'s Replicated, db: usize, key: &[u8]) -> Option<&'s Stream> {
+    let (_, item) = state.keyspace.live(db, key, state.stamp.time.0)?;
+    item.record.value.as_collection().and_then(Stream::of)
+}
+
+/// Returns how many bytes the entries of a feed may use. While memory is full, a feed does not
+/// grow beyond its `current` size.
+fn feed_bytes_max(state: &Replicated, current: u64) -> u64 {
+    let Some(limit) = state.memory_limit() else { return u64::MAX };
+    let share = limit / SHARE_DIVISOR / state.tables.get(TableId::Feeds).len() as u64;
+    if state.is_full() { share.min(current) } else { share }.max(FEED_BYTES_MIN)
+}
+
+/// Defines a feed and creates its stream, so that consumer groups can be added at once. The key
+/// must be missing or hold a stream. `seq` continues from the previous definition or from the
+/// stream's last entry, which may come from a backup.
+pub(crate) fn define_feed(state: &mut State, mut feed: Feed<'_>) {
+    if let Some(old) = find_feed(state, feed.db, feed.key) {
+        (feed.sequence, feed.last_id) = (old.sequence, old.last_id);
+    }
+    if let Some(stream) = stream_at(state, feed.db, feed.key) {
+        let first_field = stream.last().and_then(|entry| entry.fields().next());
+        let last = first_field.filter(|(name, _)| **name == *b"seq");
+        let last = last.and_then(|(_, value)| u64::try_from(parse_int(&value)?).ok());
+        feed.sequence = feed.sequence.max(last.unwrap_or(0));
+    } else {
+        add_to(state, feed.db, feed.key, |_: &mut Stream| ());
+    }
+    put_feed(state, &feed);
+}
+
+fn put_feed(state: &mut State, feed: &Feed<'_>) {
+    let mut fields = FieldWriter::default();
+    fields.number(feed.length_max).number(feed.classes.map_or(0, |classes| classes.bits()));
+    fields.bytes(feed.pattern).number(feed.sequence);
+    fields.number(feed.last_id.ms).number(feed.last_id.seq);
+    put_row(state, TableId::Feeds, &key_in_db(feed.db, feed.key), NEVER, fields.finish());
+}
+
+/// Deletes the definition of a feed, but not its stream. Returns false if it does not exist.
+pub(crate) fn delete_feed(state: &mut State, db: usize, key: &[u8]) -> bool {
+    delete_row(state, TableId::Feeds, &key_in_db(db, key)).is_some()
+}
+
+/// Records a published message in the feeds that match its channel.
+#[cold]
+pub(in crate::state) fn feed_message(state: &mut State, channel: &[u8], message: &[u8]) {
+    buffer_entries(
+        state,
+        |state, feed| feed.classes.is_none() && state.work().matches(feed.pattern, channel),
+        channel.len() + message.len(),
+        || Content::Message { channel: channel.into(), message: message.into() },
+    );
+}
+
+/// Records a keyspace event in the feeds that match it. The stream of a feed causes no entries,
+/// so that reading a feed cannot add to it.
+#[cold]
+pub(in crate::state) fn feed_event(
+    state: &mut State,
+    db: usize,
+    class: EventClass,
+    event: &str,
+    key: &[u8],
+) {
+    if find_feed(state, db, key).is_some()
+        || class == EventClass::Expired && is_injected(Canary::FeedLacksExpiry)
+    {
+        return;
+    }
+    let first = state.request.feeds.entries.len();
+    buffer_entries(
+        state,
+        |state, feed| {
+            feed.classes.is_some_and(|classes| classes.includes(class))
+                && state.work().matches(feed.pattern, key)
+        },
+        key.len(),
+        || Content::Event { db, key: key.into(), event: event.into() },
+    );
+    if class == EventClass::Expired {
+        // A command may find an expired key, but it does not cause the expiry.
+        let entries = &mut state.request.feeds.entries[first..];
+        entries.iter_mut().for_each(|entry| entry.user = Some(Arc::default()));
+    }
+}
+
+/// Records that the whole contents of one database, or of all, were replaced. Feeds of messages
+/// record this only if it affects their own stream.
+pub(in crate::state) fn feed_marker(state: &mut State, db: Option<usize>, event: &'static str) {
+    buffer_entries(
+        state,
+        |_, feed| feed.classes.is_some() || db.is_none_or(|db| db == feed.db),
+        0,
+        || Content::Marker { db, event },
+    );
+}
+
+/// Buffers an entry with `length` bytes of data for each feed that `is_selected` accepts.
+fn buffer_entries(
+    state: &mut State,
+    is_selected: impl Fn(&State, &Feed<'_>) -> bool,
+    length: usize,
+    content: impl Fn() -> Content,
+) {
+    let rows = state.tables.get(TableId::Feeds).rows.iter();
+    let selected = rows.filter(|(key, row)| {
+        Feed::decode(key, &row.value).is_some_and(|feed| is_selected(state, &feed))
+    });
+    let selected: Vec<_> = selected.map(|(key, _)| Arc::clone(key)).collect();
+    state.work().visit(state.tables.get(TableId::Feeds).len());
+    let (bytes, bytes_max) = (ENTRY_BYTES + length, state.feed_buffer_bytes_max());
+    for feed in selected {
+        let buffer = &mut state.request.feeds;
+        if buffer.overflowed.contains(&feed) {
+            continue;
+        }
+        let (content, bytes) = if buffer.bytes + bytes <= bytes_max {
+            (content(), bytes)
+        } else {
+            buffer.overflowed.insert(Arc::clone(&feed));
+            (OVERFLOW, 0)
+        };
+        buffer.bytes += bytes;
+        buffer.entries.push(BufferedEntry { feed, user: None, content, bytes });
+        if !is_injected(Canary::FeedKeepsRolledBack) {
+            state.push_undo(Undo::FeedEntry);
+        }
+        state.work().insert(1);
+        state.work().write(bytes);
+    }
+}
+
+/// Commits if the buffer is half full. Expiry calls this between keys, because it chooses the size
+/// of its batches itself, and must not overflow the buffer.
+#[inline]
+pub(in crate::state) fn commit_if_feed_buffer_fills(state: &mut State) {
+    if !state.request.feeds.is_empty()
+        && state.request.feeds.bytes > state.feed_buffer_bytes_max() / 2
+    {
+        state.commit();
+    }
+}
+
+/// Appends the buffered entries to their streams. The request must commit next.
+#[cold]
+pub(in crate::state) fn append_feed_entries(state: &mut State) {
+    state.end_command();
+    let mut by_feed: BTreeMap<Arc<[u8]>, Vec<BufferedEntry>> = BTreeMap::new();
+    for entry in core::mem::take(&mut state.request.feeds).entries {
+        by_feed.entry(Arc::clone(&entry.feed)).or_default().push(entry);
+    }
+    for (key, entries) in by_feed {
+        // The request may have deleted the feed.
+        let row = state.tables.get(TableId::Feeds).get(&key).cloned();
+        if let Some(feed) = row.as_ref().and_then(|row| Feed::decode(&key, &row.value)) {
+            append_to_feed(state, feed, &entries);
+        }
+    }
+}
+
+/// If the key has been overwritten with another type, the entries are lost. They still use up
+/// their `seq` numbers, so that consumers notice.
+fn append_to_feed(state: &mut State, mut feed: Feed<'_>, entries: &[BufferedEntry]) {
+    let sequences = feed.sequence.saturating_add(1)..;
+    feed.sequence = feed.sequence.saturating_add(entries.len() as u64);
+    if can_hold::<Stream>(state, feed.db, feed.key) {
+        let current = stream_at(state, feed.db, feed.key).map_or(0, |it| it.entries().bytes());
+        let bytes_max = feed_bytes_max(state, current as u64);
+        let (limits, wall_ms) = (state.settings.stream_node_limits(), state.stamp.wall_ms());
+        add_to(state, feed.db, feed.key, |stream: &mut Stream| {
+            // A client may have used up all ids in an earlier stream.
+            let last_id = Some(feed.last_id).filter(|id| *id != StreamId::MAX);
+            feed.last_id = last_id.unwrap_or(StreamId::MIN).max(stream.header().last_id);
+            for (entry, sequence) in entries.iter().zip(sequences) {
+                let Some(id) = feed.last_id.next_at(wall_ms) else { break };
+                let fits = entry.bytes as u64 <= bytes_max;
+                let content = if fits { &entry.content } else { &OVERFLOW };
+                let user = entry.user.as_deref().unwrap_or_default();
+                content.with_fields(&feed, sequence, user, |fields| {
+                    stream.add(id, fields, limits);
+                });
+                feed.last_id = id;
+            }
+            trim(stream, feed.length_max, bytes_max);
+        });
+    }
+    put_feed(state, &feed);
 }

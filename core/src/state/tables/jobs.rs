@@ -7,13 +7,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::codec::{FieldReader, FieldWriter, key_in_db};
-use super::queue_rules::default_dead_letter_key;
-use super::{Row, TableId};
+use super::queue_rules::{default_dead_letter_key, queue_rule};
+use super::{Row, TableId, add_to, can_hold, deadline_after, delete_row, delete_rows, put_row};
 use crate::base::budget::NAME_COPIES;
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
-use crate::state::notify::EventClass;
+use crate::state::notify::{EventClass, notify, notify_new};
 use crate::state::pubsub::Subscriber;
 use crate::state::{Replicated, State};
 use crate::types::{List, ListEnd};
@@ -100,143 +100,138 @@ impl<'a> PendingJob<'a> {
     }
 }
 
-impl Replicated {
-    /// Returns all pending jobs, sorted by owner.
-    pub(crate) fn pending_jobs(&self) -> impl Iterator<Item = PendingJob<'_>> {
-        self.tables.get(TableId::PendingJobs).rows.values().filter_map(PendingJob::decode)
-    }
+/// Returns all pending jobs, sorted by owner.
+pub(crate) fn pending_jobs(state: &Replicated) -> impl Iterator<Item = PendingJob<'_>> {
+    state.tables.get(TableId::PendingJobs).rows.values().filter_map(PendingJob::decode)
+}
 
-    /// Returns the row keys of the jobs that a node's clients hold, or only those of one `client`.
-    /// The newest job comes first.
-    pub(crate) fn jobs_of(&self, node: u64, client: Option<u64>) -> Vec<Arc<[u8]>> {
-        let prefix = client.map_or_else(|| row_key(&[node]), |client| row_key(&[node, client]));
-        let rows = self.tables.get(TableId::PendingJobs).with_prefix(&prefix);
-        let mut keys: Vec<_> = rows.map(|(key, _)| Arc::clone(key)).collect();
-        sort_for_return(&mut keys);
-        keys
-    }
+/// Returns the row keys of the jobs that a node's clients hold, or only those of one `client`.
+/// The newest job comes first.
+pub(crate) fn jobs_of(state: &Replicated, node: u64, client: Option<u64>) -> Vec<Arc<[u8]>> {
+    let prefix = client.map_or_else(|| row_key(&[node]), |client| row_key(&[node, client]));
+    let rows = state.tables.get(TableId::PendingJobs).with_prefix(&prefix);
+    let mut keys: Vec<_> = rows.map(|(key, _)| Arc::clone(key)).collect();
+    sort_for_return(&mut keys);
+    keys
+}
 
-    /// Returns the job with this row key.
-    pub(crate) fn pending_job(&self, row_key: &[u8]) -> Option<PendingJob<'_>> {
-        PendingJob::decode(self.tables.get(TableId::PendingJobs).get(row_key)?)
+/// Returns the job with this row key.
+pub(crate) fn pending_job<'s>(state: &'s Replicated, row_key: &[u8]) -> Option<PendingJob<'s>> {
+    PendingJob::decode(state.tables.get(TableId::PendingJobs).get(row_key)?)
+}
+
+/// Records that `owner` has popped `element` in the running command. The job is due for
+/// redelivery after `timeout_ms`, unless that is 0.
+pub(crate) fn add_pending_job(
+    state: &mut State,
+    owner: Subscriber,
+    (db, key, end): (usize, &[u8], ListEnd),
+    element: &[u8],
+    timeout_ms: u64,
+) {
+    let (id, popped_at) = (state.revision, state.stamp.time.0);
+    let job = PendingJob { owner, id, db, key, end, deliveries: 1, popped_at, element };
+    let count = delete_row(state, TableId::Deliveries, &job.count_key());
+    let earlier = count.and_then(|row| FieldReader::new(&row.value).number()).unwrap_or(0);
+    let deadline = if timeout_ms == 0 { NEVER } else { deadline_after(state, timeout_ms) };
+    put_job(state, &PendingJob { deliveries: earlier.saturating_add(1), ..job }, deadline);
+}
+
+fn put_job(state: &mut State, job: &PendingJob<'_>, deadline: u64) {
+    let mut fields = FieldWriter::default();
+    fields.number(job.owner.node).number(job.owner.client).number(job.id);
+    fields.number(job.db as u64).bytes(job.key).number(u64::from(job.end == ListEnd::Right));
+    fields.number(job.deliveries).number(job.popped_at).bytes(job.element);
+    put_row(state, TableId::PendingJobs, &job.row_key(), deadline, fields.finish());
+}
+
+/// Gives a pending job to another connection, and returns its new row key.
+pub(crate) fn move_job(state: &mut State, row_key: &[u8], owner: Subscriber) -> Option<Vec<u8>> {
+    let row = delete_row(state, TableId::PendingJobs, row_key)?;
+    let job = PendingJob { owner, ..PendingJob::decode(&row)? };
+    put_job(state, &job, row.deadline);
+    Some(job.row_key())
+}
+
+/// Subtracts the last delivery from the job that `owner` holds but has never received. Must be
+/// called between requests.
+pub(crate) fn cancel_delivery(state: &mut State, owner: Subscriber) {
+    for row_key in jobs_of(state, owner.node, Some(owner.client)) {
+        if let Some(row) = delete_row(state, TableId::PendingJobs, &row_key)
+            && let Some(job) = PendingJob::decode(&row)
+        {
+            state.charge_due_item(bytes_to_return(&row));
+            let deliveries = job.deliveries.saturating_sub(1);
+            put_job(state, &PendingJob { deliveries, ..job }, row.deadline);
+        }
+        state.commit();
     }
 }
 
-impl State {
-    /// Records that `owner` has popped `element` in the running command. The job is due for
-    /// redelivery after `timeout_ms`, unless that is 0.
-    pub(crate) fn add_pending_job(
-        &mut self,
-        owner: Subscriber,
-        (db, key, end): (usize, &[u8], ListEnd),
-        element: &[u8],
-        timeout_ms: u64,
-    ) {
-        let (id, popped_at) = (self.revision, self.stamp.time.0);
-        let job = PendingJob { owner, id, db, key, end, deliveries: 1, popped_at, element };
-        let count = self.delete_row(TableId::Deliveries, &job.count_key());
-        let earlier = count.and_then(|row| FieldReader::new(&row.value).number()).unwrap_or(0);
-        let deadline = if timeout_ms == 0 { NEVER } else { self.deadline_after(timeout_ms) };
-        self.put_job(&PendingJob { deliveries: earlier.saturating_add(1), ..job }, deadline);
+/// Takes a job away from its owner and makes it due, so that a later entry returns it.
+pub(crate) fn return_job_later(state: &mut State, row_key: &[u8]) {
+    let Some(row) = delete_row(state, TableId::PendingJobs, row_key) else { return };
+    state.charge_due_item(bytes_to_return(&row));
+    if let Some(job) = PendingJob::decode(&row) {
+        put_job(state, &PendingJob { owner: NO_OWNER, ..job }, state.stamp.time.0);
     }
+}
 
-    fn put_job(&mut self, job: &PendingJob<'_>, deadline: u64) {
-        let mut fields = FieldWriter::default();
-        fields.number(job.owner.node).number(job.owner.client).number(job.id);
-        fields.number(job.db as u64).bytes(job.key).number(u64::from(job.end == ListEnd::Right));
-        fields.number(job.deliveries).number(job.popped_at).bytes(job.element);
-        self.put_row(TableId::PendingJobs, &job.row_key(), deadline, fields.finish());
+/// Drops the pending jobs and delivery counts of one database, or of all if `db` is `None`.
+pub(in crate::state) fn drop_jobs(state: &mut State, db: Option<usize>) {
+    delete_rows(state, TableId::Deliveries, &db.map_or_else(Vec::new, |db| key_in_db(db, b"")));
+    state.work().visit(state.tables.get(TableId::PendingJobs).len());
+    let jobs = pending_jobs(state).filter(|job| db.is_none_or(|db| db == job.db));
+    for key in jobs.map(|job| job.row_key()).collect::<Vec<_>>() {
+        delete_row(state, TableId::PendingJobs, &key);
     }
+}
 
-    /// Gives a pending job to another connection, and returns its new row key.
-    pub(crate) fn move_job(&mut self, row_key: &[u8], owner: Subscriber) -> Option<Vec<u8>> {
-        let row = self.delete_row(TableId::PendingJobs, row_key)?;
-        let job = PendingJob { owner, ..PendingJob::decode(&row)? };
-        self.put_job(&job, row.deadline);
-        Some(job.row_key())
+/// Takes a job away from its owner. The job goes back to the end of the queue that it came
+/// from, or to the dead-letter list if it has no retries left. If the chosen key holds another
+/// type, the job goes to the other list. If both do, the job stays pending and `None` is
+/// returned.
+pub(crate) fn return_job(state: &mut State, row_key: &[u8]) -> Option<JobDestination> {
+    let row = delete_row(state, TableId::PendingJobs, row_key)?;
+    let job = PendingJob::decode(&row)?;
+    state.charge_due_item(bytes_to_return(&row));
+    let rule = queue_rule(state, job.db, job.key);
+    let dead_letter =
+        rule.map_or_else(|| default_dead_letter_key(job.key), |it| it.dead_letter_key(job.key));
+    let has_retries = rule.is_none_or(|rule| job.deliveries <= rule.retries);
+    let has_dead_letter_list = can_hold::<List>(state, job.db, &dead_letter);
+    if can_hold::<List>(state, job.db, job.key) && (has_retries || !has_dead_letter_list) {
+        push_job(state, job.db, job.key, job.end, job.element);
+        store_delivery_count(state, &job);
+        Some(JobDestination::Queue)
+    } else if has_dead_letter_list {
+        // The command that reads the queue then reads the dead-letter list in order, too.
+        let end = if job.end == ListEnd::Left { ListEnd::Right } else { ListEnd::Left };
+        push_job(state, job.db, &dead_letter, end, job.element);
+        Some(JobDestination::DeadLetterList)
+    } else {
+        let deadline = deadline_after(state, RETURN_INTERVAL_MS);
+        put_job(state, &PendingJob { owner: NO_OWNER, ..job }, deadline);
+        None
     }
+}
 
-    /// Subtracts the last delivery from the job that `owner` holds but has never received. Must be
-    /// called between requests.
-    pub(crate) fn cancel_delivery(&mut self, owner: Subscriber) {
-        for row_key in self.jobs_of(owner.node, Some(owner.client)) {
-            if let Some(row) = self.delete_row(TableId::PendingJobs, &row_key)
-                && let Some(job) = PendingJob::decode(&row)
-            {
-                self.charge_due_item(bytes_to_return(&row));
-                let deliveries = job.deliveries.saturating_sub(1);
-                self.put_job(&PendingJob { deliveries, ..job }, row.deadline);
-            }
-            self.commit();
-        }
+fn push_job(state: &mut State, db: usize, key: &[u8], end: ListEnd, element: &[u8]) {
+    if state.keyspace.live(db, key, state.stamp.time.0).is_none() {
+        notify_new(state, db, key, state.stamp.time.0, false);
     }
+    add_to(state, db, key, |list: &mut List| list.push(end, element));
+    let event = if end == ListEnd::Left { "lpush" } else { "rpush" };
+    notify(state, db, EventClass::List, event, key);
+}
 
-    /// Takes a job away from its owner and makes it due, so that a later entry returns it.
-    pub(crate) fn return_job_later(&mut self, row_key: &[u8]) {
-        let Some(row) = self.delete_row(TableId::PendingJobs, row_key) else { return };
-        self.charge_due_item(bytes_to_return(&row));
-        if let Some(job) = PendingJob::decode(&row) {
-            self.put_job(&PendingJob { owner: NO_OWNER, ..job }, self.stamp.time.0);
-        }
+fn store_delivery_count(state: &mut State, job: &PendingJob<'_>) {
+    let counts = state.tables.get(TableId::Deliveries);
+    let oldest = counts.due(NEVER).next().filter(|_| counts.len() >= DELIVERY_COUNTS_MAX).cloned();
+    if let Some(oldest) = oldest {
+        delete_row(state, TableId::Deliveries, &oldest);
     }
-
-    /// Drops the pending jobs and delivery counts of one database, or of all if `db` is `None`.
-    pub(in crate::state) fn drop_jobs(&mut self, db: Option<usize>) {
-        self.delete_rows(TableId::Deliveries, &db.map_or_else(Vec::new, |db| key_in_db(db, b"")));
-        self.work().visit(self.tables.get(TableId::PendingJobs).len());
-        let jobs = self.pending_jobs().filter(|job| db.is_none_or(|db| db == job.db));
-        for key in jobs.map(|job| job.row_key()).collect::<Vec<_>>() {
-            self.delete_row(TableId::PendingJobs, &key);
-        }
-    }
-
-    /// Takes a job away from its owner. The job goes back to the end of the queue that it came
-    /// from, or to the dead-letter list if it has no retries left. If the chosen key holds another
-    /// type, the job goes to the other list. If both do, the job stays pending and `None` is
-    /// returned.
-    pub(crate) fn return_job(&mut self, row_key: &[u8]) -> Option<JobDestination> {
-        let row = self.delete_row(TableId::PendingJobs, row_key)?;
-        let job = PendingJob::decode(&row)?;
-        self.charge_due_item(bytes_to_return(&row));
-        let rule = self.queue_rule(job.db, job.key);
-        let dead_letter =
-            rule.map_or_else(|| default_dead_letter_key(job.key), |it| it.dead_letter_key(job.key));
-        let has_retries = rule.is_none_or(|rule| job.deliveries <= rule.retries);
-        let has_dead_letter_list = self.can_hold::<List>(job.db, &dead_letter);
-        if self.can_hold::<List>(job.db, job.key) && (has_retries || !has_dead_letter_list) {
-            self.push_job(job.db, job.key, job.end, job.element);
-            self.store_delivery_count(&job);
-            Some(JobDestination::Queue)
-        } else if has_dead_letter_list {
-            // The command that reads the queue then reads the dead-letter list in order, too.
-            let end = if job.end == ListEnd::Left { ListEnd::Right } else { ListEnd::Left };
-            self.push_job(job.db, &dead_letter, end, job.element);
-            Some(JobDestination::DeadLetterList)
-        } else {
-            let deadline = self.deadline_after(RETURN_INTERVAL_MS);
-            self.put_job(&PendingJob { owner: NO_OWNER, ..job }, deadline);
-            None
-        }
-    }
-
-    fn push_job(&mut self, db: usize, key: &[u8], end: ListEnd, element: &[u8]) {
-        if self.keyspace.live(db, key, self.stamp.time.0).is_none() {
-            self.notify_new(db, key, self.stamp.time.0, false);
-        }
-        self.add_to(db, key, |list: &mut List| list.push(end, element));
-        let event = if end == ListEnd::Left { "lpush" } else { "rpush" };
-        self.notify(db, EventClass::List, event, key);
-    }
-
-    fn store_delivery_count(&mut self, job: &PendingJob<'_>) {
-        let counts = self.tables.get(TableId::Deliveries);
-        let oldest =
-            counts.due(NEVER).next().filter(|_| counts.len() >= DELIVERY_COUNTS_MAX).cloned();
-        if let Some(oldest) = oldest {
-            self.delete_row(TableId::Deliveries, &oldest);
-        }
-        let deadline = self.deadline_after(DELIVERY_COUNT_MS);
-        let count = FieldWriter::default().number(job.deliveries).finish();
-        self.put_row(TableId::Deliveries, &job.count_key(), deadline, count);
-    }
+    let deadline = deadline_after(state, DELIVERY_COUNT_MS);
+    let count = FieldWriter::default().number(job.deliveries).finish();
+    put_row(state, TableId::Deliveries, &job.count_key(), deadline, count);
 }

@@ -8,11 +8,11 @@
 
 mod codec;
 pub(crate) mod feeds;
-pub(super) mod indexes;
+pub(crate) mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
-mod suspended_clients;
+pub(crate) mod suspended_clients;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::State;
-use super::undo::Undo;
+use super::ready::signal;
 use crate::base::budget::reserved_in_advance;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_128, xxh3_128_with_seed};
@@ -73,9 +73,9 @@ pub(crate) struct Row {
 /// The inverse of a change to a row.
 #[derive(Debug)]
 pub(super) struct RowUndo {
-    table: TableId,
-    key: Arc<[u8]>,
-    old: Option<Row>,
+    pub(super) table: TableId,
+    pub(super) key: Arc<[u8]>,
+    pub(super) old: Option<Row>,
 }
 
 impl RowUndo {
@@ -207,65 +207,50 @@ impl SystemTables {
     }
 }
 
-impl State {
-    /// Adds or replaces a row. No key is modified, so the revision does not change.
-    fn put_row(&mut self, table: TableId, key: &[u8], deadline: u64, mut value: Vec<u8>) {
-        value.shrink_to_fit();
-        self.change_row(table, key, Some(Row { deadline, value: Arc::new(value) }));
-    }
+/// Adds or replaces a row. No key is modified, so the revision does not change.
+fn put_row(state: &mut State, table: TableId, key: &[u8], deadline: u64, mut value: Vec<u8>) {
+    value.shrink_to_fit();
+    state.change_row(table, key, Some(Row { deadline, value: Arc::new(value) }));
+}
 
-    /// Deletes a row, and returns it if it existed.
-    pub(crate) fn delete_row(&mut self, table: TableId, key: &[u8]) -> Option<Row> {
-        self.tables.get(table).get(key)?;
-        self.change_row(table, key, None)
-    }
+/// Deletes a row, and returns it if it existed.
+pub(crate) fn delete_row(state: &mut State, table: TableId, key: &[u8]) -> Option<Row> {
+    state.tables.get(table).get(key)?;
+    state.change_row(table, key, None)
+}
 
-    /// Deletes the rows whose keys start with `prefix`.
-    fn delete_rows(&mut self, table: TableId, prefix: &[u8]) {
-        let keys: Vec<_> =
-            self.tables.get(table).with_prefix(prefix).map(|(key, _)| Arc::clone(key)).collect();
-        keys.iter().for_each(|key| drop(self.delete_row(table, key)));
-    }
+/// Deletes the rows whose keys start with `prefix`.
+fn delete_rows(state: &mut State, table: TableId, prefix: &[u8]) {
+    let keys: Vec<_> =
+        state.tables.get(table).with_prefix(prefix).map(|(key, _)| Arc::clone(key)).collect();
+    keys.iter().for_each(|key| drop(delete_row(state, table, key)));
+}
 
-    fn change_row(&mut self, table: TableId, key: &[u8], row: Option<Row>) -> Option<Row> {
-        self.work().insert(1);
-        self.mutate(|Self { replicated, pending, .. }| {
-            let key: Arc<[u8]> = key.into();
-            let hashed = |row: Option<&Row>| row.map_or(0, |row| key.len() + row.value.len());
-            pending.work.add_bytes(hashed(row.as_ref()));
-            let old = replicated.tables.put(table, Arc::clone(&key), row);
-            pending.work.add_bytes(hashed(old.as_ref()));
-            pending.undo.push(Undo::Row(RowUndo { table, key, old: old.clone() }));
-            old
-        })
-    }
+/// Returns the log time `ms` milliseconds from now, as the deadline of a row.
+fn deadline_after(state: &State, ms: u64) -> u64 {
+    state.stamp.time.0.saturating_add(ms).min(NEVER - 1)
+}
 
-    /// Returns the log time `ms` milliseconds from now, as the deadline of a row.
-    fn deadline_after(&self, ms: u64) -> u64 {
-        self.stamp.time.0.saturating_add(ms).min(NEVER - 1)
-    }
+/// Returns whether `key` is missing or holds a collection of type `T`.
+fn can_hold<T: Collection>(state: &State, db: usize, key: &[u8]) -> bool {
+    let found = state.keyspace.live(db, key, state.stamp.time.0);
+    found.is_none_or(|(_, item)| item.record.value.type_name() == T::TYPE)
+}
 
-    /// Returns whether `key` is missing or holds a collection of type `T`.
-    fn can_hold<T: Collection>(&self, db: usize, key: &[u8]) -> bool {
-        let found = self.keyspace.live(db, key, self.stamp.time.0);
-        found.is_none_or(|(_, item)| item.record.value.type_name() == T::TYPE)
+/// Adds to the collection at `key`, which [`can_hold`] has accepted, and wakes the
+/// clients that are blocked on it. Unlike a command, this has no memory budget and cannot fail.
+fn add_to<T: Collection>(state: &mut State, db: usize, key: &[u8], add: impl FnOnce(&mut T)) {
+    if let Some((location, _)) = state.keyspace.live(db, key, state.stamp.time.0) {
+        state.change(location, |value| {
+            (add(T::of_mut(value).expect("the caller has checked the type")), true)
+        });
+    } else {
+        let mut value = T::default();
+        add(&mut value);
+        state.set(db, key, value.into(), NEVER);
     }
-
-    /// Adds to the collection at `key`, which [`Self::can_hold`] has accepted, and wakes the
-    /// clients that are blocked on it. Unlike a command, this has no memory budget and cannot fail.
-    fn add_to<T: Collection>(&mut self, db: usize, key: &[u8], add: impl FnOnce(&mut T)) {
-        if let Some((location, _)) = self.keyspace.live(db, key, self.stamp.time.0) {
-            self.change(location, |value| {
-                (add(T::of_mut(value).expect("the caller has checked the type")), true)
-            });
-        } else {
-            let mut value = T::default();
-            add(&mut value);
-            self.set(db, key, value.into(), NEVER);
-        }
-        if self.waiters.is_blocked_on(db, key) {
-            self.signal(db, key);
-        }
+    if state.waiters.is_blocked_on(db, key) {
+        signal(state, db, key);
     }
 }
 
@@ -276,15 +261,15 @@ mod tests {
     #[test]
     fn rollback_restores_rows_digest_and_memory() {
         let mut state = State::default();
-        state.put_row(TableId::Sessions, b"kept", 5, b"old".to_vec());
-        state.put_row(TableId::Feeds, b"deleted", NEVER, b"value".to_vec());
+        put_row(&mut state, TableId::Sessions, b"kept", 5, b"old".to_vec());
+        put_row(&mut state, TableId::Feeds, b"deleted", NEVER, b"value".to_vec());
         state.commit();
         let summary =
             |state: &State| (state.digest(), state.stored_bytes(), state.tables.next_deadline());
         let before = summary(&state);
-        state.put_row(TableId::Sessions, b"kept", 9, b"newer".to_vec());
-        state.put_row(TableId::PendingJobs, b"added", 2, b"value".to_vec());
-        assert!(state.delete_row(TableId::Feeds, b"deleted").is_some());
+        put_row(&mut state, TableId::Sessions, b"kept", 9, b"newer".to_vec());
+        put_row(&mut state, TableId::PendingJobs, b"added", 2, b"value".to_vec());
+        assert!(delete_row(&mut state, TableId::Feeds, b"deleted").is_some());
         assert_ne!(summary(&state), before);
         state.roll_back(0);
         assert_eq!(summary(&state), before);

@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::TableId;
 use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use super::{TableId, delete_row, put_row};
 use crate::base::number::int_bytes;
 use crate::base::stamp::NEVER;
 use crate::state::{Replicated, State};
@@ -50,35 +50,30 @@ impl<'a> QueueRule<'a> {
     }
 }
 
-impl Replicated {
-    /// Returns all rules, sorted by database and pattern.
-    pub(crate) fn queue_rules(&self) -> impl Iterator<Item = QueueRule<'_>> {
-        let rows = self.tables.get(TableId::QueueRules).rows.iter();
-        rows.filter_map(|(key, row)| QueueRule::decode(key, &row.value))
-    }
+/// Returns all rules, sorted by database and pattern.
+pub(crate) fn all_queue_rules(state: &Replicated) -> impl Iterator<Item = QueueRule<'_>> {
+    let rows = state.tables.get(TableId::QueueRules).rows.iter();
+    rows.filter_map(|(key, row)| QueueRule::decode(key, &row.value))
 }
 
-impl State {
-    /// Returns the rule for a key. If several patterns match, the longest one applies.
-    pub(crate) fn queue_rule(&self, db: usize, key: &[u8]) -> Option<QueueRule<'_>> {
-        let matches =
-            |rule: &QueueRule<'_>| rule.db == db && self.work().matches(rule.pattern, key);
-        self.queue_rules().filter(matches).max_by_key(|rule| rule.pattern.len())
-    }
+/// Returns the rule for a key. If several patterns match, the longest one applies.
+pub(crate) fn queue_rule<'s>(state: &'s State, db: usize, key: &[u8]) -> Option<QueueRule<'s>> {
+    let matches = |rule: &QueueRule<'_>| rule.db == db && state.work().matches(rule.pattern, key);
+    all_queue_rules(state).filter(matches).max_by_key(|rule| rule.pattern.len())
+}
 
-    /// Adds a rule, or replaces the rule with the same database and pattern.
-    pub(crate) fn put_queue_rule(&mut self, rule: &QueueRule<'_>) {
-        let mut fields = FieldWriter::default();
-        fields.number(rule.timeout_ms).number(rule.retries);
-        if let Some(key) = rule.dead_letter {
-            fields.bytes(key);
-        }
-        let key = key_in_db(rule.db, rule.pattern);
-        self.put_row(TableId::QueueRules, &key, NEVER, fields.finish());
+/// Adds a rule, or replaces the rule with the same database and pattern.
+pub(crate) fn put_queue_rule(state: &mut State, rule: &QueueRule<'_>) {
+    let mut fields = FieldWriter::default();
+    fields.number(rule.timeout_ms).number(rule.retries);
+    if let Some(key) = rule.dead_letter {
+        fields.bytes(key);
     }
+    let key = key_in_db(rule.db, rule.pattern);
+    put_row(state, TableId::QueueRules, &key, NEVER, fields.finish());
+}
 
-    /// Deletes a rule. Returns false if it does not exist.
-    pub(crate) fn delete_queue_rule(&mut self, db: usize, pattern: &[u8]) -> bool {
-        self.delete_row(TableId::QueueRules, &key_in_db(db, pattern)).is_some()
-    }
+/// Deletes a rule. Returns false if it does not exist.
+pub(crate) fn delete_queue_rule(state: &mut State, db: usize, pattern: &[u8]) -> bool {
+    delete_row(state, TableId::QueueRules, &key_in_db(db, pattern)).is_some()
 }

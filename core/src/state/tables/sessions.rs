@@ -5,7 +5,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::codec::{FieldReader, FieldWriter};
-use super::{ROW_BYTES, Row, TableId};
+use super::jobs::{jobs_of, pending_job};
+use super::{ROW_BYTES, Row, TableId, deadline_after, delete_row, put_row};
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
@@ -87,172 +88,168 @@ pub(crate) fn session_key(user: &[u8], session: &[u8]) -> Vec<u8> {
     FieldWriter::default().bytes(user).bytes(session).finish()
 }
 
-impl Replicated {
-    /// Returns the last request of the session with this [`session_key`].
-    pub(crate) fn last_request(&self, session: &[u8]) -> Option<LastRequest<'_>> {
-        let mut fields = FieldReader::new(&self.tables.get(TableId::Sessions).get(session)?.value);
-        let (number, fingerprint) = (fields.number()?, fields.number()?);
-        let result = match fields.number()? {
-            0 => RequestResult::Replied(fields.reply()?),
-            1 => RequestResult::ReplyDiscarded,
-            2 => RequestResult::Blocked(fields.number()?),
-            3 => RequestResult::Interrupted,
-            5 => RequestResult::JobPopped(fields.bytes()?.to_vec()),
-            6 => RequestResult::ReplyErased,
-            _ => RequestResult::Cancelled,
-        };
-        Some(LastRequest { number, fingerprint, result })
-    }
+/// Returns the last request of the session with this [`session_key`].
+pub(crate) fn last_request<'s>(state: &'s Replicated, session: &[u8]) -> Option<LastRequest<'s>> {
+    let mut fields = FieldReader::new(&state.tables.get(TableId::Sessions).get(session)?.value);
+    let (number, fingerprint) = (fields.number()?, fields.number()?);
+    let result = match fields.number()? {
+        0 => RequestResult::Replied(fields.reply()?),
+        1 => RequestResult::ReplyDiscarded,
+        2 => RequestResult::Blocked(fields.number()?),
+        3 => RequestResult::Interrupted,
+        5 => RequestResult::JobPopped(fields.bytes()?.to_vec()),
+        6 => RequestResult::ReplyErased,
+        _ => RequestResult::Cancelled,
+    };
+    Some(LastRequest { number, fingerprint, result })
+}
 
-    /// Returns the result of a request from `source` that has just produced `reply`. `revision` is
-    /// the revision before the request. A reply that is too large to store is not copied.
-    pub(crate) fn result_of<'a>(
-        &self,
-        source: RequestSource,
-        revision: u64,
-        reply: &Reply<'a>,
-    ) -> RequestResult<'a> {
-        let newest = self.jobs_of(source.node, Some(source.client)).into_iter().next();
-        match newest.filter(|key| self.pending_job(key).is_some_and(|job| job.id > revision)) {
-            Some(job) => RequestResult::JobPopped(job.to_vec()),
-            None if reply.bytes() > REPLY_BYTES_MAX => RequestResult::shortened(reply),
-            None => RequestResult::Replied(reply.clone()),
-        }
-    }
-
-    /// Large replies may fill only three quarters of the memory, so that they cannot keep new
-    /// sessions out.
-    fn can_store_reply(&self, reply: &Reply<'_>) -> bool {
-        let bytes = FieldWriter::default().reply(reply).finish().len();
-        bytes <= SMALL_REPLY_BYTES
-            || self.tables.get(TableId::Sessions).bytes + bytes <= self.session_bytes_max() / 4 * 3
-    }
-
-    fn session_bytes_max(&self) -> usize {
-        let share = self.gateways.min_capacity().map_or(u64::MAX, |it| it / CAPACITY_DIVISOR);
-        share.min(SESSIONS_BYTES_MAX as u64) as usize
+/// Returns the result of a request from `source` that has just produced `reply`. `revision` is
+/// the revision before the request. A reply that is too large to store is not copied.
+pub(crate) fn result_of<'a>(
+    state: &Replicated,
+    source: RequestSource,
+    revision: u64,
+    reply: &Reply<'a>,
+) -> RequestResult<'a> {
+    let newest = jobs_of(state, source.node, Some(source.client)).into_iter().next();
+    match newest.filter(|key| pending_job(state, key).is_some_and(|job| job.id > revision)) {
+        Some(job) => RequestResult::JobPopped(job.to_vec()),
+        None if reply.bytes() > REPLY_BYTES_MAX => RequestResult::shortened(reply),
+        None => RequestResult::Replied(reply.clone()),
     }
 }
 
-impl State {
-    /// Returns whether there is memory for a new session of `user` with this [`session_key`]. A user
-    /// may use the reserve only while it has fewer sessions than would still fit.
-    pub(crate) fn can_add_session(&self, user: &[u8], session: &[u8]) -> bool {
-        let (sessions, limit) = (self.tables.get(TableId::Sessions), self.session_bytes_max());
-        let needed = ROW_BYTES + session.len() + VALUE_BYTES_MIN;
-        if sessions.bytes + needed <= limit {
-            return true;
+/// Large replies may fill only three quarters of the memory, so that they cannot keep new
+/// sessions out.
+fn can_store_reply(state: &Replicated, reply: &Reply<'_>) -> bool {
+    let bytes = FieldWriter::default().reply(reply).finish().len();
+    bytes <= SMALL_REPLY_BYTES
+        || state.tables.get(TableId::Sessions).bytes + bytes <= session_bytes_max(state) / 4 * 3
+}
+
+fn session_bytes_max(state: &Replicated) -> usize {
+    let share = state.gateways.min_capacity().map_or(u64::MAX, |it| it / CAPACITY_DIVISOR);
+    share.min(SESSIONS_BYTES_MAX as u64) as usize
+}
+
+/// Returns whether there is memory for a new session of `user` with this [`session_key`]. A user
+/// may use the reserve only while it has fewer sessions than would still fit.
+pub(crate) fn can_add_session(state: &State, user: &[u8], session: &[u8]) -> bool {
+    let (sessions, limit) = (state.tables.get(TableId::Sessions), session_bytes_max(state));
+    let needed = ROW_BYTES + session.len() + VALUE_BYTES_MIN;
+    if sessions.bytes + needed <= limit {
+        return true;
+    }
+    let free = (limit + limit / RESERVE_DIVISOR).saturating_sub(sessions.bytes) / needed;
+    let owned = sessions.with_prefix(&user_prefix(user)).take(free).count();
+    state.work().visit(owned);
+    owned < free
+}
+
+/// Stores the last request of a session, between two requests. The session expires
+/// `once-window` from now, unless the request is blocked.
+pub(crate) fn record_request(state: &mut State, session: &[u8], request: &LastRequest<'_>) {
+    state.assert_committed();
+    // The previous reply must not count against the new one.
+    delete_row(state, TableId::Sessions, session);
+    put_session(state, session, request, deadline_after(state, state.settings.once_window_ms()));
+    state.commit();
+}
+
+fn put_session(state: &mut State, session: &[u8], request: &LastRequest<'_>, mut deadline: u64) {
+    let mut fields = FieldWriter::default();
+    fields.number(request.number).number(request.fingerprint);
+    let shortened = match &request.result {
+        RequestResult::Replied(reply) if !can_store_reply(state, reply) => {
+            Some(RequestResult::shortened(reply))
         }
-        let free = (limit + limit / RESERVE_DIVISOR).saturating_sub(sessions.bytes) / needed;
-        let owned = sessions.with_prefix(&user_prefix(user)).take(free).count();
-        self.work().visit(owned);
-        owned < free
-    }
-
-    /// Stores the last request of a session, between two requests. The session expires
-    /// `once-window` from now, unless the request is blocked.
-    pub(crate) fn record_request(&mut self, session: &[u8], request: &LastRequest<'_>) {
-        self.assert_committed();
-        // The previous reply must not count against the new one.
-        self.delete_row(TableId::Sessions, session);
-        self.put_session(session, request, self.deadline_after(self.settings.once_window_ms()));
-        self.commit();
-    }
-
-    fn put_session(&mut self, session: &[u8], request: &LastRequest<'_>, mut deadline: u64) {
-        let mut fields = FieldWriter::default();
-        fields.number(request.number).number(request.fingerprint);
-        let shortened = match &request.result {
-            RequestResult::Replied(reply) if !self.can_store_reply(reply) => {
-                Some(RequestResult::shortened(reply))
-            }
-            _ => None,
-        };
-        match shortened.as_ref().unwrap_or(&request.result) {
-            RequestResult::Replied(reply) => fields.number(0).reply(reply),
-            RequestResult::ReplyDiscarded => fields.number(1),
-            RequestResult::Blocked(waiter) => {
-                deadline = NEVER;
-                self.put_row(
-                    TableId::BlockedSessions,
-                    &waiter.to_be_bytes(),
-                    NEVER,
-                    session.to_vec(),
-                );
-                fields.number(2).number(*waiter)
-            }
-            RequestResult::Interrupted => fields.number(3),
-            RequestResult::Cancelled => fields.number(4),
-            RequestResult::JobPopped(job) => fields.number(5).bytes(job),
-            RequestResult::ReplyErased => fields.number(6),
-        };
-        let mut value = fields.finish();
-        value.resize(value.len().max(VALUE_BYTES_MIN), 0);
-        self.put_row(TableId::Sessions, session, deadline, value);
-    }
-
-    /// Restarts the `once-window` of a session whose last request has ended.
-    pub(crate) fn renew_session(&mut self, session: &[u8]) {
-        let deadline = self.deadline_after(self.settings.once_window_ms());
-        let row = self.tables.get(TableId::Sessions).get(session).cloned();
-        self.change_row(TableId::Sessions, session, row.map(|row| Row { deadline, ..row }));
-        self.commit();
-    }
-
-    /// Erases the replies of a user's sessions, including their access to pending jobs.
-    pub(in crate::state) fn erase_replies_of(&mut self, user: &[u8]) {
-        for (session, deadline) in self.sessions_with_prefix(&user_prefix(user)) {
-            self.erase_reply(&session, deadline, true);
+        _ => None,
+    };
+    match shortened.as_ref().unwrap_or(&request.result) {
+        RequestResult::Replied(reply) => fields.number(0).reply(reply),
+        RequestResult::ReplyDiscarded => fields.number(1),
+        RequestResult::Blocked(waiter) => {
+            deadline = NEVER;
+            put_row(
+                state,
+                TableId::BlockedSessions,
+                &waiter.to_be_bytes(),
+                NEVER,
+                session.to_vec(),
+            );
+            fields.number(2).number(*waiter)
         }
-    }
+        RequestResult::Interrupted => fields.number(3),
+        RequestResult::Cancelled => fields.number(4),
+        RequestResult::JobPopped(job) => fields.number(5).bytes(job),
+        RequestResult::ReplyErased => fields.number(6),
+    };
+    let mut value = fields.finish();
+    value.resize(value.len().max(VALUE_BYTES_MIN), 0);
+    put_row(state, TableId::Sessions, session, deadline, value);
+}
 
-    /// Erases the replies of all sessions, between two requests. A retried pop still gets its pending
-    /// job, because the job is current data.
-    pub(crate) fn purge_replies(&mut self) {
-        self.assert_committed();
-        for (session, deadline) in self.sessions_with_prefix(&[]) {
-            self.erase_reply(&session, deadline, false);
-            self.commit();
-        }
-    }
+/// Restarts the `once-window` of a session whose last request has ended.
+pub(crate) fn renew_session(state: &mut State, session: &[u8]) {
+    let deadline = deadline_after(state, state.settings.once_window_ms());
+    let row = state.tables.get(TableId::Sessions).get(session).cloned();
+    state.change_row(TableId::Sessions, session, row.map(|row| Row { deadline, ..row }));
+    state.commit();
+}
 
-    /// Returns the key and the deadline of each session whose key starts with `prefix`.
-    fn sessions_with_prefix(&self, prefix: &[u8]) -> Vec<(Arc<[u8]>, u64)> {
-        let rows = self.tables.get(TableId::Sessions).with_prefix(prefix);
-        rows.map(|(key, row)| (Arc::clone(key), row.deadline)).collect()
+/// Erases the replies of a user's sessions, including their access to pending jobs.
+pub(in crate::state) fn erase_replies_of(state: &mut State, user: &[u8]) {
+    for (session, deadline) in sessions_with_prefix(state, &user_prefix(user)) {
+        erase_reply(state, &session, deadline, true);
     }
+}
 
-    /// Erases a session's reply. The session keeps its number, so its request does not run again.
-    fn erase_reply(&mut self, session: &[u8], deadline: u64, includes_job: bool) {
-        self.work().insert(1);
-        let Some(LastRequest { number, fingerprint, result }) = self.last_request(session) else {
-            return;
-        };
-        if matches!(result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
-            || includes_job && matches!(result, RequestResult::JobPopped(_))
-        {
-            let fingerprint = fingerprint & ERASED_FINGERPRINT_MASK;
-            let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased };
-            self.put_session(session, &erased, deadline);
-        }
+/// Erases the replies of all sessions, between two requests. A retried pop still gets its pending
+/// job, because the job is current data.
+pub(crate) fn purge_replies(state: &mut State) {
+    state.assert_committed();
+    for (session, deadline) in sessions_with_prefix(state, &[]) {
+        erase_reply(state, &session, deadline, false);
+        state.commit();
     }
+}
 
-    /// Stores the result of a waiter that has ended, if its request belongs to a session.
-    pub(crate) fn record_waiter_result<'a>(
-        &mut self,
-        waiter: u64,
-        result: impl FnOnce(&Self) -> RequestResult<'a>,
-    ) {
-        let Some(row) = self.delete_row(TableId::BlockedSessions, &waiter.to_be_bytes()) else {
-            return;
-        };
-        self.commit();
-        let last = self
-            .last_request(&row.value)
-            .filter(|last| last.result == RequestResult::Blocked(waiter));
-        if let Some(LastRequest { number, fingerprint, .. }) = last {
-            let result = result(self);
-            self.record_request(&row.value, &LastRequest { number, fingerprint, result });
-        }
+/// Returns the key and the deadline of each session whose key starts with `prefix`.
+fn sessions_with_prefix(state: &State, prefix: &[u8]) -> Vec<(Arc<[u8]>, u64)> {
+    let rows = state.tables.get(TableId::Sessions).with_prefix(prefix);
+    rows.map(|(key, row)| (Arc::clone(key), row.deadline)).collect()
+}
+
+/// Erases a session's reply. The session keeps its number, so its request does not run again.
+fn erase_reply(state: &mut State, session: &[u8], deadline: u64, includes_job: bool) {
+    state.work().insert(1);
+    let Some(LastRequest { number, fingerprint, result }) = last_request(state, session) else {
+        return;
+    };
+    if matches!(result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
+        || includes_job && matches!(result, RequestResult::JobPopped(_))
+    {
+        let fingerprint = fingerprint & ERASED_FINGERPRINT_MASK;
+        let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased };
+        put_session(state, session, &erased, deadline);
+    }
+}
+
+/// Stores the result of a waiter that has ended, if its request belongs to a session.
+pub(crate) fn record_waiter_result<'a>(
+    state: &mut State,
+    waiter: u64,
+    result: impl FnOnce(&State) -> RequestResult<'a>,
+) {
+    let Some(row) = delete_row(state, TableId::BlockedSessions, &waiter.to_be_bytes()) else {
+        return;
+    };
+    state.commit();
+    let last = last_request(state, &row.value)
+        .filter(|last| last.result == RequestResult::Blocked(waiter));
+    if let Some(LastRequest { number, fingerprint, .. }) = last {
+        let result = result(state);
+        record_request(state, &row.value, &LastRequest { number, fingerprint, result });
     }
 }

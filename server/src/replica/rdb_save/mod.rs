@@ -152,27 +152,27 @@ impl RdbSaves {
 
     /// Starts counting changes from the state recovered at startup.
     pub(crate) fn start_counting(&mut self, state: &StateMachine) {
-        self.saved_changes = Some(state.changes());
-        self.handled_flushes = state.flushes();
-        self.may_be_stale = state.changes() > 0 || self.may_be_stale;
+        self.saved_changes = Some(state.stats().changes());
+        self.handled_flushes = state.stats().flushes();
+        self.may_be_stale = state.stats().changes() > 0 || self.may_be_stale;
     }
 
     /// Starts counting changes from the state imported at startup.
     pub(crate) fn record_import(&mut self, state: &StateMachine, loaded: u64, expired: u64) {
-        (self.saved_changes, self.may_be_stale) = (Some(state.changes()), false);
-        self.handled_flushes = state.flushes();
+        (self.saved_changes, self.may_be_stale) = (Some(state.stats().changes()), false);
+        self.handled_flushes = state.stats().flushes();
         self.loaded_keys = (loaded, expired);
     }
 
     /// Records that a snapshot has replaced the state and its change counter.
     pub(crate) fn record_new_state(&mut self, state: &StateMachine) {
-        self.saved_changes = self.saved_changes.map(|_| state.changes());
-        self.handled_flushes = state.flushes();
+        self.saved_changes = self.saved_changes.map(|_| state.stats().changes());
+        self.handled_flushes = state.stats().flushes();
         self.may_be_stale = true;
         if let Some(ActiveSave { stage: SaveStage::Writing { changes, .. }, .. }) =
             &mut self.current
         {
-            *changes = state.changes();
+            *changes = state.stats().changes();
         }
     }
 
@@ -215,7 +215,7 @@ impl RdbSaves {
     /// Returns the number of changes to `state` since the last successful save, or since startup if
     /// there was none.
     pub fn unsaved_changes(&self, state: &StateMachine) -> u64 {
-        self.saved_changes.map_or(0, |saved| state.changes().saturating_sub(saved))
+        self.saved_changes.map_or(0, |saved| state.stats().changes().saturating_sub(saved))
     }
 
     /// Returns `(loaded, expired)`: how many keys were loaded from Redis files at startup, and how
@@ -253,8 +253,8 @@ impl RdbSaves {
         state: &StateMachine,
         now: Duration,
     ) -> Option<SaveCause> {
-        let was_flushed =
-            std::mem::replace(&mut self.handled_flushes, state.flushes()) < state.flushes();
+        let was_flushed = std::mem::replace(&mut self.handled_flushes, state.stats().flushes())
+            < state.stats().flushes();
         if was_flushed && !rules.is_empty() {
             return Some(SaveCause::Flush { has_queued_save: false });
         }
@@ -425,8 +425,9 @@ impl RdbSaves {
         };
         let (sender, result) = channel();
         save.attempts += 1;
-        save.stage = SaveStage::Writing { index, changes: replica.machine.changes(), result };
-        self.handled_flushes = replica.machine.flushes();
+        save.stage =
+            SaveStage::Writing { index, changes: replica.machine.stats().changes(), result };
+        self.handled_flushes = replica.machine.stats().flushes();
         // If there is no directory, or the thread cannot start, the sender is dropped and the save
         // fails.
         let Some(directory) = self.directory.clone() else { return };

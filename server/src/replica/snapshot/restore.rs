@@ -153,6 +153,7 @@ impl Replica {
         let gateways = self
             .machine
             .gateways()
+            .states()
             .map(|(node, gateway)| (node, gateway.incarnation, gateway.last_applied));
         let (gateways, stamp) = (gateways.collect(), self.machine.last_stamp());
         let (index, level) = (self.machine.applied_index(), self.machine.level());

@@ -8,7 +8,8 @@ use std::fmt;
 
 use serde::Serialize;
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Outcome, Sink};
+use steadfast_core::state::State;
 use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_server::history::format_time;
@@ -85,13 +86,13 @@ struct Observed {
 }
 
 impl Observed {
-    fn of(subject: Subject<'_>, state: &StateMachine) -> Self {
+    fn of(subject: Subject<'_>, state: &State) -> Self {
         let revision = match subject {
             Subject::Key { db, key } => state.stored_revision(db, key),
             Subject::Flushes => None,
         };
         let evicted_keys = state.statistics().evicted_keys;
-        Self { revision, flushed_keys: state.flushed_keys(), evicted_keys }
+        Self { revision, flushed_keys: state.stats().flushed(), evicted_keys }
     }
 }
 
@@ -113,7 +114,7 @@ pub(super) struct ChangeRecorder<'a> {
 }
 
 impl<'a> ChangeRecorder<'a> {
-    pub(super) fn new(subject: Subject<'a>, shows_values: bool, state: &StateMachine) -> Self {
+    pub(super) fn new(subject: Subject<'a>, shows_values: bool, state: &State) -> Self {
         Self {
             subject,
             shown_arguments: if shows_values {
@@ -131,7 +132,7 @@ impl<'a> ChangeRecorder<'a> {
     }
 
     /// Returns the changes in the entry that has just been applied to `state`.
-    pub(super) fn finish_entry(&mut self, state: &StateMachine) -> Vec<Change> {
+    pub(super) fn finish_entry(&mut self, state: &State) -> Vec<Change> {
         let change = |(event, author, flushed_db)| {
             let time = format_time(state.last_stamp().wall_ms());
             Change { entry: state.applied_index(), time, event, author, flushed_db }
@@ -159,7 +160,7 @@ impl Sink for ChangeRecorder<'_> {
         });
     }
 
-    fn keys_touched(&mut self, client: Option<u64>, _: &TrackedKeys, state: &StateMachine) {
+    fn keys_touched(&mut self, client: Option<u64>, _: &TrackedKeys, state: &State) {
         let now = Observed::of(self.subject, state);
         let before = std::mem::replace(&mut self.before, now);
         let removed = now.flushed_keys.since(before.flushed_keys).unwrap_or_default();

@@ -1,10 +1,14 @@
 //! Changes that log entries make between requests: the applied index, log time, the cluster's
 //! identity, gateways and blocked clients. They are never undone.
 
+use alloc::vec::Vec;
+
 use super::State;
-use super::gateways::Gateways;
-use super::waiters::Waiters;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
+use crate::state::eviction::RECOVERY_DIVISOR;
+use crate::state::gateways::Gateways;
+use crate::state::pubsub::Subscriber;
+use crate::state::waiters::Waiters;
 
 /// The epoch of revisions: the start of 2025, in Unix milliseconds.
 const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
@@ -16,17 +20,22 @@ impl State {
     /// Adopts the stamp of the next entry. Log time never decreases, and never reaches the value
     /// that means "no deadline".
     pub(crate) fn begin_entry(&mut self, stamp: Stamp) {
-        self.assert_readable();
+        self.keyspace.assert_readable();
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
         self.replicated.stamp = Stamp { time, ..stamp };
         self.local.lru.set_time(time.0);
-        self.clear_exhaustion_if_recovered();
+        // Once memory is available again, newly written keys may be evictable.
+        let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
+        if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
+            self.replicated.exhausted_at = u64::MAX;
+        }
     }
 
     /// Records that the entry at `index` is applied.
     pub(crate) fn end_entry(&mut self, index: u64) {
         assert_eq!(index, self.applied + 1, "entries are applied in order");
         self.replicated.applied = index;
+        self.replicated.keyspace.shrink_scratch();
     }
 
     pub(crate) fn raise_level(&mut self, level: u32) {
@@ -76,5 +85,28 @@ impl State {
     pub(crate) fn waiters_mut(&mut self) -> &mut Waiters {
         self.assert_committed();
         &mut self.replicated.waiters
+    }
+
+    /// Records the result of an EVICT. If the leader proposed no key, writes are rejected until the
+    /// data shrinks.
+    pub(crate) const fn finish_eviction(&mut self, proposed: usize, evicted: usize) {
+        if proposed == 0 {
+            self.replicated.exhausted_at = self.replicated.used_bytes();
+        } else if evicted > 0 {
+            self.replicated.exhausted_at = u64::MAX;
+        }
+    }
+
+    /// Ends all subscriptions of a node between requests, and returns the clients that had any.
+    pub(crate) fn unsubscribe_node(&mut self, node: u64) -> Vec<Subscriber> {
+        self.assert_committed();
+        self.replicated.subscriptions.remove_node(node)
+    }
+
+    /// Expires the session of a gateway incarnation. Returns false if it is not the registered one.
+    pub(crate) fn expire_session(&mut self, node: u64, incarnation: u64) -> bool {
+        // A gateway that is still running can block new requests in the same entry.
+        self.request.departures.forget_session_end(node, incarnation);
+        self.replicated.gateways.expire_session(node, incarnation)
     }
 }

@@ -4,9 +4,9 @@
 //! work either way.
 
 use super::State;
-use super::local::lazy_free;
-use super::undo::OldValueKind;
-use crate::keyspace::Location;
+use crate::keyspace::{Keyspace, Location};
+use crate::state::local::lazy_free;
+use crate::state::undo::OldValueKind;
 use crate::types::value::{Content, Record, RecordRef, Value};
 use crate::types::{FreeQueue, Journal, Tree};
 
@@ -99,7 +99,12 @@ impl State {
         let revisions = |revision| {
             if is_visible { (revision, revision) } else { (modified_revision, fencing_token) }
         };
-        if matches!(value.content(), Content::Entries { .. }) && self.can_edit_in_place(location) {
+        // A value that a snapshot still needs is not edited in place. The edit runs on a clone
+        // instead, and the original is saved for the snapshot only if the edit changes something.
+        if matches!(value.content(), Content::Entries { .. })
+            && !self.keyspace.is_needed_by_snapshot(location)
+            && self.pending.journal.has_capacity()
+        {
             let Some((placeholder, after)) = self.edit_in_place(location, edit) else { return };
             self.mutate(|state| {
                 let before = ValueSize::of(&placeholder);
@@ -180,12 +185,6 @@ impl State {
         self.pending.undo.record_copied_bytes(bytes);
     }
 
-    /// A value that a snapshot still needs is not edited in place. The edit runs on a clone
-    /// instead, and the original is saved for the snapshot only if the edit changes something.
-    fn can_edit_in_place(&self, location: Location) -> bool {
-        !self.keyspace.is_needed_by_snapshot(location) && self.pending.journal.has_capacity()
-    }
-
     /// Runs the edit. If the value changed, returns the placeholder for the old value and the new
     /// size.
     fn edit_in_place(
@@ -193,7 +192,7 @@ impl State {
         location: Location,
         edit: &mut dyn FnMut(&mut Value) -> bool,
     ) -> Option<(Value, ValueSize)> {
-        let Self { replicated, pending, local } = self;
+        let Self { replicated, pending, local, .. } = self;
         pending.edit_in_progress = Some(location);
         let value =
             replicated.keyspace.value_mut(location).expect("trees are stored outside the arena");
@@ -208,22 +207,22 @@ impl State {
     /// Turns a placeholder back into the old value. All later changes must already be undone, so
     /// the value's trees are either at `location` or have been dropped.
     pub(super) fn restore_placeholder(&mut self, location: Location, placeholder: &mut Value) {
-        self.checkpoint(location);
+        checkpoint(&mut self.replicated.keyspace, location);
         self.pending.journal.restore(placeholder.trees_mut());
     }
 
     /// Discards the journal records of the last edit, because its placeholder is not needed for
     /// undo.
     pub(super) fn discard_placeholder(&mut self, location: Location, placeholder: &Value) {
-        self.checkpoint(location);
+        checkpoint(&mut self.replicated.keyspace, location);
         self.pending
             .journal
             .discard(placeholder.trees().iter().flatten().count(), self.local.lazy_free.queue());
     }
+}
 
-    fn checkpoint(&mut self, location: Location) {
-        if let Some(value) = self.replicated.keyspace.value_mut(location) {
-            value.trees_mut().into_iter().flatten().for_each(Tree::checkpoint);
-        }
+fn checkpoint(keyspace: &mut Keyspace, location: Location) {
+    if let Some(value) = keyspace.value_mut(location) {
+        value.trees_mut().into_iter().flatten().for_each(Tree::checkpoint);
     }
 }

@@ -3,19 +3,22 @@
 //! operation onto the undo list.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use super::State;
-use super::local::lazy_free;
-use super::undo::{OldValueKind, Undo};
+use crate::base::budget::NAME_COPIES;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
-use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::locks::TOKEN_BYTES_MAX;
 use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::DATABASE_FREE_COST;
+use crate::state::Replicated;
+use crate::state::local::lazy_free;
+use crate::state::local::lru::RestoredUsage;
+use crate::state::ready::{signal, signal_all, signal_deleted};
+use crate::state::undo::{OldValueKind, Undo};
 use crate::types::value::{
-    INLINE_STRING_MAX, InlineValue, Record, RecordRef, TtlClass, Value, ValueRef,
+    INLINE_STRING_MAX, InlineValue, Item, Record, RecordRef, TtlClass, Value, ValueRef,
 };
 
 impl State {
@@ -52,7 +55,7 @@ impl State {
             let modified_revision = state.revision;
             let extended = match found {
                 Ok(location) if expires_at != NEVER && lock_ttl.is_none() => {
-                    state.extended_lock(location, bytes)
+                    extended_lock(state, location, bytes)
                 }
                 _ => None,
             };
@@ -80,17 +83,6 @@ impl State {
         });
     }
 
-    /// Returns the fencing token and the TTL class of the key at `location`, if setting `value` with
-    /// a TTL extends a lock. A lock from SETNX is not lock-like, so any short string counts too.
-    #[inline]
-    fn extended_lock(&self, location: Location, value: &[u8]) -> Option<(u64, Option<TtlClass>)> {
-        let record = self.keyspace.item(location).record;
-        let is_extended = (record.lock_ttl.is_some() || value.len() <= TOKEN_BYTES_MAX)
-            && record.value.as_string() == Some(value)
-            && record.is_live(self.stamp.time.0);
-        is_extended.then_some((record.fencing_token, record.lock_ttl))
-    }
-
     /// Increments the revision and wakes the key's blocked requests. Returns the key's location, or
     /// its slot if it is missing.
     #[inline(always)]
@@ -98,9 +90,9 @@ impl State {
     #[allow(clippy::inline_always)]
     fn prepare_put(&mut self, db: usize, key: &[u8]) -> Result<Location, u16> {
         self.touch();
-        self.track_change(key);
+        self.local.tracking.change(key, self.pending.undo.len());
         if self.waiters.is_blocked_on(db, key) {
-            self.signal(db, key);
+            signal(self, db, key);
         }
         self.keyspace.find_or_slot(db, key)
     }
@@ -177,7 +169,7 @@ impl State {
             let revision = state.touch();
             let mut item = state.replicated.keyspace.remove(location);
             state.remove_from_indexes(location, &item.key, true);
-            state.track_change(&item.key);
+            state.local.tracking.change(&item.key, state.pending.undo.len());
             // The value was hashed for the digest, and a rollback hashes it again.
             state.work().add_bytes(item.record.as_ref().value.flat_bytes().len());
             if state.is_intermediate(location.db, item.record.fencing_token, || &item.key) {
@@ -187,7 +179,7 @@ impl State {
             if !state.pending.moved.is_empty() {
                 state.mark_renamed(location.db, item.key.clone(), false);
             }
-            state.signal_deleted(location.db, &item.key);
+            signal_deleted(state, location.db, &item.key);
             let deleted_at = state.replicated.keyspace.record_deletion(location, revision);
             let Location { db, slot, position } = location;
             state.pending.undo.push_removal(Removal { db, slot, position, deleted_at, item });
@@ -254,18 +246,9 @@ impl State {
         })
     }
 
-    /// Empties a database, and drops its pending jobs and its search indexes.
-    pub(crate) fn flush(&mut self, db: usize) {
-        if db == INDEXED_DB {
-            self.drop_indexes();
-        }
-        self.flush_keys(db);
-        self.drop_jobs(Some(db));
-        self.feed_marker(Some(db), "flush");
-    }
-
-    fn flush_keys(&mut self, db: usize) {
-        self.track_all_changed();
+    /// Empties a database.
+    pub(in crate::state) fn flush_keys(&mut self, db: usize) {
+        self.local.tracking.change_all(self.pending.undo.len());
         let keys = self.keyspace.db(db).key_count();
         if keys == 0 {
             return;
@@ -279,35 +262,83 @@ impl State {
             let is_repeated = old.flushed_at() > state.pending.committed_revision;
             state.pending.undo.push(Undo::Flushed { db, old, is_repeated });
         });
-        self.signal_all(db, &self.waiters.wake_on_delete_keys(db));
+        signal_all(self, db, &self.waiters.wake_on_delete_keys(db));
     }
 
-    /// Empties all databases, and drops all pending jobs and search indexes.
-    pub(crate) fn flush_all(&mut self) {
-        self.drop_indexes();
-        self.local.stats.count_flush();
-        self.track_all_changed();
-        let in_use: Vec<usize> = self.keyspace.databases().in_use().collect();
-        in_use.into_iter().for_each(|db| self.flush_keys(db));
-        self.drop_jobs(None);
-        self.feed_marker(None, "flush");
-    }
-
-    /// Swaps two databases.
-    pub(crate) fn swap(&mut self, one: usize, other: usize) {
-        if (one == INDEXED_DB) != (other == INDEXED_DB) {
-            self.restart_indexes();
-        }
+    /// Swaps the keys of two databases.
+    pub(in crate::state) fn swap_keys(&mut self, one: usize, other: usize) {
         self.mutate(|state| {
             let revision = state.touch();
-            state.track_all_changed();
+            state.local.tracking.change_all(state.pending.undo.len());
             let swapped_at = state.replicated.keyspace.swap(one, other, (revision, revision));
             state.pending.moved.swap(one, other);
             state.pending.undo.push(Undo::Swapped { one, other, swapped_at });
         });
-        for db in [one, other] {
-            self.signal_all(db, &self.waiters.keys_of_db(db));
-            self.feed_marker(Some(db), "swapdb");
+    }
+
+    /// Removes an expired key and returns its name. The key was already logically absent, so the
+    /// revision does not change. The revision of the key's last change is recorded as the slot's
+    /// deletion revision. This aborts any transaction whose WATCH began before the key was created.
+    pub(in crate::state) fn expire_key(&mut self, location: Location) -> Box<[u8]> {
+        let Item { key, record } = self.replicated.keyspace.remove(location);
+        if !is_injected(Canary::IndexMissesExpiry) {
+            self.remove_from_indexes(location, &key, false);
+        }
+        self.charge_due_item(NAME_COPIES * key.len());
+        self.work().add_bytes(record.as_ref().value.flat_bytes().len()); // hashed for the digest
+        if !is_injected(Canary::NoInvalidationOnExpiry) {
+            self.local.tracking.change(&key, self.pending.undo.len());
+        }
+        let deleted_at = self.keyspace.db(location.db).slots().at(location.slot).deleted_at;
+        self.replicated
+            .keyspace
+            .record_deletion(location, deleted_at.max(record.modified_revision));
+        let hash = self.keyspace.hash(&key);
+        self.replicated.tombstones.push(location.db, hash, record.modified_revision);
+        self.local.lazy_free.add_unfreed_bytes(record.value.used_bytes() as u64);
+        record.value.defer_free(self.local.lazy_free.queue());
+        if !is_injected(Canary::LockExpiryWakesNobody) {
+            signal_deleted(self, location.db, &key);
+        }
+        key
+    }
+
+    /// Sets the word of a key from the IDLETIME or FREQ argument of RESTORE.
+    pub(crate) fn set_restored_usage(&mut self, db: usize, key: &[u8], usage: RestoredUsage) {
+        if let (Some(word), Some(location)) =
+            (self.local.lru.word_from_restore(usage), self.keyspace.find(db, key))
+        {
+            self.replicated.keyspace.set_lru_word(location, word);
         }
     }
+
+    /// Counts a change of a key as a use.
+    #[inline]
+    pub(super) fn record_write(&mut self, location: Location) {
+        self.local.lru.record_write(&mut self.replicated.keyspace, location);
+    }
+
+    /// Records for client-side caching that the key at `location` has changed.
+    #[inline]
+    pub(super) fn track_change_at(&mut self, location: Location) {
+        if self.local.tracking.is_enabled() {
+            let key = self.replicated.keyspace.item(location).key;
+            self.local.tracking.change(key, self.pending.undo.len());
+        }
+    }
+}
+
+/// Returns the fencing token and the TTL class of the key at `location`, if setting `value` with
+/// a TTL extends a lock. A lock from SETNX is not lock-like, so any short string counts too.
+#[inline]
+fn extended_lock(
+    state: &Replicated,
+    location: Location,
+    value: &[u8],
+) -> Option<(u64, Option<TtlClass>)> {
+    let record = state.keyspace.item(location).record;
+    let is_extended = (record.lock_ttl.is_some() || value.len() <= TOKEN_BYTES_MAX)
+        && record.value.as_string() == Some(value)
+        && record.is_live(state.stamp.time.0);
+    is_extended.then_some((record.fencing_token, record.lock_ttl))
 }

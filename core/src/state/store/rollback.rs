@@ -6,10 +6,10 @@
 //! in the middle of a change stops the node.
 
 use super::State;
-use super::local::stats::LookupCounts;
-use super::undo::{OldValueKind, Undo};
 use crate::base::canary::{Canary, is_injected};
-use crate::keyspace::slot::UNREADABLE;
+use crate::state::local::stats::LookupCounts;
+use crate::state::tables::indexes::put_index;
+use crate::state::undo::{OldValueKind, Undo};
 use crate::types::value_reader::is_intact;
 
 /// The point to which a script or a request is rolled back.
@@ -22,9 +22,17 @@ pub(crate) struct Savepoint {
     lookups: LookupCounts,
     ready: usize,
     observed_messages: usize,
+    routed_messages: usize,
     committed_revision: u64,
     /// `(revision, total bytes of all keys and indexes)`. The rollback must restore both values.
     expected: (u64, u64),
+}
+
+impl Savepoint {
+    /// Returns whether `state` is unchanged since this savepoint.
+    pub(crate) const fn is_current(&self, state: &State) -> bool {
+        state.mark() == self.mark
+    }
 }
 
 /// A guard that marks the state as torn when dropped. It is dropped only while a panic is
@@ -53,7 +61,7 @@ impl State {
     /// not be able to restore the state, this function panics again, which stops the node.
     #[cold]
     pub(crate) fn assert_can_roll_back(&mut self) {
-        self.assert_readable();
+        self.keyspace.assert_readable();
         assert!(
             !self.pending.is_torn,
             "a state change failed partway through and cannot be undone"
@@ -66,12 +74,6 @@ impl State {
                 "a collection edit failed partway through and could not be undone"
             );
         }
-    }
-
-    /// Stops the node if a lookup found an unreadable item and its panic was caught.
-    #[inline]
-    pub(super) fn assert_readable(&self) {
-        assert!(self.keyspace.unreadable().is_none(), "{UNREADABLE}");
     }
 
     /// Asserts that no request has uncommitted changes.
@@ -91,7 +93,10 @@ impl State {
         self.mutate(|state| {
             while state.mark() > mark {
                 if let Some((index, undo)) = state.pending.undo.pop_document() {
-                    state.undo_document(&index, undo);
+                    if !is_injected(Canary::IndexMissesRollback) {
+                        let work = &state.pending.work;
+                        state.replicated.indexes.change(&index, |_, index| index.undo(undo, work));
+                    }
                 } else {
                     let undo = state.pending.undo.pop();
                     state.undo(undo);
@@ -104,7 +109,7 @@ impl State {
     }
 
     fn undo(&mut self, undo: Undo) {
-        let Self { replicated, pending, local } = self;
+        let Self { replicated, pending, request, local } = self;
         let keyspace = &mut replicated.keyspace;
         match undo {
             Undo::Revision(revision) => {
@@ -157,13 +162,15 @@ impl State {
             Undo::Library(change) => replicated.libraries.undo(change),
             Undo::Configured(old, exhausted_at) => drop(self.replace_settings(*old, exhausted_at)),
             Undo::Subscription(change) => replicated.subscriptions.undo(change),
-            Undo::Message(queued) => pending.messages.undo(queued),
+            Undo::Message(queued) => request.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),
-            Undo::Index(change) => self.undo_index(*change),
-            Undo::FeedEntry => pending.feeds.undo(),
+            Undo::Index(change) => {
+                local.lazy_free.add_indexes(put_index(replicated, &change.name, change.old))
+            }
+            Undo::FeedEntry => request.feeds.undo(),
             Undo::User(change) => {
                 replicated.users.undo(change);
-                pending.changed_users.pop();
+                request.acl.undo_change();
             }
         }
     }
@@ -184,18 +191,14 @@ impl State {
         Savepoint {
             mark: self.mark(),
             copied: self.pending.undo.copied(),
-            denials: self.pending.denials.len(),
+            denials: self.request.acl.denial_count(),
             lookups: self.local.stats.lookups(),
-            ready: self.pending.ready.len(),
+            ready: self.request.ready.len(),
+            routed_messages: self.request.messages.routed_count(),
             observed_messages: self.local.messages.len(),
             committed_revision: self.pending.committed_revision,
             expected: (self.revision, self.charged_bytes()),
         }
-    }
-
-    /// Whether anything was changed since `savepoint`.
-    pub(crate) const fn has_changed_since(&self, savepoint: &Savepoint) -> bool {
-        self.mark() != savepoint.mark
     }
 
     /// Undoes the changes since `savepoint`, and releases the memory charged for them.
@@ -217,12 +220,13 @@ impl State {
         });
     }
 
-    /// Like [`Self::roll_back_to`], but also discards the denials, lookups and ready keys since
-    /// `savepoint`, so that the request can run again.
+    /// Like [`Self::roll_back_to`], but also discards the denials, lookups, deliveries and ready
+    /// keys since `savepoint`, so that the request can run again.
     pub(crate) fn rewind(&mut self, savepoint: Savepoint) {
         self.roll_back_to(savepoint);
-        self.pending.denials.truncate(savepoint.denials);
+        self.request.acl.take_denials(savepoint.denials);
+        self.request.messages.truncate_routed(savepoint.routed_messages);
         self.local.stats.reset_lookups(savepoint.lookups);
-        self.pending.ready.truncate(savepoint.ready);
+        self.request.ready.truncate(savepoint.ready);
     }
 }

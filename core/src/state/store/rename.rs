@@ -5,8 +5,8 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::State;
-use super::undo::Undo;
 use crate::keyspace::Location;
+use crate::state::undo::Undo;
 use crate::types::value::{Record, RecordRef, Value};
 
 /// Keys that received an existing value through a rename in the running request. Their values look
@@ -118,7 +118,7 @@ mod tests {
                 Value::List(list) => (drop(list.remove(0)), true),
                 _ => panic!("expected a list"),
             });
-            assert!(state.unfreed() < 100);
+            assert!(state.local.lazy_free.len() < 100);
         }
         state.roll_back(0);
         assert_eq!((state.keyspace.db(0).digest(), state.held_bytes()), before);

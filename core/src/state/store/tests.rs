@@ -8,11 +8,12 @@ use core::panic::AssertUnwindSafe;
 use std::panic::catch_unwind;
 
 use super::State;
-use super::scrub::{Corruption, Scrub};
 use crate::base::rng::Rng;
 use crate::base::stamp::{NEVER, Stamp};
 use crate::keyspace::Location;
 use crate::snapshot::{SnapshotDecoder, SnapshotEncoder, encode};
+use crate::state::databases::{flush_database, swap_databases};
+use crate::state::scrub::{Corruption, Scrub};
 use crate::types::value::Value;
 use crate::types::{Hash, HashRepr, List, ListEnd, Set, Stream, StreamId, Zset};
 
@@ -132,8 +133,8 @@ fn random_commands(state: &mut State, rng: &mut Rng) {
                     state.rename(location, location.db, &to.to_le_bytes());
                 }
             }
-            (3, _) if rng.below(20) == 0 => state.flush(db),
-            (4, _) if rng.below(9) == 0 => state.swap(0, 1),
+            (3, _) if rng.below(20) == 0 => flush_database(state, db),
+            (4, _) if rng.below(9) == 0 => swap_databases(state, 0, 1),
             (_, Some(location)) => {
                 let is_string = state.keyspace.item(location).record.value.as_string().is_some();
                 if is_string {
@@ -215,9 +216,9 @@ fn random_changes_survive_rollback_and_snapshot() {
             if round % 20 == 0 {
                 scrub(&state, 1 + rng.below(9000) as usize);
             }
-            state.reclaim(rng.below(40) as usize);
+            state.local.lazy_free.step(rng.below(40) as usize);
         }
-        while !state.reclaim(1000) {}
+        while !state.local.lazy_free.step(1000) {}
     }
 }
 
@@ -237,7 +238,7 @@ fn intermediate_versions_are_freed() {
             }
             ((), true)
         });
-        assert!(state.unfreed() < 100);
+        assert!(state.local.lazy_free.len() < 100);
     }
 }
 
@@ -282,7 +283,7 @@ fn free_queue_stays_bounded_under_repeated_writes() {
     for _ in 0..20 {
         overwrite(&mut state, location, &fields);
         state.commit();
-        assert_eq!(state.unfreed(), 0);
+        assert_eq!(state.local.lazy_free.len(), 0);
     }
     for _ in 0..20 {
         // Copy the value the way COPY does. After the edit, the copy owns its nodes, which must be
@@ -293,16 +294,16 @@ fn free_queue_stays_bounded_under_repeated_writes() {
         let location = state.keyspace.find(0, b"copy").expect("the key was set");
         overwrite(&mut state, location, &fields);
         state.commit();
-        assert!(state.unfreed() <= 1, "{}", state.unfreed());
+        assert!(state.local.lazy_free.len() <= 1, "{}", state.local.lazy_free.len());
     }
     for _ in 0..20 {
         for key in 0..64_u32 {
             state.set(1, &key.to_le_bytes(), Value::string(b"value"), NEVER);
         }
         state.commit();
-        state.flush(1);
+        flush_database(&mut state, 1);
         state.commit();
-        assert!(state.unfreed() <= 1, "{}", state.unfreed());
+        assert!(state.local.lazy_free.len() <= 1, "{}", state.local.lazy_free.len());
     }
 }
 
@@ -315,7 +316,7 @@ fn edited_then_deleted_value_is_freed_lazily() {
     overwrite(&mut state, location, &fields[..1]);
     state.remove(location);
     state.commit();
-    assert!(state.unfreed() > 0, "the value is still queued for freeing");
+    assert!(state.local.lazy_free.len() > 0, "the value is still queued for freeing");
 }
 
 /// Covers every tree-based collection type.

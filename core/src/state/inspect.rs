@@ -1,0 +1,167 @@
+//! Read-only queries about the replicated state. None of them counts as an access to a key.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::Replicated;
+use super::gateways::Gateways;
+use super::notify::check_matching_work;
+use super::pubsub::{Subscriber, Subscriptions, push_message};
+use super::tables::feeds::{all_feeds, has_feeds};
+use super::tables::indexes::{due_backfills, index_definitions};
+use super::tables::jobs::{jobs_of, pending_jobs};
+use crate::base::cost::Work;
+use crate::base::error::Result;
+use crate::base::glob;
+use crate::base::key_hash::SLOTS;
+use crate::base::reply::Reply;
+use crate::base::stamp::UnixMillis;
+
+impl Replicated {
+    /// Returns the gateways.
+    pub const fn gateways(&self) -> &Gateways {
+        &self.gateways
+    }
+
+    /// Returns the subscriptions of the whole cluster.
+    pub const fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
+    /// Index of the last entry applied.
+    pub const fn applied_index(&self) -> u64 {
+        self.applied
+    }
+
+    /// Returns the current semantics level, which determines how later entries are interpreted.
+    pub const fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Returns whether `keymiss` notifications are enabled (`m` in `notify-keyspace-events`). Only
+    /// reads that go through the log produce them.
+    pub const fn notifies_misses(&self) -> bool {
+        self.settings().notifies_misses()
+    }
+
+    /// Returns the revision of a key's last change, or `None` if the key is not stored. A key is
+    /// stored after its deadline until an entry deletes it.
+    pub fn stored_revision(&self, db: usize, key: &[u8]) -> Option<u64> {
+        self.keyspace.find_item(db, key).map(|(_, item)| item.record.modified_revision)
+    }
+
+    /// Returns whether a key was created like a lock, by one command with both `NX` and a TTL.
+    pub fn is_lock_like(&self, db: usize, key: &[u8]) -> bool {
+        self.keyspace.find_item(db, key).is_some_and(|(_, it)| it.record.lock_ttl.is_some())
+    }
+
+    /// The cluster's identity; 0 before bootstrap.
+    pub const fn cluster_id(&self) -> u128 {
+        self.cluster_id
+    }
+
+    /// Returns up to `count` live keys in a hash slot, and the total number of live keys in the
+    /// slot, as of the last stamp. Looks only at database 0, the only one that cluster clients use.
+    pub fn keys_of_slot(&self, slot: usize, count: usize) -> (Vec<&[u8]>, usize) {
+        let items =
+            (slot < SLOTS).then(|| self.keyspace.items(0, slot as u16)).into_iter().flatten();
+        let now = self.stamp.time.0;
+        let live = items.filter(|item| item.record.is_live(now));
+        (live.clone().take(count).map(|item| item.key).collect(), live.count())
+    }
+
+    /// Returns the earliest deadline of any key, hash field, blocked request, pending job or `ONCE`
+    /// session, or the current log time if a backfill can continue. The leader proposes a tick at
+    /// that time.
+    pub fn next_deadline(&self) -> Option<UnixMillis> {
+        let key_deadlines =
+            self.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
+        let others = self.waiters.next_due().into_iter().chain(self.tables.next_deadline());
+        let others = others.chain(due_backfills(self).next().map(|_| self.stamp.time.0));
+        let fields = self.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
+        let fields = fields.map(|(deadline, _)| deadline);
+        key_deadlines.map(|deadline| deadline.at).chain(fields).chain(others).min().map(UnixMillis)
+    }
+
+    /// Returns the number of keys in a database, as reported by DBSIZE.
+    pub fn key_count(&self, db: usize) -> usize {
+        self.keyspace.db(db).key_count()
+    }
+
+    /// Returns the indexes of the non-empty databases, in ascending order.
+    pub fn databases_in_use(&self) -> impl Iterator<Item = usize> {
+        self.keyspace.databases().in_use()
+    }
+
+    /// Returns the sequence number and batch position of each blocked request of a gateway
+    /// incarnation.
+    pub fn blocked_requests(&self, node: u64, incarnation: u64) -> Vec<(u64, u32)> {
+        let all = self.waiters.iter().map(|(_, waiter)| waiter.source);
+        let matching =
+            all.filter(|source| (source.node, source.incarnation) == (node, incarnation));
+        matching.map(|source| (source.sequence, source.position)).collect()
+    }
+
+    /// Returns the number of blocked requests across all gateways.
+    pub fn waiter_count(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// Returns whether a client holds a job that it has not acknowledged. When such a client
+    /// disconnects, its gateway must propose an unblock request, which returns the job.
+    pub fn holds_job(&self, client: Subscriber) -> bool {
+        !jobs_of(self, client.node, Some(client.client)).is_empty()
+    }
+
+    /// Returns the capacity in bytes that a node needs in order to serve clients, in a cluster with
+    /// these voters.
+    pub fn required_capacity(&self, voters: &[u64]) -> u64 {
+        self.gateways.required_capacity(self.stored_bytes(), voters)
+    }
+
+    /// Returns up to `count` keys that have blocked requests or pending jobs, in ascending order.
+    /// Such a key need not exist.
+    pub fn awaited_keys(&self, db: usize, count: usize) -> Vec<&[u8]> {
+        let mut keys: BTreeSet<&[u8]> = self.waiters.keys_in(db).take(count).collect();
+        for job in pending_jobs(self).filter(|job| job.db == db) {
+            keys.insert(job.key);
+            if keys.len() > count {
+                keys.pop_last();
+            }
+        }
+        keys.into_iter().collect()
+    }
+
+    /// Returns whether a feed records the messages of `channel`.
+    pub fn has_feed_for(&self, channel: &[u8]) -> bool {
+        has_feeds(self)
+            && all_feeds(self)
+                .any(|feed| feed.classes.is_none() && glob::matches(feed.pattern, channel))
+    }
+
+    /// Returns the push messages that publishing `payload` causes, each with its receivers.
+    ///
+    /// # Errors
+    /// Matching the channel against all pattern subscriptions would take too long.
+    pub fn route_message<'a>(
+        &'a self,
+        is_shard: bool,
+        channel: &'a [u8],
+        payload: &'a [u8],
+    ) -> Result<Vec<(Reply<'a>, &'a BTreeSet<Subscriber>)>> {
+        if !is_shard {
+            check_matching_work(&self.subscriptions, &Work::default(), 1, channel.len())?;
+        }
+        let routes = self.subscriptions.routes(is_shard, channel);
+        Ok(routes
+            .map(|(pattern, all)| {
+                (push_message(is_shard, pattern.map(|it| &**it), channel, payload), all)
+            })
+            .collect())
+    }
+
+    /// Returns the FT.CREATE command of each index.
+    pub fn index_definitions(&self) -> impl Iterator<Item = Vec<Vec<u8>>> {
+        index_definitions(self)
+    }
+}

@@ -1,0 +1,42 @@
+//! What the running request has caused besides its changes to the replicated state.
+
+use super::departures::Departures;
+use super::pubsub::PendingMessages;
+use super::ready::ReadyKeys;
+use super::tables::feeds::FeedBuffer;
+use super::users::AclReports;
+
+/// The data of the running request. Between requests it holds nothing that a snapshot would need.
+#[derive(Debug, Default)]
+pub(crate) struct RequestState {
+    /// The departures of the whole entry.
+    pub(crate) departures: Departures,
+    pub(crate) ready: ReadyKeys,
+    pub(crate) messages: PendingMessages,
+    pub(crate) feeds: FeedBuffer,
+    pub(crate) acl: AclReports,
+    /// Set if `min-replicas-to-write` prevents the request from writing.
+    pub(crate) lacks_replicas: bool,
+    /// Set if a script of the request has exhausted its work budget.
+    pub(crate) is_script_exhausted: bool,
+    /// The most memory that work between requests has needed for one item.
+    due_bytes: usize,
+}
+
+impl RequestState {
+    /// Returns whether there is anything to report to the gateways: messages, subscribers that
+    /// missed one, ACL denials or changed users.
+    #[inline]
+    pub(crate) fn has_reports(&self) -> bool {
+        self.messages.has_routed() || !self.acl.is_empty()
+    }
+
+    pub(super) fn record_due_bytes(&mut self, bytes: usize) {
+        self.due_bytes = self.due_bytes.max(bytes);
+    }
+
+    /// Returns the largest amount that `State::charge_due_item` has counted since the last call.
+    pub(crate) fn take_due_bytes(&mut self) -> u64 {
+        core::mem::take(&mut self.due_bytes) as u64
+    }
+}
