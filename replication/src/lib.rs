@@ -15,6 +15,21 @@
 //!
 //! A broken invariant panics. Anything that a peer or a damaged disk can cause is an error, or a
 //! dropped message.
+//!
+//! # Example
+//!
+//! Recovery returns the entries that were synced. The disk in memory needs the feature `test-util`.
+//!
+//! ```
+//! use steadfast_replication::storage::memory::{example_log_files, recover_from_bytes};
+//! use steadfast_replication::storage::{LogConfig, NodeMeta};
+//! use steadfast_replication::types::{EntryKind, LogEntry};
+//!
+//! let entry = LogEntry { index: 1, term: 1, kind: EntryKind::Normal, payload: "data".into() };
+//! let meta = NodeMeta { node_id: 1, ..NodeMeta::default() };
+//! let files = example_log_files(meta, LogConfig::default(), [entry.clone()].into_iter());
+//! assert_eq!(recover_from_bytes(files).unwrap().entries, [entry]);
+//! ```
 
 pub mod api;
 mod codec;

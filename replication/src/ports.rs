@@ -77,12 +77,24 @@ pub type Accepted = (Box<dyn Stream>, SocketAddr);
 /// threads.
 pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file for reading and writing.
+    ///
+    /// # Errors
+    /// `NotFound` if the file does not exist.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
     /// Creates a file that must not exist. Its name is durable only after `sync_directory`.
+    ///
+    /// # Errors
+    /// `AlreadyExists` if the file exists, or `StorageFull` if the disk has no space.
     fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
     /// Returns the names of all files, in no particular order.
+    ///
+    /// # Errors
+    /// The error of the operating system.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Renames, replacing `to`. Durable only after `sync_directory`.
+    ///
+    /// # Errors
+    /// `NotFound` if `from` does not exist.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Renames without replacing. Durable only after `sync_directory`.
     ///
@@ -95,11 +107,17 @@ pub trait Disk: Send + Sync + 'static {
         self.rename(from, to)
     }
     /// Removes a file. Durable only after `sync_directory`.
+    ///
+    /// # Errors
+    /// `NotFound` if the file does not exist.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all earlier creations, renames and removals durable.
     fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>>;
     /// Returns the free space in bytes. Used to maintain the reserve that lets a node recover from
     /// a full disk.
+    ///
+    /// # Errors
+    /// The error of the operating system.
     fn free_bytes(&self) -> io::Result<u64>;
     /// Returns a value that distinguishes a file from all of its copies, even those on other
     /// machines. Returns `None` if the system provides no such value.
@@ -138,11 +156,17 @@ pub trait File: Send + 'static {
     /// Fails if too many files are open.
     fn try_clone(&self) -> io::Result<Box<dyn File>>;
     /// Length in bytes.
+    ///
+    /// # Errors
+    /// The error of the operating system.
     fn len(&self) -> io::Result<u64>;
     /// Evicts the file's clean pages from the page cache, so that the next read comes from the
     /// disk.
     fn drop_cache(&self) {}
     /// Truncates the file, or extends it with zeroes.
+    ///
+    /// # Errors
+    /// `StorageFull` if the disk has no space, or another error of the operating system.
     fn set_len(&mut self, bytes: u64) -> io::Result<()>;
     /// Extends the file with zeroes by reserving space without writing it. Later writes to that
     /// space take longer to sync than writes over explicitly written zeroes.
@@ -153,8 +177,14 @@ pub trait File: Send + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Reads up to `buffer.len()` bytes; 0 means end of file.
+    ///
+    /// # Errors
+    /// The error of the operating system.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of `bytes`.
+    ///
+    /// # Errors
+    /// `StorageFull` if the disk has no space. After any error, some bytes may have been written.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Makes the file's contents durable. A failure may drop dirty pages, so it is never retried
     /// and the node stops.

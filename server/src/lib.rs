@@ -1,5 +1,17 @@
 //! The Steadfast server as a library: the Redis protocol, the event loop and node-local commands.
 //! `run::run` runs one node until it stops; `start` and the simulator both call it.
+//!
+//! # Example
+//!
+//! `run` takes its settings from the arguments of `redis-server`.
+//!
+//! ```
+//! use steadfast_server::config::Config;
+//!
+//! let arguments = ["--port", "7000", "--timeout", "60"].map(String::from);
+//! let config = Config::load(&arguments, &|_variable| None).unwrap().config;
+//! assert_eq!((config.port, config.timeout.as_secs()), (7000, 60));
+//! ```
 
 pub mod apply_tracker;
 pub mod commands;

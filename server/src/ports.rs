@@ -15,7 +15,7 @@ use steadfast_replication::api::Status;
 use steadfast_replication::ports::Stream;
 use steadfast_replication::types::EarlierRuns;
 
-use crate::config::{Config, TlsError, TlsSettings};
+use crate::config::{Config, LogSettings, TlsError, TlsSettings};
 
 /// The process that a node runs in. INFO and MEMORY report its resource usage, and long-running
 /// scripts poll it for stop requests.
@@ -47,6 +47,17 @@ pub trait Process {
     /// Notifies the parent process or service manager that startup succeeded. It may be called more
     /// than once.
     fn report_ready(&self) {}
+
+    /// Fills `bytes` with cryptographically secure random data.
+    ///
+    /// # Errors
+    /// The system cannot provide entropy.
+    fn fill_entropy(&self, _bytes: &mut [u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Applies log settings after `CONFIG SET`.
+    fn configure_logging(&self, _settings: &LogSettings) {}
 
     /// Blocks the calling thread, for DEBUG SLEEP.
     fn sleep(&self, _duration: Duration) {}
@@ -145,8 +156,8 @@ pub type TlsActivation = Box<dyn FnOnce()>;
 /// none.
 pub type Acceptor<S> = Box<dyn Fn() -> io::Result<(S, SocketAddr)>>;
 
-/// The client-facing network. Plain TCP is required. TLS, Unix sockets and I/O that bypasses the
-/// event loop are optional, and the simulator does not implement them.
+/// The client-facing network. Plain TCP is required. TLS, Unix sockets and accepting connections
+/// during a script are optional, and the simulator does not implement them.
 ///
 /// This trait is a type parameter and not a trait object, because every request passes through it.
 pub trait Listeners: Clone + 'static {
@@ -216,17 +227,13 @@ pub trait Listeners: Clone + 'static {
     ///
     /// # Errors
     /// `WouldBlock` if nothing has arrived.
-    fn read_now(&self, _stream: &mut Self::Stream, _buffer: &mut [u8]) -> io::Result<usize> {
-        Err(io::ErrorKind::WouldBlock.into())
-    }
+    fn read_now(&self, stream: &mut Self::Stream, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes while a script blocks the event loop. The caller must wake the stream's task
     /// afterwards.
     ///
     /// # Errors
     /// `WouldBlock` if the socket is full. The next write must then begin with the same bytes.
-    fn write_now(&self, _stream: &mut Self::Stream, _bytes: &[u8]) -> io::Result<usize> {
-        Err(io::ErrorKind::WouldBlock.into())
-    }
+    fn write_now(&self, stream: &mut Self::Stream, bytes: &[u8]) -> io::Result<usize>;
 }
 
 /// Switches the client listeners from one configuration to another. Existing connections stay open.

@@ -30,6 +30,9 @@ pub(crate) fn private_file() -> OpenOptions {
 
 /// Creates an empty file that only its owner can read. An existing file is removed first, because
 /// it would otherwise keep its old permissions.
+///
+/// # Errors
+/// The directory is missing or cannot be written.
 pub fn create_private_file(path: &Path) -> io::Result<File> {
     // usually the file does not exist; any other failure also makes `open` fail
     let _ = fs::remove_file(path);
@@ -38,6 +41,9 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
 
 /// Renames a file that is already synced, and syncs its directory so that the new name survives a
 /// power failure.
+///
+/// # Errors
+/// The rename or the sync fails. In the second case, a power failure may undo the rename.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -23,7 +23,7 @@ use crate::env::Env;
 use crate::errors::RunError;
 use crate::event_loop::{EventLoop, listeners, tasks};
 use crate::http::HttpRequests;
-use crate::import::{InitialImport, serve_initial_import};
+use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
 use crate::os::{offload_syncs, spawn_thread};
 use crate::ports::{Listeners, Observer, Process};
@@ -53,7 +53,7 @@ pub struct NodeDependencies<N> {
     pub initial_import: Option<InitialImport>,
     /// Where SAVE writes the RDB file; `None` in the simulator.
     pub rdb_directory: Option<RdbDirectory>,
-    /// Requests from the metrics port (`http::open`), if it is enabled.
+    /// Requests from the metrics port (`http::router`), if it is enabled.
     pub http_requests: Option<HttpRequests>,
 }
 
@@ -123,7 +123,7 @@ pub async fn run<N: Listeners>(
     let stopped = event_loop.borrow().stopped();
     let mut tasks = JoinSet::new();
     if let Some(import) = initial_import {
-        tasks.spawn_local(serve_initial_import(Rc::clone(&event_loop), import));
+        tasks.spawn_local(import.serve(Rc::clone(&event_loop)));
     }
     tasks::spawn(&mut tasks, &event_loop, event_receiver);
     listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);

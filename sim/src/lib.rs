@@ -1,5 +1,16 @@
 //! The deterministic simulator. It runs the production `server::run::run` on a simulated network,
 //! disks and clocks, and injects faults chosen by a seed.
+//!
+//! # Example
+//!
+//! A scenario expands a seed into a plan, and the checkers judge the run.
+//!
+//! ```
+//! use steadfast_sim::{scenario, world};
+//!
+//! let plan = scenario::find("single-node").unwrap().plan(3);
+//! assert!(world::simulate(&plan, None).violations.is_empty());
+//! ```
 
 pub mod base;
 pub mod canary;

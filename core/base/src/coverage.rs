@@ -138,6 +138,7 @@ marks! {
     LogStopped Common "log-stopped" "The log failed, and the node stopped.";
     DiskFilled Common "disk-filled" "The log ran out of disk space.";
     DiskSpaceRecovered Common "disk-space-recovered" "Disk space became available to the log again.";
+    RejectedDuringScript Designed "rejected-during-script" "A command was rejected because a script was running.";
     RejectedDiskFull Common "rejected-disk-full" "A write was rejected because the disk was full.";
     ReserveReleased Rare "reserve-released" "A node started on a full disk by using its reserved space.";
     EntriesReplaced VeryRare "entries-replaced" "Queued entries were replaced before they were written to disk.";

@@ -6,6 +6,19 @@
 //! failing sequence can be minimized.
 //!
 //! This crate is only for tests and the simulator. Shipped code must not depend on it.
+//!
+//! # Example
+//!
+//! The same random numbers give the same call.
+//!
+//! ```
+//! use steadfast_generate::{GeneratorRng, call};
+//!
+//! let set = steadfast_core::commands::lookup(b"SET").unwrap();
+//! let generate = || call(&mut GeneratorRng::new(&mut || 7), set).argv;
+//! assert_eq!(generate(), generate());
+//! assert!(generate()[0].eq_ignore_ascii_case(b"SET"));
+//! ```
 
 mod args;
 mod documents;

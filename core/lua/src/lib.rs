@@ -7,6 +7,28 @@
 //!
 //! From the bottom up: `meter` and `context` hold the budgets of a run, `vm` wraps the interpreter,
 //! `libraries` and `sandbox` define the script's environment, and `compiler` caches compiled code.
+//!
+//! # Example
+//!
+//! The host runs the commands that a script calls.
+//!
+//! ```
+//! use steadfast_core::base::{error::ReplyError, reply::Reply};
+//! use steadfast_core::script::{CallResult, ScriptEngine, ScriptHost};
+//!
+//! struct Host;
+//! impl ScriptHost for Host {
+//!     fn call(&mut self, _argv: &[&[u8]]) -> Result<CallResult, ReplyError> {
+//!         Ok(CallResult { reply: Reply::Int(41), instructions: 1 })
+//!     }
+//!     fn seed(&self) -> u64 {
+//!         0
+//!     }
+//! }
+//!
+//! let (mut engine, body) = (steadfast_lua::LuaEngine::new(), b"return redis.call('DBSIZE') + 1");
+//! assert_eq!(engine.run("sha", body, &[], &[], 100_000, &mut Host).ok(), Some(Reply::Int(42)));
+//! ```
 
 mod arguments;
 mod compiler;

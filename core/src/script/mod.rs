@@ -119,6 +119,9 @@ pub trait ScriptEngine {
 
     /// Runs `body`. `sha` is its lower-case hex SHA-1, which Redis's error messages use as the
     /// script's name.
+    ///
+    /// # Errors
+    /// The script does not compile, raises an error, or exceeds a budget.
     fn run(
         &mut self,
         sha: &str,
@@ -143,6 +146,9 @@ pub trait ScriptEngine {
 
     /// Calls a library function. The library's top-level code runs again first, within the same
     /// budget, so that no variables survive from earlier calls.
+    ///
+    /// # Errors
+    /// The library or the function raises an error, or exceeds a budget.
     fn call(
         &mut self,
         callee: FunctionRef<'_>,

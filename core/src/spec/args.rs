@@ -57,17 +57,26 @@ impl<'a> Args<'a> {
         Some(arg)
     }
 
-    /// Returns the next argument, or a syntax error if there is none.
+    /// Returns the next argument.
+    ///
+    /// # Errors
+    /// A syntax error if there is none.
     pub fn bytes(&mut self) -> Result<&'a [u8]> {
         self.next_arg().ok_or(ReplyError::SYNTAX)
     }
 
     /// Parses the next argument as a 64-bit integer.
+    ///
+    /// # Errors
+    /// The argument is missing or is not an integer.
     pub fn int(&mut self) -> Result<i64> {
         parse_int(self.bytes()?).ok_or(ReplyError::NOT_AN_INTEGER)
     }
 
     /// Parses a database index, which Redis reads as a 32-bit integer.
+    ///
+    /// # Errors
+    /// The argument is missing or is not a 32-bit integer.
     pub fn database_index(&mut self) -> Result<i32> {
         const RANGE: &str =
             "ERR value is out of range, value must between -2147483648 and 2147483647";
@@ -75,6 +84,9 @@ impl<'a> Args<'a> {
     }
 
     /// Parses a number in the extended precision of INCRBYFLOAT.
+    ///
+    /// # Errors
+    /// The argument is missing or is not a number.
     pub fn extended(&mut self) -> Result<Extended> {
         Extended::parse(self.bytes()?).ok_or(ReplyError::NOT_A_FLOAT)
     }
@@ -133,7 +145,10 @@ impl<'a> Args<'a> {
         self.next < self.argv.len()
     }
 
-    /// Returns a syntax error if any arguments remain.
+    /// Checks that all arguments were consumed.
+    ///
+    /// # Errors
+    /// A syntax error if any arguments remain.
     pub fn end(&self) -> Result<()> {
         if self.has_more() { Err(ReplyError::SYNTAX) } else { Ok(()) }
     }

@@ -50,7 +50,7 @@ use crate::state::local::lru::{RestoredUsage, lru_word};
 use crate::state::notify::{EventClass, notify, notify_new};
 use crate::state::pubsub::{Subscriber, SubscriptionKind, reachable_subscribers, subscribed};
 use crate::state::ready::signal;
-use crate::state::settings::Settings;
+use crate::state::settings::{DATABASES_MAX, Settings};
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 
@@ -187,6 +187,12 @@ impl<'a> View<'a> {
         self.work().search(1);
         let found =
             self.state.keyspace.find_item(self.db, key).filter(|(_, item)| self.is_live(item));
+        debug_assert!(
+            found
+                .as_ref()
+                .is_none_or(|(_, item)| item.record.modified_revision <= self.state.revision()),
+            "WATCH would miss the next change to a key from a future revision"
+        );
         self.state.local.stats.count_lookup(found.is_some());
         found
     }
@@ -230,7 +236,10 @@ impl<'a> View<'a> {
         collection.map(Some).ok_or(ReplyError::WRONG_TYPE)
     }
 
-    /// Returns the string at `key`. Fails with WRONGTYPE if the key holds another type.
+    /// Returns the string at `key`.
+    ///
+    /// # Errors
+    /// WRONGTYPE if the key holds another type.
     pub fn string(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
         let Some(value) = self.value(key) else { return Ok(None) };
         value.as_string().map(|bytes| Some(Cow::Borrowed(bytes))).ok_or(ReplyError::WRONG_TYPE)
@@ -454,6 +463,7 @@ impl<'a> Txn<'a> {
         engine: &'a mut dyn ScriptEngine,
         (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
     ) -> Self {
+        debug_assert!(now >= state.last_stamp().time, "log time never goes back");
         let script = ScriptContext::default();
         Self {
             state,
@@ -589,7 +599,9 @@ impl<'a> Txn<'a> {
         let outcome = self.state.change(location, |value| {
             value.set_now(now);
             let value = T::of_mut(value).expect("the type was checked above");
+            let count = if cfg!(debug_assertions) { value.count() } else { 0 };
             let outcome = apply(value);
+            debug_assert!(outcome.1 || value.count() == count, "an unreported change has no undo");
             (has_changed, is_empty) = (outcome.1, value.is_empty());
             outcome
         });
@@ -682,6 +694,7 @@ impl<'a> Txn<'a> {
     /// Copies the value and expiry of a live key to key `to` in database `to_db`, replacing any
     /// existing value. Returns false if the source does not exist or the copy exceeds the budget.
     pub fn copy(&mut self, from: &[u8], to_db: usize, to: &[u8]) -> bool {
+        assert!(to_db < DATABASES_MAX, "the caller validates the database");
         let Some((_, item)) = self.live(from) else { return false };
         if !self.state.budget().try_reserve(item.record.value.used_bytes() + to.len()) {
             return false;
@@ -695,6 +708,7 @@ impl<'a> Txn<'a> {
     /// Moves the value and expiry of `from` to key `to` in database `to_db`, replacing any existing
     /// value. Does nothing if `from` is not live.
     pub fn rename(&mut self, from: &[u8], to_db: usize, to: &[u8]) {
+        assert!(to_db < DATABASES_MAX, "the caller validates the database");
         if let Some((location, _)) = self.live(from) {
             notify_new(self.state, to_db, to, self.now.0, true);
             self.state.rename(location, to_db, to);

@@ -2,13 +2,11 @@
 //! log. These hooks cannot change the state.
 
 use super::Handler;
-use crate::acl::Users;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
 use crate::script::ScriptEngine;
 use crate::spec::{CommandSpec, Flags, Keys, Table};
 use crate::state::State;
-use crate::state::pubsub::Subscriber;
 
 /// The environment in which the state machine runs commands. It provides a script engine and
 /// catches panics.
@@ -48,14 +46,9 @@ pub struct RunningScript<'a> {
 }
 
 impl<'a> RunningScript<'a> {
-    /// The ACL users.
-    pub fn users(&self) -> &'a Users {
-        &self.state.users
-    }
-
-    /// Returns whether a client has any channel or pattern subscriptions in the replicated state.
-    pub fn has_subscriptions(&self, client: Subscriber) -> bool {
-        !self.state.subscriptions.counts_of(client).is_empty()
+    /// Returns the state, which includes the changes that the script has made so far.
+    pub const fn state(&self) -> &'a State {
+        self.state
     }
 
     /// Returns whether the running code belongs to a function library, rather than to a script from

@@ -59,6 +59,7 @@ impl Txn<'_> {
         value: &[u8],
         until: UnixMillis,
     ) -> Result<()> {
+        assert!(self.now < until && until.0 < NEVER, "a lock expires, and not at once");
         self.state.budget().reserve(KEY_BYTES + key.len() + value.len())?;
         self.notify_new(key);
         self.state.set_string(self.db, key, value, (until.0, Some(TtlClass::FAIR_LOCK)));
@@ -73,15 +74,20 @@ impl Txn<'_> {
         })
     }
 
-    /// Appends to the string at `key`, creating it if needed, and returns the new length. Fails
-    /// with WRONGTYPE if the key holds another type.
+    /// Appends to the string at `key`, creating it if needed, and returns the new length.
+    ///
+    /// # Errors
+    /// The key holds another type (WRONGTYPE), or the budget is exceeded.
     pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {
         let length = self.view().string(key)?.map_or(0, |value| value.len());
         self.overwrite(key, length, tail)
     }
 
     /// Overwrites bytes starting at `offset`, padding with zero bytes if needed, and returns the
-    /// new length. Fails with WRONGTYPE if the key holds another type.
+    /// new length.
+    ///
+    /// # Errors
+    /// The key holds another type (WRONGTYPE), or the budget is exceeded.
     pub fn overwrite(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<usize> {
         let found = self.view().locate_value(key);
         let old = found.map(|(_, value)| value.as_string().ok_or(ReplyError::WRONG_TYPE));

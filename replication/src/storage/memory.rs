@@ -457,6 +457,9 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Runs recovery on arbitrary files and returns the recovered data. Used for fuzzing.
+///
+/// # Errors
+/// The errors of [`open`].
 pub fn recover_from_bytes(files: BTreeMap<String, Vec<u8>>) -> Result<Recovered, StoreError> {
     let disk = MemoryDisk::with_files(files);
     block_on(open(Arc::new(disk), LogConfig::default())).map(|(_, recovered)| recovered)

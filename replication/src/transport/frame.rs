@@ -24,6 +24,7 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// Appends a frame to a buffer.
 pub fn encode(out: &mut Vec<u8>, body: &[u8]) {
+    assert!(body.len() <= FRAME_BYTES_MAX, "the peer would close the link on every attempt");
     out.extend((body.len() as u32).to_le_bytes());
     out.extend(crc32fast::hash(body).to_le_bytes());
     out.extend_from_slice(body);
@@ -119,6 +120,7 @@ impl FrameDecoder {
         if self.received < HEADER_BYTES || self.received - HEADER_BYTES < self.length() {
             return Ok(None);
         }
+        assert_eq!(self.body.len(), self.length(), "no byte of the next frame is read");
         let Self { header, mut body, .. } = std::mem::take(self);
         body.shrink_to_fit(); // the in-memory log retains this buffer
         if crc32fast::hash(&body) != read_u32(header, 4) {

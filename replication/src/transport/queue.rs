@@ -106,6 +106,8 @@ impl PeerQueue {
     }
 
     pub(super) fn push(&self, frame: &PeerFrame) {
+        let is_for_peer = frame.raft.as_ref().is_none_or(|message| message.to == self.peer.id);
+        assert!(is_for_peer, "a Raft message is sent only to its receiver");
         let lane = match frame {
             PeerFrame { raft: Some(_), .. } => &self.raft,
             PeerFrame { progress: Some(_), .. } => &self.reports,
@@ -164,7 +166,9 @@ impl LaneReceiver {
 
     fn record_dequeue(&self, frame: Option<QueuedFrame>) -> Option<QueuedFrame> {
         let bytes = frame.as_ref().map_or(0, |frame| frame.bytes.len());
-        self.queued_bytes.set(self.queued_bytes.get() - bytes);
+        let queued = self.queued_bytes.get();
+        assert!((bytes..=QUEUE_BYTES_MAX).contains(&queued), "the sender has counted each frame");
+        self.queued_bytes.set(queued - bytes);
         frame
     }
 }

@@ -4,6 +4,15 @@
 //!
 //! `guard` rejects requests that another site may have caused, `sessions` remembers logins,
 //! `page_request` connects a request to a node, and `pages` renders. See docs/console.md.
+//!
+//! # Example
+//!
+//! Pages read what they show from replies such as that of `INFO`.
+//!
+//! ```
+//! let info = steadfast_console::Info::parse("# Raft\r\nraft_node_id:2\r\n");
+//! assert_eq!(info.number("raft_node_id"), 2);
+//! ```
 
 mod charts;
 mod cluster_status;

@@ -71,7 +71,10 @@ pub trait Supervisor: Sync {
     /// Returns the ID and the state of each node, in the order of the IDs.
     fn nodes(&self) -> Vec<(u64, NodeState)>;
 
-    /// Applies `action` to a node. The error is a message for the user.
+    /// Applies `action` to a node.
+    ///
+    /// # Errors
+    /// A message for the user that says why nothing was done.
     fn control(&self, node: u64, action: NodeAction) -> Result<(), String>;
 
     /// Returns the results of the demo, if it is running.

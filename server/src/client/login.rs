@@ -4,36 +4,60 @@ use std::rc::Rc;
 
 use steadfast_core::acl::{DEFAULT, PasswordHash, User};
 use steadfast_core::base::stamp::UnixMillis;
-
-use super::session::Session;
+use steadfast_core::entry::Principal;
 
 /// The name of an ACL user. `None` means `default`.
 pub(crate) type UserName = Option<Rc<[u8]>>;
 
-/// The password and time of a client's login.
+/// The user, the password and the time of a client's login.
 ///
 /// A node checks a password against its applied state, which may not yet include a revocation that
 /// another node has already acknowledged. A login is therefore provisional until the node has
 /// applied an entry that is at least as recent as the login. Until then, the client's requests
 /// carry the password so that the state machine can check it. If a revocation with an earlier stamp
 /// arrives, the connection is closed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Credential {
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Login {
+    user: UserName,
+    is_authenticated: bool,
     /// The hash of the password, or all zeroes if no password was required.
     password: PasswordHash,
     /// The log time of the login.
     time: UnixMillis,
 }
 
-impl Credential {
-    /// Creates the credential for a login with a password.
-    pub(crate) const fn new(password: PasswordHash, time: UnixMillis) -> Self {
-        Self { password, time }
+impl Login {
+    /// Creates the login of a new connection. It is authenticated if `default` needs no password.
+    pub(crate) fn anonymous(is_authenticated: bool, time: UnixMillis) -> Self {
+        Self { is_authenticated, time, ..Self::default() }
     }
 
-    /// Creates the credential for a login without a password.
-    pub(crate) const fn anonymous(time: UnixMillis) -> Self {
-        Self::new([0; 32], time)
+    /// Creates the login of a client whose password was accepted.
+    pub(crate) fn with_password(name: &[u8], password: PasswordHash, time: UnixMillis) -> Self {
+        let user = (name != DEFAULT).then(|| name.into());
+        Self { user, is_authenticated: true, password, time }
+    }
+
+    /// Creates the login of a client inside this process, which has all permissions.
+    pub(crate) fn internal() -> Self {
+        Self::with_password(Principal::INTERNAL.user, [0; 32], UnixMillis::default())
+    }
+
+    pub(crate) const fn user(&self) -> &UserName {
+        &self.user
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        self.user.as_deref().unwrap_or(DEFAULT)
+    }
+
+    /// Whether the client may run commands.
+    pub(crate) const fn is_authenticated(&self) -> bool {
+        self.is_authenticated
+    }
+
+    pub(crate) const fn set_authenticated(&mut self, is_authenticated: bool) {
+        self.is_authenticated = is_authenticated;
     }
 
     /// Returns the password hash if the login is still provisional. `applied` is the log time of
@@ -53,21 +77,16 @@ impl Credential {
 /// if its effect outlasts the next `AUTH`.
 #[derive(Debug)]
 pub(crate) struct PastLogin {
-    user: UserName,
-    credential: Credential,
+    login: Login,
     command: &'static [&'static [u8]],
     /// The log time at which the command ran.
     ran_at: UnixMillis,
 }
 
 impl PastLogin {
-    /// Captures the login under which `session` runs `command` at log time `now`.
-    pub(crate) fn of(
-        session: &Session,
-        command: &'static [&'static [u8]],
-        now: UnixMillis,
-    ) -> Self {
-        Self { user: session.user.clone(), credential: session.credential, command, ran_at: now }
+    /// Records that `command` runs under `login` at log time `now`.
+    pub(crate) fn new(login: &Login, command: &'static [&'static [u8]], now: UnixMillis) -> Self {
+        Self { login: login.clone(), command, ran_at: now }
     }
 
     /// Returns true if the login or the command raced with an earlier change to user `name` and
@@ -81,10 +100,10 @@ impl PastLogin {
         changed: UnixMillis,
         permits: impl Fn(&User, &[&[u8]]) -> bool,
     ) -> bool {
-        self.user.as_deref().unwrap_or(DEFAULT) == name
+        self.login.name() == name
             && changed < self.ran_at
             && updated_user.is_none_or(|user| {
-                self.credential.was_revoked(user, changed) || !permits(user, self.command)
+                self.login.was_revoked(user, changed) || !permits(user, self.command)
             })
     }
 }

@@ -15,6 +15,7 @@ mod reply_queue;
 mod sentinel_events;
 pub(crate) mod session;
 pub(crate) mod tracking_mode;
+pub(crate) mod transaction;
 mod waiting_read;
 
 use std::cell::{Cell, RefCell};
@@ -118,7 +119,7 @@ impl Client {
     /// longer fits in the budget.
     pub(crate) fn charge_session(&self) {
         let bytes = self.session.borrow().memory_bytes(&[]);
-        self.account.set_queued(self.session.borrow().multi_bytes());
+        self.account.set_queued(self.session.borrow().transaction.queue_memory_bytes());
         if !self.is_closed() && !self.account.set_session(bytes) {
             self.replies.borrow_mut().evict();
         }
@@ -355,7 +356,7 @@ impl ReplyTo {
     pub(crate) fn fill(&self, reply: &Reply<'_>) -> bool {
         let mut replies = self.client.replies.borrow_mut();
         if replies.fill(self.ticket, reply) {
-            self.client.session.borrow_mut().watch_failed = true;
+            self.client.session.borrow_mut().transaction.fail_watch();
         }
         replies.wake();
         replies.has_read_at_head()

@@ -7,26 +7,26 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 /// A list of commands. Each is stored as its argument count, followed by the length and the bytes
 /// of each argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PackedCommands {
+pub(crate) struct PackedCommands {
     bytes: Vec<u8>,
     count: usize,
 }
 
 impl PackedCommands {
     /// Creates a list with one command.
-    pub fn from_argv(argv: &[&[u8]]) -> Self {
+    pub(crate) fn from_argv(argv: &[&[u8]]) -> Self {
         let mut packed = Self::default();
         packed.push(argv);
         packed
     }
 
     /// Returns the number of bytes that `push` adds for this command.
-    pub fn encoded_len(argv: &[&[u8]]) -> usize {
+    pub(crate) fn encoded_len(argv: &[&[u8]]) -> usize {
         LENGTH_BYTES + argv.iter().map(|argument| LENGTH_BYTES + argument.len()).sum::<usize>()
     }
 
     /// Appends a command. The size of a request is limited to less than 4 GiB.
-    pub fn push(&mut self, argv: &[&[u8]]) {
+    pub(crate) fn push(&mut self, argv: &[&[u8]]) {
         self.bytes.reserve(Self::encoded_len(argv));
         self.bytes.extend_from_slice(&(argv.len() as u32).to_le_bytes());
         for argument in argv {
@@ -37,17 +37,17 @@ impl PackedCommands {
     }
 
     /// Returns the number of commands.
-    pub const fn count(&self) -> usize {
+    pub(crate) const fn count(&self) -> usize {
         self.count
     }
 
     /// Returns the encoded size of all commands.
-    pub const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns the arguments of each command, in order.
-    pub fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             let count = take_length(&mut rest)?;
@@ -61,7 +61,7 @@ impl PackedCommands {
     }
 
     /// Returns the arguments of the first command. Panics if the list is empty.
-    pub fn first(&self) -> Vec<&[u8]> {
+    pub(crate) fn first(&self) -> Vec<&[u8]> {
         self.commands().next().expect("the command list is not empty")
     }
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::machine::StateMachine;
+use steadfast_core::state::State;
 use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts};
 
 use super::Client;
 use super::budget::{Account, Budget};
-use super::session::Session;
+use super::session::{BufferUsage, Session};
+use crate::env::Env;
 
 /// The width of each node's range of client IDs, in bits.
 const CLIENT_ID_BITS: u32 = 40;
@@ -142,21 +143,28 @@ impl Clients {
         Subscriber { node: self.node, client }
     }
 
+    pub(crate) const fn node(&self) -> u64 {
+        self.node
+    }
+
     /// Counts a client's subscriptions, both replicated and on the Sentinel port.
-    pub(crate) fn subscriptions(
-        &self,
-        machine: &StateMachine,
-        session: &Session,
-    ) -> SubscriptionCounts {
-        let (logged, sentinel) = (
-            machine.subscriptions().counts_of(self.subscriber(session.id)),
-            session.events.counts(),
-        );
+    pub(crate) fn subscriptions(&self, state: &State, session: &Session) -> SubscriptionCounts {
+        let (logged, sentinel) =
+            (state.subscriptions().counts_of(self.subscriber(session.id)), session.events.counts());
         SubscriptionCounts {
             channels: logged.channels + sentinel.channels,
             patterns: logged.patterns + sentinel.patterns,
             shards: logged.shards,
         }
+    }
+
+    /// Returns a client's CLIENT LIST line.
+    pub(crate) fn describe(&self, env: &Env, state: &State, session: &Session) -> String {
+        let usage = self.get(session.id).map_or_else(BufferUsage::default, |client| {
+            let is_blocked = client.block_state.is_blocked() || self.is_paused(client);
+            BufferUsage { is_blocked, ..client.usage(env.now()) }
+        });
+        session.client_list_line(env.wall_ms(), self.subscriptions(state, session), usage)
     }
 
     /// Returns the current pause mode. A pause does not affect the log or the clients of other

@@ -1,37 +1,22 @@
 //! The session of a connection: selected database, protocol, name, authentication, open transaction
 //! and watched keys.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::DEFAULT;
-use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::WatchedKey;
 use steadfast_core::state::pubsub::SubscriptionCounts;
 
-use super::login::{Credential, PastLogin};
-use super::packed::PackedCommands;
+use super::login::{Login, PastLogin};
 use super::sentinel_events::SentinelSubscriptions;
 use super::tracking_mode::{TrackingMode, TrackingPolicy};
-use crate::errors;
+use super::transaction::Transaction;
 use crate::resp::Protocol;
 
-/// The memory used by an argument, excluding its contents.
-const ARG_OVERHEAD_BYTES: usize = 24;
-/// The memory used by a watched key, excluding its name.
-const WATCH_BYTES: usize = 96;
-/// The memory that EXEC needs for each call of a transaction that has node-local commands.
-const PLANNED_CALL_BYTES: usize = 32;
 /// The size of Redis's fixed reply buffer (`obl`), and of each block in its overflow reply list
 /// (`oll`, `omem`).
 pub(crate) const REPLY_BLOCK_BYTES: usize = 16 << 10;
-/// Maximum number of commands in one transaction.
-const QUEUED_CALLS_MAX: usize = 1 << 20;
 
 /// The consistency level of a connection's reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -158,8 +143,8 @@ impl ConnectionStats {
         usage: BufferUsage,
     ) {
         self.subscribers += usize::from(!subscriptions.is_empty());
-        self.watching += usize::from(!session.watched.is_empty());
-        self.watched_keys += session.watched.len();
+        self.watching += usize::from(session.transaction.watched_count() > 0);
+        self.watched_keys += session.transaction.watched_count();
         self.input_max = self.input_max.max(usage.unread);
         self.output_max = self.output_max.max(usage.output + usage.held);
         self.bytes += session.bytes(usage);
@@ -176,12 +161,8 @@ pub struct Session {
     pub db: usize,
     /// The RESP version chosen with HELLO.
     pub protocol: Protocol,
-    /// Whether the client is authenticated and may run commands.
-    pub authenticated: bool,
-    /// The ACL user, if it is not the default user.
-    pub user: Option<Rc<[u8]>>,
-    /// The password and time of the login.
-    pub(crate) credential: Credential,
+    /// Set by AUTH and HELLO.
+    pub(crate) login: Login,
     /// Set by CLIENT CONSISTENCY.
     pub consistency: Consistency,
     /// Set by CLIENT REPLY.
@@ -200,15 +181,10 @@ pub struct Session {
     pub last_command: &'static str,
     /// Subscriptions on the Sentinel port.
     pub events: SentinelSubscriptions,
-    /// An open transaction.
-    pub multi: Option<Multi>,
+    /// The queued commands and the watched keys.
+    pub(crate) transaction: Transaction,
     /// The command name of the last EXEC, with the client's capitalization, for MONITOR.
     pub exec_name: [u8; 4],
-    /// Preconditions of the next EXEC.
-    pub watched: WatchedKeys,
-
-    /// Set if a WATCH failed. The next EXEC must then be rejected.
-    pub watch_failed: bool,
     /// Set by MONITOR.
     pub is_monitor: bool,
     /// The login under which the client last ran MONITOR.
@@ -226,72 +202,14 @@ pub struct Session {
     pub rdb_only: bool,
 }
 
-/// The keys that a connection watches.
-#[derive(Debug, Default)]
-pub struct WatchedKeys {
-    /// Maps `(database, key)` to `(existed, revision)` at the time of the WATCH.
-    keys: BTreeMap<(u16, Vec<u8>), (bool, u64)>,
-    bytes: usize,
-}
-
-impl WatchedKeys {
-    /// Adds a key unless it is already watched.
-    fn insert(&mut self, WatchedKey { db, present, revision, key }: WatchedKey) {
-        let bytes = key.len() + ARG_OVERHEAD_BYTES;
-        self.keys.entry((db, key)).or_insert_with(|| {
-            self.bytes += bytes;
-            (present, revision)
-        });
-    }
-
-    fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    /// Returns true if no key is watched.
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
-    /// Removes all keys and returns them as the preconditions of an EXEC.
-    pub fn take(&mut self) -> Vec<WatchedKey> {
-        let keys = std::mem::take(self).keys.into_iter();
-        keys.map(|((db, key), (present, revision))| WatchedKey { db, present, revision, key })
-            .collect()
-    }
-}
-
-/// An open transaction.
-#[derive(Debug, Default)]
-pub struct Multi {
-    /// The queued commands.
-    pub calls: PackedCommands,
-    /// The memory that EXEC needs to run the node-local commands, or 0 if there are none.
-    pub local_bytes: usize,
-    /// The size of all queued arguments in bytes, including overhead.
-    pub bytes: usize,
-    /// Set if a command could not be queued. EXEC must then be rejected.
-    pub failed: bool,
-}
-
-impl Multi {
-    /// Returns the memory that the transaction needs, including the copy that EXEC makes.
-    pub fn memory_bytes(&self) -> usize {
-        let planned = if self.local_bytes > 0 { self.calls.count() } else { 0 };
-        2 * self.calls.bytes() + self.local_bytes + planned * PLANNED_CALL_BYTES
-    }
-}
-
 impl Session {
     /// Creates the session of a new connection.
-    pub fn new(id: u64, endpoints: Endpoints, authenticated: bool, created_ms: u64) -> Self {
+    pub(crate) fn new(id: u64, endpoints: Endpoints, login: Login, created_ms: u64) -> Self {
         Self {
             id,
             db: 0,
             protocol: Protocol::Resp2,
-            authenticated,
-            user: None,
-            credential: Credential::default(),
+            login,
             consistency: Consistency::Linearizable,
             reply_mode: ReplyMode::On,
             name: Vec::new(),
@@ -301,11 +219,8 @@ impl Session {
             created_ms,
             last_command: "NULL",
             events: SentinelSubscriptions::default(),
-            multi: None,
+            transaction: Transaction::default(),
             exec_name: *b"EXEC",
-            watched: WatchedKeys::default(),
-
-            watch_failed: false,
             is_monitor: false,
             monitor_login: None,
             no_evict: false,
@@ -326,7 +241,8 @@ impl Session {
         if let Some(mode) = self.tracking.as_mut().filter(|mode| mode.caching_flag) {
             // CLIENT CACHING applies to one command or transaction. Other CLIENT subcommands may
             // come in between.
-            mode.caching_flag = self.multi.is_some() || self.last_command.starts_with("CLIENT|");
+            mode.caching_flag =
+                self.transaction.is_open() || self.last_command.starts_with("CLIENT|");
         }
     }
 
@@ -352,41 +268,13 @@ impl Session {
         }
     }
 
-    /// Implements WATCH. A key that is already watched keeps its first precondition.
-    pub fn watch(&mut self, tokens: Vec<WatchedKey>) {
-        tokens.into_iter().for_each(|token| self.watched.insert(token));
-    }
-
-    /// Returns the bytes that the watched keys add to the EXEC request.
-    pub const fn watched_bytes(&self) -> usize {
-        self.watched.bytes
-    }
-
-    /// Implements UNWATCH. Returns the removed preconditions.
-    pub fn unwatch(&mut self) -> Vec<WatchedKey> {
-        self.watch_failed = false;
-        self.watched.take()
-    }
-
     /// Returns the variable part of the session's memory, assuming that `more_keys` are also
-    /// watched. A transaction is counted twice, because EXEC copies it. The client and library
-    /// names are counted four times, because CLIENT LIST copies them.
+    /// watched. The client and library names are counted four times, because CLIENT LIST copies
+    /// them.
     pub fn memory_bytes(&self, more_keys: &[&[u8]]) -> usize {
-        let more: usize = more_keys.iter().map(|key| key.len() + ARG_OVERHEAD_BYTES).sum();
-        let watched =
-            2 * (self.watched.bytes + more) + WATCH_BYTES * (self.watched.len() + more_keys.len());
         let names = self.name.len() + self.library.len() + self.library_version.len();
         let prefixes = self.tracking.as_ref().map_or(0, |mode| mode.prefix_bytes);
-        watched + self.multi_bytes() + 4 * names + self.events.memory_bytes() + prefixes
-    }
-
-    /// Implements MULTI.
-    pub fn begin_multi(&mut self) -> Reply<'static> {
-        if self.multi.is_some() {
-            return Reply::Error(errors::NESTED_MULTI);
-        }
-        self.multi = Some(Multi::default());
-        Reply::Ok
+        self.transaction.memory_bytes(more_keys) + 4 * names + self.events.memory_bytes() + prefixes
     }
 
     /// Records the name of an EXEC exactly as the client sent it. MONITOR needs it later, once the
@@ -396,75 +284,11 @@ impl Session {
             argv.first().and_then(|name| name.first_chunk()).copied().unwrap_or(*b"EXEC");
     }
 
-    /// Implements DISCARD.
-    pub fn discard(&mut self) -> Reply<'static> {
-        if self.multi.take().is_none() {
-            return Reply::Error(errors::DISCARD_WITHOUT_MULTI);
-        }
-        if !is_injected(Canary::DiscardKeepsWatches) {
-            self.unwatch();
-        }
-        Reply::Ok
-    }
-
-    /// Queues a command for EXEC. The whole transaction becomes a single request, which is limited
-    /// to `bytes_max` bytes. `local_bytes` is the memory that EXEC needs to run the command on this
-    /// node. `fits` checks whether the session may grow to a given size.
-    pub fn queue(
-        &mut self,
-        argv: &[&[u8]],
-        local_bytes: usize,
-        bytes_max: usize,
-        fits: impl FnOnce(usize) -> bool,
-    ) -> Reply<'static> {
-        let memory = self.memory_bytes(&[]) + 2 * PackedCommands::encoded_len(argv) + local_bytes;
-        let Some(multi) = &mut self.multi else {
-            return Reply::Error(errors::EXEC_WITHOUT_MULTI);
-        };
-        if multi.failed {
-            return Reply::status("QUEUED"); // as in Redis, the command is not stored
-        }
-        multi.bytes += argv.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
-        let error = if multi.calls.count() >= QUEUED_CALLS_MAX
-            || multi.bytes + self.watched.bytes > bytes_max
-        {
-            errors::TRANSACTION_TOO_LARGE
-        } else if fits(memory) {
-            multi.calls.push(argv);
-            multi.local_bytes += local_bytes;
-            return Reply::status("QUEUED");
-        } else {
-            errors::NO_MEMORY_FOR_REQUEST
-        };
-        self.abort_multi();
-        Reply::Error(error)
-    }
-
-    /// Like [`Self::fail_multi`], but also frees the queued commands.
-    pub fn abort_multi(&mut self) {
-        if let Some(multi) = &mut self.multi {
-            *multi = Multi { failed: true, ..Multi::default() };
-        }
-    }
-
-    /// Returns the memory of the open transaction, in bytes.
-    pub fn multi_bytes(&self) -> usize {
-        self.multi.as_ref().map_or(0, Multi::memory_bytes)
-    }
-
-    /// Marks the open transaction as failed, so that EXEC is rejected.
-    pub fn fail_multi(&mut self) {
-        if let Some(multi) = &mut self.multi {
-            multi.failed = true;
-        }
-    }
-
     /// Implements RESET, which restores the state of a new connection.
-    pub fn reset(&mut self, authenticated: bool, now: UnixMillis) {
-        let new = Self::new(self.id, self.endpoints.clone(), authenticated, self.created_ms);
+    pub(crate) fn reset(&mut self, login: Login) {
+        let new = Self::new(self.id, self.endpoints.clone(), login, self.created_ms);
         let old = std::mem::replace(self, new);
         (self.library, self.library_version) = (old.library, old.library_version);
-        self.credential = Credential::anonymous(now);
     }
 
     fn flags(&self, subscribed: bool, is_blocked: bool) -> String {
@@ -475,7 +299,7 @@ impl Session {
             (is_unix, 'U'),
             (self.is_monitor, 'O'),
             (subscribed, 'P'),
-            (self.multi.is_some(), 'x'),
+            (self.transaction.is_open(), 'x'),
             (is_blocked, 'b'),
             (tracks(|_| true), 't'),
             (tracks(|mode| mode.is_redirect_broken), 'R'),
@@ -488,15 +312,13 @@ impl Session {
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 
-    /// Returns the size of the queued transaction, in bytes.
-    pub fn queued_bytes(&self) -> usize {
-        self.multi.as_ref().map_or(0, |multi| multi.bytes)
-    }
-
     /// Returns the connection's total memory in bytes, including its buffers.
     pub fn bytes(&self, usage: BufferUsage) -> usize {
         let buffers = usage.unread + usage.unread_free + usage.output_capacity + usage.held;
-        size_of::<Self>() + self.queued_bytes() + self.watched_bytes() + buffers
+        size_of::<Self>()
+            + self.transaction.queued_bytes()
+            + self.transaction.watched_bytes()
+            + buffers
     }
 
     /// Formats the connection's line for CLIENT LIST.
@@ -507,7 +329,7 @@ impl Session {
         usage: BufferUsage,
     ) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let queued = self.queued_bytes();
+        let queued = self.transaction.queued_bytes();
         let overflow = usage.output.saturating_sub(REPLY_BLOCK_BYTES);
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} qbuf={} \
@@ -524,8 +346,8 @@ impl Session {
             subscriptions.channels,
             subscriptions.patterns,
             subscriptions.shards,
-            self.multi.as_ref().map_or(-1, |multi| multi.calls.count() as i64),
-            self.watched.len(),
+            self.transaction.calls().map_or(-1, |calls| calls.count() as i64),
+            self.transaction.watched_count(),
             usage.unread,
             usage.unread_free,
             usage.output_capacity,
@@ -536,32 +358,11 @@ impl Session {
             self.bytes(usage),
             if usage.output > 0 { "rw" } else { "r" },
             self.last_command.to_ascii_lowercase(),
-            text(self.user.as_deref().unwrap_or(DEFAULT)),
+            text(self.login.name()),
             self.tracking.as_ref().map_or(-1, |mode| mode.redirect as i64),
             if self.protocol == Protocol::Resp3 { 3 } else { 2 },
             text(&self.library),
             text(&self.library_version),
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rewatched_key_keeps_first_revision() {
-        let client = SocketAddr::from(([127, 0, 0, 1], 1)).into();
-        let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
-        let mut session = Session::new(1, endpoints, true, 0);
-        let token = |db, revision| WatchedKey { db, present: true, revision, key: b"k".to_vec() };
-        session.watch(vec![token(0, 1), token(1, 2)]);
-        session.watch(vec![token(0, 3), token(1, 4)]);
-        assert_eq!(session.watched_bytes(), 2 * (token(0, 1).key.len() + ARG_OVERHEAD_BYTES));
-        assert_eq!(session.watched.take(), [token(0, 1), token(1, 2)]);
-        session.watch(vec![token(0, 5)]);
-        session.watch_failed = true;
-        session.unwatch();
-        assert!(session.watched.is_empty() && !session.watch_failed);
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use steadfast_core::base::stamp::UnixMillis;
 
-use super::login::{Credential, UserName};
+use super::login::Login;
 use super::packed::PackedCommands;
 use super::session::Consistency;
 use crate::resp::Protocol;
@@ -14,10 +14,7 @@ use crate::resp::Protocol;
 pub(crate) struct WaitingRead {
     pub(crate) protocol: Protocol,
     pub(crate) db: usize,
-    /// The ACL user that sent the read.
-    pub(crate) user: UserName,
-    /// The login under which the read was sent. The connection may have logged in again since.
-    pub(crate) credential: Credential,
+    pub(crate) login: Login,
     pub(crate) command: PackedCommands,
     pub(crate) consistency: Consistency,
     pub(crate) purpose: ReadPurpose,

@@ -18,7 +18,6 @@ use super::help::help;
 use super::{Context, LocalOutcome, command, find};
 use crate::client::session::Session;
 use crate::config::{Config, users};
-use crate::os::fill_entropy;
 use crate::redis_format::acl_line;
 
 type Result<T> = core::result::Result<T, ReplyError>;
@@ -212,7 +211,7 @@ fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
     })
 }
 
-fn genpass(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+fn genpass(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let bits = match argv {
         [_, _] => Ok(PASSWORD_BITS),
         [_, _, bits] => parse_int(bits).ok_or(ReplyError::NOT_AN_INTEGER),
@@ -223,14 +222,12 @@ fn genpass(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome
             let text = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
             return Err(ReplyError::from_static(text));
         }
-        let mut password = Vec::new();
-        while password.len() < PASSWORD_BITS_MAX as usize / 4 {
-            let mut random_bytes = [0; 32];
-            fill_entropy(&mut random_bytes).map_err(|error| {
-                ReplyError::new(format!("ERR failed to get random bytes from the operating system: {error}"))
-            })?;
-            password.extend(hex(&random_bytes));
-        }
+        let mut random_bytes = [0; PASSWORD_BITS_MAX as usize / 8];
+        node.front.env.process().fill_entropy(&mut random_bytes).map_err(|error| {
+            let text = "ERR failed to get random bytes from the operating system";
+            ReplyError::new(format!("{text}: {error}"))
+        })?;
+        let mut password: Vec<u8> = random_bytes.as_chunks().0.iter().flat_map(hex).collect();
         password.truncate((bits as usize).div_ceil(4));
         Ok(Reply::bulk_owned(password))
     });
@@ -285,7 +282,7 @@ fn log(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
     let count = match argv {
         [_, _] => DEFAULT_LOG_COUNT,
         [_, _, arg] if arg.eq_ignore_ascii_case(b"RESET") => {
-            node.front.stats.acl_log.clear();
+            node.front.stats.acl_log.get_mut().clear();
             return LocalOutcome::Reply(Reply::Ok);
         }
         [_, _, arg] => match parse_int(arg) {
@@ -295,7 +292,7 @@ fn log(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
         _ => return Err(too_many_args("log")).into(),
     };
     let now = Now { time: node.view().log_time(), ..node.machine().last_stamp().now() };
-    LocalOutcome::Reply(node.front.stats.acl_log.to_reply(count as usize, now))
+    LocalOutcome::Reply(node.front.stats.acl_log.get_mut().to_reply(count as usize, now))
 }
 
 fn save(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -347,5 +344,5 @@ fn usernames(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutco
 }
 
 fn whoami(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::bulk_owned(session.user.as_deref().unwrap_or(DEFAULT)))
+    LocalOutcome::Reply(Reply::bulk_owned(session.login.name()))
 }

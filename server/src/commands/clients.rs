@@ -1,6 +1,6 @@
 //! CLIENT subcommands that close or pause this node's connections, or suppress replies.
 
-use steadfast_core::acl::{DEFAULT, Users};
+use steadfast_core::acl::Users;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
@@ -171,7 +171,7 @@ impl KillFilter {
         let age = now_ms.saturating_sub(session.created_ms) / 1000;
         let endpoints = &session.endpoints;
         let local_address = endpoints.local.as_ref().map(ToString::to_string);
-        let user = session.user.as_deref().unwrap_or(DEFAULT);
+        let user = session.login.name();
         self.id.is_none_or(|id| id == session.id)
             && self.age.is_none_or(|min_age| age >= min_age)
             && self.kind.is_none_or(|kind| kind.matches(!subscriptions.is_empty()))

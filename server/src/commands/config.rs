@@ -14,7 +14,6 @@ use steadfast_core::state::settings::{self, Settings};
 use super::Context;
 use crate::config::users::UNKNOWN_PASSWORD;
 use crate::config::{Config, directives};
-use crate::os::logging;
 use crate::ports::ListenError;
 
 /// A command name and its arguments.
@@ -90,7 +89,7 @@ pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), Li
         return Err(error);
     }
     if config.logs != node.config().logs {
-        logging::reload_settings(&config.logs);
+        node.front.env.process().configure_logging(&config.logs);
     }
     node.front.stats.activity.configure(&config.stats);
     let before = node.front.env.replace_config(config);

@@ -1,12 +1,9 @@
 //! Commands that inspect or change the current connection.
 
-use std::rc::Rc;
-
-use steadfast_core::acl::{DEFAULT, Users, hash_password};
+use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, local_commands,
 };
@@ -15,15 +12,13 @@ use steadfast_core::state::settings::DATABASES_MAX;
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, parse_client_type};
 use super::{Context, LocalOutcome};
-use crate::client::login::Credential;
 use crate::client::session::{Consistency, Session};
-use crate::config::Config;
+use crate::frontend::Access;
+use crate::info::topology;
 use crate::resp::Protocol;
 
 type Result<T> = core::result::Result<T, ReplyError>;
 
-const WRONG_PASSWORD: ReplyError =
-    ReplyError::from_static("WRONGPASS invalid username-password pair or user is disabled.");
 const UNPRINTABLE_NAME: ReplyError = ReplyError::from_static(
     "ERR Client names cannot contain spaces, newlines or special characters.",
 );
@@ -192,110 +187,29 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
-/// The node state that AUTH and HELLO need. These commands can also run while a script is
-/// executing, when no [`Context`] is available.
-pub(crate) trait AuthContext {
-    /// Returns the node's settings.
-    fn config(&self) -> &Config;
-    /// Returns the ACL users.
-    fn users(&self) -> &Users;
-    /// Returns the node's estimate of the log time.
-    fn log_time(&self) -> UnixMillis;
-    /// Fails with `LOADING` until the node is ready to serve clients.
-    fn check_serving(&self) -> Result<()>;
-    /// Returns whether the node reports itself as a replica.
-    fn is_replica(&self) -> bool;
-    /// Logs a failed attempt to authenticate as `user`.
-    fn record_auth_failure(&mut self, session: &Session, user: &[u8]);
-}
-
-impl AuthContext for Context<'_> {
-    fn config(&self) -> &Config {
-        self.view().config()
-    }
-
-    fn users(&self) -> &Users {
-        self.machine().users()
-    }
-
-    fn log_time(&self) -> UnixMillis {
-        self.view().log_time()
-    }
-
-    fn check_serving(&self) -> Result<()> {
-        self.view().check_serving()
-    }
-
-    fn is_replica(&self) -> bool {
-        self.view().is_replica()
-    }
-
-    fn record_auth_failure(&mut self, session: &Session, user: &[u8]) {
-        let (client, now) = (self.describe_client(session), self.view().log_time().0);
-        self.front.stats.acl_log.record_wrong_password(
-            self.front.env.config(),
-            session,
-            user,
-            client,
-            now,
-        );
-    }
-}
-
 fn auth(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    authenticate(session, node, argv).into()
+    authenticate(session, node.view().access(), argv).into()
 }
 
 /// Runs AUTH.
 pub(crate) fn authenticate(
     session: &mut Session,
-    node: &mut impl AuthContext,
+    access: Access<'_>,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
+    // During startup, it is not yet known whether `default` accepts all passwords.
+    let needs_no_password =
+        access.state.users().default_user().needs_no_password() && access.lifecycle.is_serving();
     let outcome = match argv {
-        [_, _password] if needs_no_password(node) => Err(ReplyError::from_static(
+        [_, _password] if needs_no_password => Err(ReplyError::from_static(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
         )),
-        [_, password] => log_in(session, node, b"default", password),
-        [_, user, password] => log_in(session, node, user, password),
+        [_, password] => access.log_in(session, DEFAULT, password),
+        [_, user, password] => access.log_in(session, user, password),
         _ => Err(ReplyError::SYNTAX),
     };
     outcome.map(|()| Reply::Ok)
-}
-
-/// Returns whether new connections are logged in as `default` without a password, according to this
-/// node's state.
-pub(crate) fn allows_unauthenticated(node: &impl AuthContext) -> bool {
-    node.config().allows_unauthenticated(node.users(), node.check_serving().is_ok())
-}
-
-/// Returns whether `default` accepts all passwords. Returns `false` during startup, when this is
-/// not yet known.
-fn needs_no_password(node: &impl AuthContext) -> bool {
-    node.users().default_user().needs_no_password() && node.check_serving().is_ok()
-}
-
-/// Authenticates the session. Passwords are compared by hash and in constant time.
-fn log_in(
-    session: &mut Session,
-    node: &mut impl AuthContext,
-    name: &[u8],
-    password: &[u8],
-) -> Result<()> {
-    let hash = hash_password(password);
-    if let Err(loading) = node.check_serving() {
-        if name != DEFAULT || !node.config().will_accept(&hash) {
-            return Err(loading);
-        }
-    } else if !node.users().get(name).is_some_and(|user| user.accepts(&hash)) {
-        node.record_auth_failure(session, name);
-        return Err(WRONG_PASSWORD);
-    }
-    session.credential = Credential::new(hash, node.log_time());
-    session.authenticated = true;
-    session.user = (name != DEFAULT).then(|| Rc::from(name));
-    Ok(())
 }
 
 fn client_consistency(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
@@ -323,29 +237,27 @@ fn client_info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Lo
 }
 
 fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    // The caller's own session is already borrowed, so its line is added separately.
-    let others = node.front.clients.iter().filter_map(|client| client.session.try_borrow().ok());
-    let mut lines: Vec<String> = others.map(|other| node.describe_client(&other)).collect();
-    lines.push(node.describe_client(session));
-    let id_of = |line: &String| -> Option<i64> {
-        line.strip_prefix("id=")?.split(' ').next().and_then(|id| id.parse().ok())
-    };
-    lines.sort_by_key(id_of);
-    let matching = parse_list_filter(&argv[2..]).map(|filter| {
-        let kept = lines.into_iter().filter(|line| match &filter {
-            ClientListFilter::All => true,
-            ClientListFilter::Type(kind) => kind.matches(is_subscriber(line)),
-            ClientListFilter::Ids(ids) => id_of(line).is_some_and(|id| ids.contains(&id)),
-        });
-        Reply::Verbatim(kept.collect::<String>().into_bytes().into())
+    let clients = &node.front.clients;
+    let listed = parse_list_filter(&argv[2..]).map(|filter| {
+        let mut lines = String::new();
+        for client in clients.iter() {
+            // The caller's own session is already borrowed.
+            let other = client.session.try_borrow();
+            let session = other.as_deref().unwrap_or(session);
+            let is_listed = match &filter {
+                ClientListFilter::All => true,
+                ClientListFilter::Type(kind) => {
+                    kind.matches(!clients.subscriptions(node.machine(), session).is_empty())
+                }
+                ClientListFilter::Ids(ids) => ids.contains(&(session.id as i64)),
+            };
+            if is_listed {
+                lines += &node.describe_client(session);
+            }
+        }
+        Reply::Verbatim(lines.into_bytes().into())
     });
-    matching.into()
-}
-
-/// Returns whether a line of CLIENT LIST describes a client with subscriptions.
-fn is_subscriber(line: &str) -> bool {
-    let flags = line.split(' ').find_map(|field| field.strip_prefix("flags="));
-    flags.is_some_and(|flags| flags.contains('P'))
+    listed.into()
 }
 
 /// The filter of CLIENT LIST.
@@ -419,13 +331,13 @@ fn is_printable(arg: &[u8]) -> bool {
 }
 
 fn hello(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    run_hello(session, node, argv).into()
+    run_hello(session, node.view().access(), argv).into()
 }
 
 /// Runs HELLO.
 pub(crate) fn run_hello(
     session: &mut Session,
-    node: &mut impl AuthContext,
+    access: Access<'_>,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>> {
     let mut protocol = session.protocol;
@@ -454,11 +366,11 @@ pub(crate) fn run_hello(
         }
     }
     if let Some((user, password)) = login {
-        log_in(session, node, user, password)?;
+        access.log_in(session, user, password)?;
     }
-    if !session.authenticated && !allows_unauthenticated(node) {
-        if node.config().users.is_default_open() {
-            node.check_serving()?; // the password may still be removed during startup
+    if !session.login.is_authenticated() && !access.is_open() {
+        if access.config().users.is_default_open() {
+            access.check_serving()?; // the password may still be removed during startup
         }
         return Err(ReplyError::from_static(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
@@ -469,14 +381,15 @@ pub(crate) fn run_hello(
         session.name = name.to_vec();
     }
     session.protocol = protocol;
+    let is_replica = topology::is_replica(access.config(), access.status, access.clients.node());
     let text = |value: &'static str| Reply::bulk(value.as_bytes());
     Ok(Reply::Map(vec![
         (text("server"), text("redis")),
         (text("version"), text(steadfast_core::commands::REDIS_VERSION)),
         (text("proto"), Reply::Int(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), Reply::Int(session.id as i64)),
-        (text("mode"), text(node.config().mode.name(session.endpoints.is_sentinel_port))),
-        (text("role"), text(if node.is_replica() { "replica" } else { "master" })),
+        (text("mode"), text(access.config().mode.name(session.endpoints.is_sentinel_port))),
+        (text("role"), text(if is_replica { "replica" } else { "master" })),
         (text("modules"), Reply::Array(Vec::new())),
     ]))
 }
@@ -494,8 +407,7 @@ fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
         node.set_monitor(session, false);
     }
     node.front.set_tracking(session, None);
-    session
-        .reset(node.front.lifecycle.is_serving() && allows_unauthenticated(node), node.log_time());
+    session.reset(node.view().access().initial_login());
     LocalOutcome::Reply(Reply::status("RESET"))
 }
 

@@ -49,7 +49,7 @@ impl Context<'_> {
 
     /// Formats the CLIENT LIST line for a client.
     pub(super) fn describe_client(&self, session: &Session) -> String {
-        self.front.describe_client(self.machine(), session)
+        self.front.clients.describe(&self.front.env, self.machine(), session)
     }
 
     /// Starts or stops MONITOR for a session. Does nothing if the client is gone, because a queued

@@ -1,7 +1,7 @@
 //! `INSPECT`: what the web console shows and no Redis command reports. Each subcommand has a
 //! bounded cost, and reads this node's copy of the state without waiting for the leader.
 
-use steadfast_core::acl::{AclRequest, DEFAULT};
+use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
@@ -163,7 +163,7 @@ fn count(argument: &[u8]) -> Result<usize, ReplyError> {
 /// Leaves out the keys that the user may not inspect. Otherwise an open console would be denied each
 /// of them at every refresh, and would push all other entries out of `ACL LOG`.
 fn key_names(session: &Session, node: &Context<'_>, keys: Vec<&[u8]>) -> Reply<'static> {
-    let user = node.machine().users().get(session.user.as_deref().unwrap_or(DEFAULT));
+    let user = node.machine().users().get(session.login.name());
     let may_inspect = |key: &[u8]| {
         user.is_some_and(|user| {
             user.check(&AclRequest::new(&KEY, &[b"INSPECT", b"KEY", key])).is_ok()

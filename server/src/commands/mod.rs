@@ -39,9 +39,7 @@ pub(crate) use clients::killed_user;
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
-pub(crate) use connection::{
-    AuthContext, allows_unauthenticated, authenticate, planned_select, run_hello, selected_database,
-};
+pub(crate) use connection::{authenticate, planned_select, run_hello, selected_database};
 pub use context::Context;
 pub(crate) use once::{ONCE, asks_if_blocked, parse_once_id, unwrap_once};
 
@@ -189,7 +187,7 @@ const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
 /// Clears the watched keys. A queued UNWATCH does not affect its transaction, because EXEC has
 /// already taken the keys.
 fn unwatch(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    session.unwatch();
+    session.transaction.unwatch();
     LocalOutcome::Reply(Reply::Ok)
 }
 

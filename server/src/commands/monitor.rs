@@ -206,7 +206,7 @@ fn latency_reset(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loc
 fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     const MONITOR: &[&[u8]] = &[b"MONITOR"];
     session.is_monitor = true;
-    session.monitor_login = Some(PastLogin::of(session, MONITOR, node.view().log_time()));
+    session.monitor_login = Some(PastLogin::new(&session.login, MONITOR, node.view().log_time()));
     node.set_monitor(session, true);
     LocalOutcome::Reply(Reply::Ok)
 }

@@ -116,7 +116,7 @@ fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Lo
         session.tracking_login = session
             .tracking
             .is_some()
-            .then(|| PastLogin::of(session, TRACKING_ON, node.view().log_time()));
+            .then(|| PastLogin::new(&session.login, TRACKING_ON, node.view().log_time()));
         Reply::Ok
     })
     .into()

@@ -1,19 +1,12 @@
 //! Authentication and command-name checks that depend on a node's settings.
 
-use steadfast_core::acl::{DEFAULT, PasswordHash, Users};
+use steadfast_core::acl::{DEFAULT, PasswordHash};
 use steadfast_core::entry::Principal;
 use steadfast_core::entry::aliases::RenamedCommands;
 
 use super::Config;
 
 impl Config {
-    /// Returns whether an unauthenticated client may act as `default`. Until the node is serving,
-    /// `users` may be stale. During that time, access is also denied if the node's flags or files
-    /// require a password.
-    pub(crate) const fn allows_unauthenticated(&self, users: &Users, is_serving: bool) -> bool {
-        users.is_default_open() && (is_serving || self.users.is_default_open())
-    }
-
     /// Returns whether `default` is certain to accept `password` once this node is serving. A
     /// result of `false` means that the password may have been revoked through another node.
     pub(crate) fn will_accept(&self, password: &PasswordHash) -> bool {

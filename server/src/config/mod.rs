@@ -150,8 +150,8 @@ pub struct Config {
     pub timeout: Duration,
     /// How long a connection may be idle before TCP keepalive probes are sent; zero to disable.
     pub tcp_keepalive: Duration,
-    /// How long a script may run before other clients get `BUSY`; zero to disable.
-    pub busy_reply_threshold: Duration,
+    /// How long a script may run before other clients get `BUSY`. `None` disables that.
+    pub busy_reply_threshold: Option<Duration>,
     /// Limits on unsent output, by client class.
     pub output_limits: OutputLimits,
     /// The maximum size of a client's unprocessed input, in bytes.
@@ -273,7 +273,7 @@ impl Default for Config {
             maxclients_max: usize::MAX,
             timeout: Duration::ZERO,
             tcp_keepalive: TCP_KEEPALIVE,
-            busy_reply_threshold: Duration::from_secs(5),
+            busy_reply_threshold: Some(Duration::from_secs(5)),
             output_limits: OutputLimits::default(),
             query_buffer_limit: 1 << 30,
             maxmemory_clients: ClientsLimit::Bytes(0),

@@ -103,11 +103,12 @@ pub(super) const NETWORK: &[Directive] = &[
         description: "milliseconds a script may run before other clients get BUSY. 0 disables the BUSY \
              reply",
         effect: Effect::Runtime(accessors(
-            |c| c.busy_reply_threshold.as_millis().to_string(),
+            |c| c.busy_reply_threshold.unwrap_or_default().as_millis().to_string(),
             |c, text| {
                 let mut millis = 0;
-                set_parsed(&mut millis, text)
-                    .map(|()| c.busy_reply_threshold = Duration::from_millis(millis))
+                set_parsed(&mut millis, text).map(|()| {
+                    c.busy_reply_threshold = (millis > 0).then(|| Duration::from_millis(millis));
+                })
             },
         )),
     },

@@ -65,12 +65,12 @@ impl EventLoop {
         let session = client.session.borrow();
         let logs_reads = self.logs_reads(session.consistency);
         match find(argv) {
-            _ if !session.authenticated && !self.is_open() => false,
+            _ if !session.login.is_authenticated() && !self.access().is_open() => false,
             Ok(ResolvedCommand::Core(spec)) => {
                 let is_read = spec.handler.reader(argv).is_some()
                     || self.machine().is_read_only_script(spec, argv);
                 let is_local = !is_once && self.replica.is_local_publish(spec.flags, argv);
-                session.multi.is_none() && !is_local && (logs_reads || !is_read)
+                !session.transaction.is_open() && !is_local && (logs_reads || !is_read)
             }
             Ok(ResolvedCommand::Local(spec)) => {
                 matches!(

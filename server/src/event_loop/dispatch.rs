@@ -105,9 +105,9 @@ impl EventLoop {
                 protocol: session.reply_protocol(),
                 db: session.db,
                 consistency: session.consistency,
-                in_multi: session.multi.is_some(),
-                authenticated: session.authenticated,
-                user: session.user.clone(),
+                in_multi: session.transaction.is_open(),
+                authenticated: session.login.is_authenticated(),
+                user: session.login.user().clone(),
                 in_subscriber_mode,
                 is_monitor: session.is_monitor,
                 no_touch: session.no_touch,
@@ -169,11 +169,13 @@ impl EventLoop {
         if !matches!(found, ResolvedCommand::Core(spec) if spec.handler.is_write()) {
             activity.restart_timer_if_stale(&self.front.env);
         }
-        if self.needs_acl_check(&call.user) {
-            self.authorize(client, found, argv, AclContext::Toplevel)?;
+        if self.access().needs_acl_check(&call.user) {
+            let (access, session) = (self.access(), client.session.borrow());
+            access.authorize(&session, &found.acl_request(argv), AclContext::Toplevel)?;
             if self.is_recorded(call, found, argv) {
-                let once = ResolvedCommand::Local(ONCE);
-                self.authorize(client, once, &[ONCE.name.as_bytes()], AclContext::Toplevel)?;
+                let argv = [ONCE.name.as_bytes()];
+                let once = ResolvedCommand::Local(ONCE).acl_request(&argv);
+                access.authorize(&session, &once, AclContext::Toplevel)?;
             }
         }
         if matches!(found, ResolvedCommand::Local(_)) || call.at_sentinel {
@@ -232,29 +234,24 @@ impl EventLoop {
         argv: &[&[u8]],
         error: ReplyError,
     ) {
-        let erased = self.erased_reply(call).filter(|_| error.text().starts_with(b"NOPERM "));
-        if is_exec(argv) {
-            // EXEC ends its transaction even if it is rejected
-            client.session.borrow_mut().discard();
-            client.charge_session();
-            let error = erased.unwrap_or_else(|| errors::exec_aborted_by(&error));
-            send_reply(client, call, &Reply::Error(error));
-        } else if is_http(argv) {
+        if is_http(argv) {
             self.front.stats.counters.log_http_request(self.front.env.now());
-            client.replies.borrow_mut().abandon(); // close without a reply
-        } else {
-            self.front.stats.counters.record_rejection(&error);
-            client.session.borrow_mut().fail_multi();
-            let error = erased.or_else(|| self.explain_loading(call, argv)).unwrap_or(error);
-            send_reply(client, call, &Reply::Error(error));
+            return client.replies.borrow_mut().abandon(); // close without a reply
         }
+        if !is_exec(argv) {
+            self.front.stats.counters.record_rejection(&error);
+        }
+        let erased = self.erased_reply(call).filter(|_| error.text().starts_with(b"NOPERM "));
+        let error = fail_transaction(client, argv, error);
+        let error = erased.or_else(|| self.explain_loading(call, argv)).unwrap_or(error);
+        send_reply(client, call, &Reply::Error(error));
     }
 
     /// On an unavailable node, closes the connection if its command needs the log or the address of
     /// the leader, and returns true in that case. A read that has to wait ends at the next tick.
     #[cold]
     fn close_if_cluster_is_needed(&mut self, client: &Client, argv: &[&[u8]]) -> bool {
-        let in_multi = client.session.borrow().multi.is_some();
+        let in_multi = client.session.borrow().transaction.is_open();
         let is_needed = self.is_logged(client, argv, false)
             || find(argv).is_ok_and(|found| match found {
                 // A node that is too small never starts, so its reads would get LOADING forever.
@@ -293,7 +290,7 @@ impl EventLoop {
         argv: &[&[u8]],
     ) -> Result<(), ReplyError> {
         let flags = found.flags();
-        self.check_authenticated(call.served, call.authenticated, flags)?;
+        self.access().check_authenticated(call.served, call.authenticated, flags)?;
         if self.replica.is_unavailable()
             && found.name() == "PING"
             && !call.in_multi
@@ -497,6 +494,40 @@ impl EventLoop {
     }
 }
 
+/// Fails the transaction that a rejected command belongs to, and returns the error for the client.
+pub(super) fn fail_transaction(client: &Client, argv: &[&[u8]], error: ReplyError) -> ReplyError {
+    let error = if is_exec(argv) {
+        // EXEC ends its transaction even if it is rejected
+        client.session.borrow_mut().transaction.discard();
+        errors::exec_aborted_by(&error)
+    } else {
+        client.session.borrow_mut().transaction.fail();
+        error
+    };
+    client.charge_session();
+    error
+}
+
+/// Rejects a command because a script is running or memory is short, and returns the error that was
+/// sent. `argv` may consist of the command's name alone. The caller counts the error.
+pub(super) fn reject_for_now(client: &Client, argv: &[&[u8]], error: ReplyError) -> ReplyError {
+    // The rest of the pipeline may be able to run. Its EXEC must not succeed without the WATCH.
+    if argv[0].eq_ignore_ascii_case(b"WATCH") {
+        client.session.borrow_mut().transaction.fail_watch();
+    }
+    let error = fail_transaction(client, argv, error);
+    send_counted_reply(client, &Reply::Error(error.clone()));
+    error
+}
+
+/// Sends a reply outside of dispatch, which would attribute an error to the next command.
+pub(super) fn send_counted_reply(client: &Client, reply: &Reply<'_>) {
+    let protocol = client.session.borrow().reply_protocol();
+    let mut replies = client.replies.borrow_mut();
+    replies.reply(protocol, reply);
+    replies.take_error();
+}
+
 /// Whether a call that is read-only now may write by the time it runs. That is true of FCALL,
 /// because its function can be replaced.
 fn may_become_write(spec: &CommandSpec<Handler>) -> bool {
@@ -513,7 +544,7 @@ fn subscribe_at_sentinel(
 ) {
     let confirmation = client.subscribe_at_sentinel(found.name(), argv);
     let reply = confirmation.filter(|_| !call.in_multi).unwrap_or_else(|| {
-        client.session.borrow_mut().fail_multi();
+        client.session.borrow_mut().transaction.fail();
         Reply::Error(errors::NOT_AT_SENTINEL)
     });
     send_reply(client, call, &reply);

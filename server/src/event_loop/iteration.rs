@@ -87,7 +87,7 @@ impl EventLoop {
             Err(error) => return self.stop(Err(error)),
         };
         self.scripts.end_busy(&mut self.front);
-        self.log_denials(denials);
+        self.access().log_denials(denials);
         self.apply_user_events(&users);
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.broadcast(&cx);

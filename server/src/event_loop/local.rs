@@ -69,11 +69,11 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Multi => {
-                let reply = client.session.borrow_mut().begin_multi();
+                let reply = client.session.borrow_mut().transaction.begin();
                 send_reply(client, call, &reply);
             }
             LocalHandler::Discard => {
-                let reply = client.session.borrow_mut().discard();
+                let reply = client.session.borrow_mut().transaction.discard();
                 send_reply(client, call, &reply);
                 if is_injected(Canary::DiscardRepliesTwice) {
                     send_reply(client, call, &reply);

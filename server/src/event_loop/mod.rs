@@ -47,7 +47,7 @@ use crate::client::session::Endpoints;
 use crate::commands;
 use crate::config::Config;
 use crate::env::Env;
-use crate::frontend::{Admission, Frontend};
+use crate::frontend::{Access, Frontend};
 use crate::info::NodeView;
 use crate::info::health::HealthLog;
 use crate::lifecycle::FatalError;
@@ -105,7 +105,7 @@ impl EventLoop {
             listeners: Box::new(()),
             buffers: Buffers::default(),
             backpressure: Backpressure::default(),
-            scripts: Scripts::new(replica.node_id(), replica.shared_status()),
+            scripts: Scripts::new(replica.shared_status()),
             sentinel: Sentinel::default(),
             timers: Timers::new(now),
             health_log: HealthLog::default(),
@@ -123,6 +123,11 @@ impl EventLoop {
             rdb_saves: &self.rdb_saves,
             sandbox: self.scripts.sandbox(),
         }
+    }
+
+    #[inline]
+    fn access(&self) -> Access<'_> {
+        self.view().access()
     }
 
     /// Returns the parts of the node that a node-local command may use.
@@ -158,18 +163,7 @@ impl EventLoop {
     /// # Errors
     /// Returns the error reply to send before closing the connection.
     pub(crate) fn admit(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
-        let Frontend { env, lifecycle, clients, .. } = &self.front;
-        let admission = Admission {
-            config: env.config(),
-            clients,
-            unregistered: 0,
-            is_closing: lifecycle.is_closing(),
-            is_open: self.is_open(),
-            is_loading: !lifecycle.is_serving(),
-            wall_ms: env.wall_ms(),
-            log_time: self.replica.log_time(env),
-        };
-        let admitted = admission.admit(endpoints);
+        let admitted = self.access().admit(endpoints, 0);
         self.front.register(&admitted);
         admitted
     }

@@ -22,6 +22,7 @@ use super::queued_login::QueuedLogin;
 use super::reads::waiting_read;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Session;
+use crate::client::transaction::Exec;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{LocalHandler, ResolvedCommand, find, planned_select, selected_database};
 use crate::errors;
@@ -48,7 +49,7 @@ impl EventLoop {
     pub(super) fn watch(&mut self, client: &Rc<Client>, call: &CallState<'_>, argv: &[&[u8]]) {
         let key_bytes: usize = argv.iter().map(|key| key.len()).sum();
         let mut session = client.session.borrow_mut();
-        let error = if session.watched_bytes() + key_bytes > self.config().max_request {
+        let error = if session.transaction.watched_bytes() + key_bytes > self.config().max_request {
             errors::TRANSACTION_TOO_LARGE
         } else if client.account.set_session(session.memory_bytes(argv)) {
             drop(session);
@@ -62,53 +63,42 @@ impl EventLoop {
         } else {
             errors::NO_MEMORY_FOR_REQUEST
         };
-        session.watch_failed = true;
+        session.transaction.fail_watch();
         send_reply(client, call, &Reply::Error(error));
     }
 
     /// Handles EXEC by proposing one request with the watched revisions as preconditions.
     /// Node-local commands run after the request has been applied.
     pub(super) fn exec(&mut self, client: &Rc<Client>, call: &CallState<'_>) {
-        let (multi, watched, watch_failed) = {
-            let mut session = client.session.borrow_mut();
-            let Some(multi) = session.multi.take() else {
-                drop(session);
-                return send_reply(client, call, &Reply::Error(errors::EXEC_WITHOUT_MULTI));
-            };
-            let refused = session.watch_failed;
-            (multi, session.unwatch(), refused)
+        let taken = client.session.borrow_mut().transaction.take();
+        let Exec { calls, has_local_calls, watched } = match taken {
+            Ok(exec) => exec,
+            Err(error) => {
+                if error == errors::EXEC_AFTER_FAILED_WATCH {
+                    coverage::reached(Mark::WatchRejected);
+                }
+                let erased = self.erased_reply(call).filter(|_| error == errors::EXEC_ABORTED);
+                return send_reply(client, call, &Reply::Error(erased.unwrap_or(error)));
+            }
         };
-        if multi.failed {
-            let error = self.erased_reply(call).unwrap_or(errors::EXEC_ABORTED);
-            return send_reply(client, call, &Reply::Error(error));
-        }
-        if watch_failed {
-            coverage::reached(Mark::WatchRejected);
-            return send_reply(client, call, &Reply::Error(errors::EXEC_AFTER_FAILED_WATCH));
-        }
-        if multi.calls.count() == 0 && watched.is_empty() {
+        if calls.count() == 0 && watched.is_empty() {
             return send_reply(client, call, &Reply::Array(Vec::new()));
         }
-        if let Err(error) =
-            multi.calls.commands().try_for_each(|argv| self.admit_queued(call, &argv))
-        {
+        if let Err(error) = calls.commands().try_for_each(|argv| self.admit_queued(call, &argv)) {
             // for example, the disk has filled up since the command was queued
             return send_reply(client, call, &Reply::Error(error));
         }
         let lookups = self.machine().stats().lookups();
-        if watched.is_empty() && self.exec_reads(client, call, &multi.calls) {
+        if watched.is_empty() && self.exec_reads(client, call, &calls) {
             return;
         }
         self.machine().stats().reset_lookups(lookups);
-        let (plan, replacements) = if multi.local_bytes > 0 {
-            self.plan_exec(client, &multi.calls)
-        } else {
-            Default::default()
-        };
+        let (plan, replacements) =
+            if has_local_calls { self.plan_exec(client, &calls) } else { Default::default() };
         let (mut replacements, mut refused) = (replacements.iter(), plan.refused().into_iter());
         let (mut db, mut flags) = (call.db, Flags::empty());
         let databases = self.machine().settings().databases();
-        let calls = multi.calls.commands().filter(|_| refused.next() != Some(true));
+        let calls = calls.commands().filter(|_| refused.next() != Some(true));
         let calls = calls.filter_map(|argv| match find(&argv) {
             Ok(ResolvedCommand::Local(_)) => {
                 // a queued SELECT has not run yet, but already affects later commands
@@ -216,7 +206,7 @@ impl EventLoop {
         let mut login = QueuedLogin::new(&client.session.borrow());
         for argv in calls.commands() {
             let found = find(&argv).ok();
-            if let Some(Err(error)) = found.map(|found| login.admit(self, found, &argv)) {
+            if let Some(Err(error)) = found.map(|found| login.admit(self.access(), found, &argv)) {
                 plan.calls.push(PlannedCall::Refused(error));
                 continue;
             }
@@ -277,9 +267,9 @@ impl EventLoop {
             let Ok(found @ ResolvedCommand::Local(spec)) = find(&argv) else {
                 return Reply::Error(ReplyError::SYNTAX);
             };
-            let user = client.session.borrow().user.clone();
-            if self.needs_acl_check(&user)
-                && let Err(error) = self.authorize(client, found, &argv, AclContext::Multi)
+            let request = found.acl_request(&argv);
+            if let Err(error) =
+                self.access().authorize(&client.session.borrow(), &request, AclContext::Multi)
             {
                 return Reply::Error(error);
             }
@@ -327,7 +317,7 @@ pub(super) fn queue(
 ) {
     let mut session = client.session.borrow_mut();
     let reply = if found.flags().contains(Flags::NO_MULTI) {
-        session.fail_multi();
+        session.transaction.fail();
         Reply::Error(errors::NOT_IN_MULTI)
     } else {
         if found.name() == "CLIENT|CACHING" {
@@ -335,7 +325,9 @@ pub(super) fn queue(
         }
         let local_bytes =
             if matches!(found, ResolvedCommand::Local(_)) { local_bytes(found, argv) } else { 0 };
-        session.queue(argv, local_bytes, bytes_max, |bytes| client.account.fits_session(bytes))
+        let used = session.memory_bytes(&[]);
+        let fits = |more| client.account.fits_session(used + more);
+        session.transaction.queue(argv, local_bytes, bytes_max, fits)
     };
     drop(session);
     client.charge_session();

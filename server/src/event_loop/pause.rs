@@ -5,6 +5,7 @@ use steadfast_core::machine::StateMachine;
 use steadfast_core::spec::Flags;
 
 use super::EventLoop;
+use crate::client::packed::PackedCommands;
 use crate::client::{Client, PauseMode};
 use crate::commands::{LocalHandler, ResolvedCommand, find};
 
@@ -18,8 +19,11 @@ impl EventLoop {
 
     #[cold]
     fn is_paused_for(&self, client: &Client, argv: &[&[u8]]) -> bool {
-        let Some(mode) =
-            self.front.clients.pause_mode().filter(|_| !self.is_unauthenticated(client))
+        let Some(mode) = self
+            .front
+            .clients
+            .pause_mode()
+            .filter(|_| !self.access().is_unauthenticated(&client.session.borrow()))
         else {
             return false;
         };
@@ -47,7 +51,8 @@ fn may_write(
         }
         ResolvedCommand::Local(spec) if matches!(spec.handler, LocalHandler::Exec) => {
             let session = client.session.borrow();
-            let mut calls = session.multi.iter().flat_map(|multi| multi.calls.commands());
+            let mut calls =
+                session.transaction.calls().into_iter().flat_map(PackedCommands::commands);
             calls
                 .any(|argv| find(&argv).is_ok_and(|found| may_write(machine, client, found, &argv)))
         }

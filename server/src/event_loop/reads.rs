@@ -173,7 +173,7 @@ impl EventLoop {
                 self.watch_keys(client, read.db, &argv, clock)
             } else {
                 self.machine().limit_reads(self.budget().read_bytes());
-                let user = read.user.as_deref().unwrap_or(DEFAULT);
+                let user = read.login.name();
                 let user = self.machine().users().stored_name(user); // the reply outlives `read`
                 contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
             };
@@ -227,7 +227,7 @@ impl EventLoop {
                 WatchOutcome::AwaitStamp(stamp) => return ReadOutcome::AwaitStamp(stamp),
             }
         }
-        client.session.borrow_mut().watch(watched);
+        client.session.borrow_mut().transaction.watch(watched);
         ReadOutcome::Reply(Reply::Ok)
     }
 
@@ -265,17 +265,15 @@ pub(super) fn waiting_read(
     purpose: ReadPurpose,
 ) -> WaitingRead {
     let command = PackedCommands::from_argv(argv);
-    let (protocol, db, user) = (call.protocol, call.db, call.user.clone());
     // WATCH and dumps are always linearizable. A stale precondition would make EXEC fail, and a
     // stale backup could miss acknowledged writes.
     let runs_command = purpose.runs_command();
     let consistency = if runs_command { call.consistency } else { Consistency::Linearizable };
     let is_tracked = call.is_tracked && runs_command;
     WaitingRead {
-        protocol,
-        db,
-        user,
-        credential: client.session.borrow().credential,
+        protocol: call.protocol,
+        db: call.db,
+        login: client.session.borrow().login.clone(),
         command,
         consistency,
         purpose,

@@ -40,7 +40,7 @@ impl EventLoop {
         }
         let mut replies = client.replies.borrow_mut();
         let Some(read) = replies.head_read() else { return false };
-        let (db, user, tracks_keys) = (read.db, read.user.clone(), read.is_tracked);
+        let (db, user, tracks_keys) = (read.db, read.login.user().clone(), read.is_tracked);
         // The command may be large, so it is moved out and back rather than copied.
         let command = std::mem::take(&mut read.command);
         drop(replies);
@@ -77,7 +77,7 @@ impl EventLoop {
                 is_exhausted,
                 ..
             }) => {
-                self.log_denials(denials);
+                self.access().log_denials(denials);
                 let is_answered = answer_head(client, applied, reply);
                 if is_exhausted {
                     client.suspend_scripts();
@@ -114,7 +114,7 @@ impl EventLoop {
             env: &front.env,
             lifecycle: &front.lifecycle,
             clients: &front.clients,
-            acl_log: &mut front.stats.acl_log,
+            acl_log: &front.stats.acl_log,
             users_digest: replica.machine().users().digest(),
             reading_client: Some(client.id),
         });

@@ -5,14 +5,12 @@ use std::rc::Rc;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{INTERNAL_CLIENT, Principal};
+use steadfast_core::entry::INTERNAL_CLIENT;
 
-use super::Frontend;
-use crate::client::login::Credential;
+use super::{Access, Frontend};
+use crate::client::Client;
+use crate::client::login::Login;
 use crate::client::session::{Endpoints, Session};
-use crate::client::{Client, Clients};
-use crate::config::Config;
 use crate::errors;
 use crate::resp::Protocol;
 use crate::stats::Counter;
@@ -25,44 +23,34 @@ const TLS_CONNECTION_BYTES: usize = 16 << 10;
 /// How many reserved file descriptors displaced connections may use while they are closing.
 const CLOSING_MAX: usize = 8;
 
-/// Decides whether a new connection is accepted.
-pub(crate) struct Admission<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) clients: &'a Clients,
-    /// Open connections that are not in `clients` yet.
-    pub(crate) unregistered: usize,
-    pub(crate) is_closing: bool,
-    /// Whether the default user needs no password.
-    pub(crate) is_open: bool,
-    /// Whether the node has yet to load its ACL users.
-    pub(crate) is_loading: bool,
-    pub(crate) wall_ms: u64,
-    pub(crate) log_time: UnixMillis,
-}
-
-impl Admission<'_> {
-    /// Creates the client for a new connection.
+impl Access<'_> {
+    /// Creates the client for a new connection. `unregistered` is the number of open connections
+    /// that are not in the registry yet.
     ///
     /// # Errors
     /// Returns the error reply to send before closing the connection.
-    pub(crate) fn admit(self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
-        let is_refused = self.config.protected_mode && !endpoints.client.is_local() && self.is_open;
-        // Until the ACL users are known, a password may be required.
-        let open = !self.is_loading && self.is_open;
-        let rejection =
-            is_refused.then_some(if self.is_loading { errors::LOADING } else { errors::PROTECTED });
+    pub(crate) fn admit(
+        self,
+        endpoints: Endpoints,
+        unregistered: usize,
+    ) -> Result<Rc<Client>, ReplyError> {
+        let is_refused =
+            self.config().protected_mode && !endpoints.client.is_local() && self.is_open();
+        let rejection = is_refused.then(|| self.check_serving().err().unwrap_or(errors::PROTECTED));
         // A rejected TLS connection gets the error after the handshake, and counts as a client
         // until then. Otherwise an attacker could open an unlimited number of pending handshakes.
         if let Some(error) = rejection.as_ref().filter(|_| !endpoints.is_tls) {
             return Err(error.clone());
         }
         let bytes = if endpoints.is_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
-        self.claim_connection(bytes)?;
+        self.claim_connection(bytes, unregistered)?;
+        let login = self.initial_login();
         // Even without a password, a TLS client may have to present a certificate.
-        let (must_log_in, ip) = (!open || endpoints.is_tls, endpoints.client.ip());
-        let id = self.clients.allocate_id();
-        let client = self.clients.create(Session::new(id, endpoints, open, self.wall_ms), bytes);
-        client.session.borrow_mut().credential = Credential::anonymous(self.log_time);
+        let (must_log_in, ip) =
+            (!login.is_authenticated() || endpoints.is_tls, endpoints.client.ip());
+        let session =
+            Session::new(self.clients.allocate_id(), endpoints, login, self.env.wall_ms());
+        let client = self.clients.create(session, bytes);
         if must_log_in {
             client.account.await_login(ip);
         }
@@ -70,36 +58,35 @@ impl Admission<'_> {
             let mut replies = client.replies.borrow_mut();
             replies.reply(Protocol::Resp2, &Reply::Error(error));
             replies.close_after_replies();
-        } else if self.is_closing {
+        } else if self.lifecycle.is_closing() {
             client.replies.borrow_mut().close_after_replies();
         }
         Ok(client)
     }
 
     /// Checks that another connection fits, if necessary in place of unauthenticated ones.
-    fn claim_connection(&self, bytes: usize) -> Result<(), ReplyError> {
-        let (count, budget) = (self.clients.count() + self.unregistered, self.clients.budget());
-        let has_descriptor = count.saturating_sub(self.config.maxclients_max) < CLOSING_MAX;
-        if count >= self.config.maxclients && !(has_descriptor && budget.displace_unauthenticated())
+    fn claim_connection(self, bytes: usize, unregistered: usize) -> Result<(), ReplyError> {
+        let (count, budget) = (self.clients.count() + unregistered, self.clients.budget());
+        let has_descriptor = count.saturating_sub(self.config().maxclients_max) < CLOSING_MAX;
+        if count >= self.config().maxclients
+            && !(has_descriptor && budget.displace_unauthenticated())
         {
             return Err(errors::TOO_MANY_CLIENTS);
         }
         if budget.claim_connection(bytes) { Ok(()) } else { Err(errors::TOO_MANY_CLIENTS) }
     }
+}
 
-    /// Whether a result of [`Self::admit`] counts as a rejected connection.
-    pub(crate) fn is_rejected(admitted: &Result<Rc<Client>, ReplyError>) -> bool {
-        admitted.as_ref().map_or(true, |client| client.replies.borrow().is_closing())
-    }
+/// Whether a result of [`Access::admit`] counts as a rejected connection.
+pub(crate) fn is_rejected(admitted: &Result<Rc<Client>, ReplyError>) -> bool {
+    admitted.as_ref().map_or(true, |client| client.replies.borrow().is_closing())
 }
 
 impl Frontend {
-    /// Counts the result of [`Admission::admit`], and registers an admitted client.
+    /// Counts the result of [`Access::admit`], and registers an admitted client.
     pub(crate) fn register(&mut self, admitted: &Result<Rc<Client>, ReplyError>) {
         self.stats.counters.add(Counter::ConnectionsReceived, 1);
-        self.stats
-            .counters
-            .add(Counter::ConnectionsRejected, u64::from(Admission::is_rejected(admitted)));
+        self.stats.counters.add(Counter::ConnectionsRejected, u64::from(is_rejected(admitted)));
         if let Ok(client) = admitted {
             self.clients.insert(Rc::clone(client));
         }
@@ -115,8 +102,7 @@ impl Frontend {
             is_sentinel_port: false,
             is_tls: false,
         };
-        let mut session = Session::new(id, endpoints, true, self.env.wall_ms());
-        session.user = Some(Principal::INTERNAL.user.into());
+        let session = Session::new(id, endpoints, Login::internal(), self.env.wall_ms());
         let client = self.clients.create(session, CONNECTION_BYTES);
         self.clients.insert(Rc::clone(&client));
         self.lifecycle.begin_import(id);
@@ -144,7 +130,7 @@ impl Frontend {
             );
         }
         client.replies.borrow_mut().abandon();
-        client.session.borrow_mut().multi = None;
+        client.session.borrow_mut().transaction.discard();
         client.account.close();
         if client.is_replicated_subscriber() || client.block_state.has_proposed() {
             // Leave the cleanup to the next flush. This code also runs while a simulated host is

@@ -37,12 +37,12 @@ impl Frontend {
     ) -> bool {
         let limit = self.env.config().query_buffer_limit;
         let session = client.session.borrow();
-        let is_within_limit = unread.saturating_add(session.queued_bytes()) <= limit;
+        let is_within_limit = unread.saturating_add(session.transaction.queued_bytes()) <= limit;
         if is_within_limit || client.id == INTERNAL_CLIENT {
             return false;
         }
         self.stats.counters.add(Counter::QueryLimitDisconnections, 1);
-        let description = self.describe_client(machine, &session);
+        let description = self.clients.describe(&self.env, machine, &session);
         tracing::warn!(
             "Closing client that reached max query buffer length (client-query-buffer-limit is {limit}): {}",
             description.trim_end()
@@ -73,7 +73,7 @@ impl Frontend {
             .collect();
         for client in select_for_eviction(all, limit) {
             self.stats.counters.add(Counter::EvictedClients, 1);
-            let description = self.describe_client(machine, &client.session.borrow());
+            let description = self.clients.describe(&self.env, machine, &client.session.borrow());
             tracing::info!(
                 "Evicting client (maxmemory-clients is {limit}): {}",
                 description.trim_end()

@@ -2,23 +2,23 @@
 //! describing and limiting clients. Nothing here changes the replicated state. The replica gets the
 //! [`Frontend`] as an argument when it has to answer clients.
 
+mod access;
 mod admission;
 mod limits;
 
-use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::StateMachine;
 
-pub(crate) use admission::Admission;
+pub(crate) use access::Access;
+pub(crate) use admission::is_rejected;
 
 use crate::client::Clients;
 use crate::client::budget::Budget;
-use crate::client::session::{BufferUsage, ConnectionStats, Session};
+use crate::client::session::{ConnectionStats, Session};
 use crate::client::tracking_mode::TrackingMode;
 use crate::config::MemoryPlan;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
 use crate::stats::Stats;
-use crate::stats::acl_log::AclLogEvent;
 use crate::tracking::{InvalidationContext, Tracking};
 
 /// The parts of a node that do not depend on the replica. Each part keeps its own state private.
@@ -59,19 +59,6 @@ impl Frontend {
         }
     }
 
-    /// Returns a client's CLIENT LIST line.
-    pub(crate) fn describe_client(&self, machine: &StateMachine, session: &Session) -> String {
-        let usage = self.clients.get(session.id).map_or_else(BufferUsage::default, |client| {
-            let is_blocked = client.block_state.is_blocked() || self.clients.is_paused(client);
-            BufferUsage { is_blocked, ..client.usage(self.env.now()) }
-        });
-        session.client_list_line(
-            self.env.wall_ms(),
-            self.clients.subscriptions(machine, session),
-            usage,
-        )
-    }
-
     /// Returns totals over all connections. `caller` is the session of the running command. It must
     /// be passed in because it is already borrowed.
     pub(crate) fn connections(
@@ -87,11 +74,6 @@ impl Frontend {
             }
         }
         all
-    }
-
-    /// Adds an entry to the ACL log.
-    pub(crate) fn log_denial(&mut self, denial: AclLogEvent, now: UnixMillis) {
-        self.stats.acl_log.record(denial, now.0, self.env.config().acllog_max_len);
     }
 }
 

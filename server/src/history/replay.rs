@@ -11,7 +11,7 @@ use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::{LogDigests, LogEntry};
 
 use super::HistoryError;
-use crate::replica::lazy_free::KEYS_PER_STEP;
+use crate::replica::FREED_KEYS_PER_STEP;
 use crate::replica::sandbox::LuaSandbox;
 
 /// Items that are read from disk one at a time.
@@ -222,7 +222,7 @@ impl<'a> Replay<'a> {
             self.context.cancellations.payload_to_apply(index, entry.state_machine_payload());
         let applied = self.machine.apply(index, &payload, &mut self.lua, sink);
         applied.map_err(|source| HistoryError::Apply { index, source })?;
-        while !self.machine.reclaim(KEYS_PER_STEP) {}
+        while !self.machine.reclaim(FREED_KEYS_PER_STEP) {}
         Ok(())
     }
 }

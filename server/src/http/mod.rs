@@ -1,9 +1,8 @@
-//! The HTTP server for `/metrics`, `/healthz`, `/readyz` and the web console. It runs on its own
-//! thread so that it stays responsive during a long script. The three endpoints are
+//! The HTTP routes `/metrics`, `/healthz`, `/readyz` and the web console. They run on their own
+//! thread so that they stay responsive during a long script. The three endpoints are
 //! unauthenticated, so they must not expose keys, values, addresses, or any settings other than
 //! limits.
 
-mod connections;
 mod console;
 mod metrics;
 
@@ -18,22 +17,17 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use steadfast_replication::api::Status;
-use steadfast_replication::ports::LISTENER_CONNECTIONS_MAX;
+use steadfast_replication::ports::{Clock, LISTENER_CONNECTIONS_MAX};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-pub use connections::spawn_server;
 
 use console::{ConnectionRequest, LocalConnector};
 use metrics::exposition::{ExpositionFormat, MetricFamilies};
 use metrics::{NodeReport, ReportRequest};
 
 use crate::config::{Config, ConsoleAccess};
-use crate::errors::RunError;
 use crate::event_loop::SharedEventLoop;
-use crate::event_loop::listeners::bind;
-use crate::os::{Credentials, SystemClock, listen_tcp};
 
 /// How long to wait for a report from the event loop. By the time this expires, Redis clients would
 /// long since have considered the server slow.
@@ -42,17 +36,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
-/// An error starting the HTTP server.
-#[derive(Debug, thiserror::Error)]
-pub enum HttpError {
-    /// The port cannot be bound.
-    #[error(transparent)]
-    Bind(#[from] RunError),
-    /// The HTTP thread cannot be started.
-    #[error("cannot start the HTTP server: {0}")]
-    Thread(#[from] std::io::Error),
-}
 
 /// The requests of the HTTP thread that the node's event loop must serve.
 pub struct HttpRequests {
@@ -74,47 +57,28 @@ impl HttpRequests {
     }
 }
 
-/// Starts the HTTP server if a metrics port is configured.
-///
-/// # Errors
-/// Fails if the port cannot be bound or the thread cannot be started.
-pub fn open(config: &Config, credentials: &Credentials) -> Result<Option<HttpRequests>, HttpError> {
-    let port = config.metrics_port;
-    if port == 0 {
-        return Ok(None);
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listeners = bind(
-        config.metrics_hosts(),
-        port,
-        "--metrics-port or --metrics-bind",
-        async |host: &str| listen_tcp(host, port).await,
-    );
-    let listeners = runtime.block_on(listeners)?;
+/// Returns the routes of the metrics port, and the requests that they send to the event loop. The
+/// caller must run [`Monitoring::wait_for_event_loop`].
+pub(crate) fn router(
+    config: &Config,
+    clock: Arc<dyn Clock>,
+) -> (Router, Arc<Monitoring>, HttpRequests) {
     let (monitoring, reports) = Monitoring::new();
-    let (connection_requests, connections) = mpsc::channel(LISTENER_CONNECTIONS_MAX);
+    let (requests, connections) = mpsc::channel(LISTENER_CONNECTIONS_MAX);
     let monitoring = Arc::new(monitoring);
     let router = Router::new()
-        .route("/metrics", get(scrape))
+        .route("/metrics", get(move |node, headers| scrape(node, headers, clock)))
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
         .with_state(Arc::clone(&monitoring));
-    let (router, credentials) = match config.console.access {
-        ConsoleAccess::No => (router.fallback(not_found), None),
+    let router = match config.console.access {
+        ConsoleAccess::No => router.fallback(not_found),
         access => {
-            let connector = LocalConnector { access, requests: connection_requests };
-            let console = steadfast_console::router(connector, &config.console.hosts);
-            (router.fallback_service(console), Some(credentials.clone()))
+            let connector = LocalConnector { access, requests };
+            router.fallback_service(steadfast_console::router(connector, &config.console.hosts))
         }
     };
-    let serve = async move {
-        spawn_server(listeners, router, credentials);
-        monitoring.wait_for_event_loop().await;
-        std::future::pending::<()>().await;
-    };
-    let thread = std::thread::Builder::new().name("steadfast-http".to_owned());
-    thread.spawn(move || LocalSet::new().block_on(&runtime, serve))?;
-    Ok(Some(HttpRequests { reports, connections }))
+    (router, monitoring, HttpRequests { reports, connections })
 }
 
 /// The state behind `/metrics`, `/healthz` and `/readyz`.
@@ -166,7 +130,11 @@ impl Monitoring {
     }
 }
 
-async fn scrape(State(node): State<Arc<Monitoring>>, headers: HeaderMap) -> Response {
+async fn scrape(
+    State(node): State<Arc<Monitoring>>,
+    headers: HeaderMap,
+    clock: Arc<dyn Clock>,
+) -> Response {
     let report = node.request_report().await;
     let mut families = MetricFamilies::default();
     let up = f64::from(u8::from(report.is_some()));
@@ -176,7 +144,7 @@ async fn scrape(State(node): State<Arc<Monitoring>>, headers: HeaderMap) -> Resp
         metrics::raft::add_report(&mut families, report);
     }
     if let Some((id, status)) = node.node_status.get() {
-        metrics::raft::add_status(&mut families, *id, status, &SystemClock);
+        metrics::raft::add_status(&mut families, *id, status, &*clock);
     }
     let format = format_for(&headers);
     let content_type = match format {

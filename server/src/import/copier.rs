@@ -2,25 +2,28 @@
 //! are. Unsupported items are counted but never sent, because inside a transaction they would abort
 //! the other commands.
 
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::state::settings::DATABASES_MAX;
-use steadfast_replication::ports::{LocalBoxFuture, Stream};
+use steadfast_replication::ports::{Clock, LocalBoxFuture, Stream};
 use tokio::time::sleep;
 
 use super::ImportError;
 use super::expiry::{PAYLOAD_BYTES_MAX, POSTPONE_MS, postpone_in_command, postpone_in_payload};
-use super::feed::ImportStep;
+use super::feed::{Batches, ImportStep};
 use super::metadata::BackupMetadata;
 use super::report::ImportStats;
 use super::target::{Target, display_key};
 use crate::commands::find;
 use crate::redis_format::{KeyUsage, RdbEntry, RdbItem, RdbValueKind, convert_payload};
 
+/// The interval between progress messages.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Part of the error that AUTH returns on a node without a password.
 const NO_PASSWORD: &str = "without any password configured";
@@ -58,6 +61,7 @@ pub struct Copier {
     pub stats: ImportStats,
     /// The settings and users of a backup, or `None` if they are not restored.
     pub metadata: Option<BackupMetadata>,
+    clock: Arc<dyn Clock>,
     /// The FT.CREATE commands to run after the last key.
     indexes: Vec<Vec<Vec<u8>>>,
     expiry_mode: ExpiryMode,
@@ -76,11 +80,12 @@ pub struct Copier {
 impl Copier {
     /// Creates a copier that writes to the node at the other end of `stream`. If `postpones_expiry`
     /// is set, expiry times are postponed until `finish`.
-    pub fn new(stream: Box<dyn Stream>, postpones_expiry: bool) -> Self {
+    pub fn new(stream: Box<dyn Stream>, clock: Arc<dyn Clock>, postpones_expiry: bool) -> Self {
         Self {
             target: Target::new(stream),
             stats: ImportStats::default(),
             metadata: None,
+            clock,
             indexes: Vec::new(),
             expiry_mode: if postpones_expiry {
                 ExpiryMode::Postponed
@@ -112,8 +117,10 @@ impl Copier {
         }
     }
 
-    /// Waits until the node has finished loading, in case it has only just started. Fails if the
-    /// node requires a login.
+    /// Waits until the node has finished loading, in case it has only just started.
+    ///
+    /// # Errors
+    /// The connection fails, or the node requires a login.
     pub async fn wait_until_serving(&mut self) -> Result<(), ImportError> {
         while let Reply::Error(error) = self.query(&[b"PING"]).await? {
             if error.text().starts_with(b"NOAUTH") {
@@ -129,6 +136,9 @@ impl Copier {
 
     /// Logs in to the target. Succeeds even if the target has no password, because the given
     /// password may come from an environment variable that is meant for other nodes.
+    ///
+    /// # Errors
+    /// The connection fails, or the node rejects the login.
     pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), ImportError> {
         loop {
             let result = match user {
@@ -149,6 +159,9 @@ impl Copier {
 
     /// Returns whether the `default` user has a password on the target. Returns `true` if the
     /// target rejects the query.
+    ///
+    /// # Errors
+    /// The connection fails.
     pub async fn has_default_password(&mut self) -> Result<bool, ImportError> {
         let Reply::Array(fields) = self.query(&[b"ACL", b"GETUSER", b"default"]).await? else {
             return Ok(true);
@@ -212,7 +225,8 @@ impl Copier {
 
     /// Updates the count of keys that the target has evicted during the import.
     ///
-    /// An eviction is an error if commands are being replayed: a later command could recreate the
+    /// # Errors
+    /// A key was evicted while commands are being replayed. A later command could recreate the
     /// key with only part of its contents, and the loss would go unnoticed.
     pub async fn check_evictions(&mut self) -> Result<(), ImportError> {
         if self.in_multi {
@@ -277,7 +291,40 @@ impl Copier {
         }
     }
 
+    /// Applies all steps of a source to the target, and finishes the import.
+    pub fn copy<'a>(
+        &'a mut self,
+        mut batches: Batches,
+        report_progress: &'a dyn Fn(String),
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            let mut last_report = self.clock.monotonic();
+            while let Some(batch) = batches.recv().await {
+                for step in batch? {
+                    if let ImportStep::Notice(text) = &step {
+                        report_progress(text.clone());
+                    }
+                    self.apply_step(step).await?;
+                }
+                if self.clock.monotonic() >= last_report + PROGRESS_INTERVAL {
+                    self.check_evictions().await?;
+                    last_report = self.clock.monotonic();
+                    let percent = batches.percent_read().map(|it| format!(", {it} % of the input"));
+                    report_progress(format!(
+                        "{} so far{}",
+                        self.stats,
+                        percent.unwrap_or_default()
+                    ));
+                }
+            }
+            self.finish().await
+        })
+    }
+
     /// Applies one step to the target.
+    ///
+    /// # Errors
+    /// The connection fails, or the target refuses a command. Earlier steps stay applied.
     pub async fn apply_step(&mut self, step: ImportStep) -> Result<(), ImportError> {
         self.flush_existing_data().await?;
         match step {
@@ -409,8 +456,7 @@ impl Copier {
             args.extend([name, number.as_bytes()]);
         }
         self.stats.keys += 1;
-        let has_passed =
-            |at| SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now >= Duration::from_millis(at));
+        let has_passed = |at| self.clock.wall_ms() >= at;
         self.stats.expired_keys += u64::from(expires_at.is_some_and(has_passed));
         self.target.send(&args, &mut self.stats).await
     }
@@ -678,7 +724,7 @@ mod tests {
         runtime.block_on(async {
             let (stream, mut node) = duplex(1024);
             node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has enough capacity");
-            let mut copier = Copier::new(Box::new(stream), false);
+            let mut copier = Copier::new(Box::new(stream), Arc::new(crate::os::SystemClock), false);
             assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
 
             copier.metadata = Some(BackupMetadata::new(""));

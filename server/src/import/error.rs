@@ -5,12 +5,9 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use steadfast_replication::storage::StoreError;
 use thiserror::Error;
 
-use super::MARKER_FILE;
-use crate::os::logging::format_date;
-use crate::redis_format::{FilesError, ReadError};
+use crate::redis_format::ReadError;
 
 /// An error reading from the source or writing to the target node.
 #[derive(Debug, Error)]
@@ -33,6 +30,8 @@ pub enum ImportError {
     Primary { address: String, source: Box<dyn Error + Send + Sync> },
     #[error("cannot start a thread: {0}. Nothing was changed")]
     Thread(#[source] io::Error),
+    #[error("the import thread ended unexpectedly")]
+    ThreadEnded,
     #[error("lost the connection to the target node: {0}")]
     ConnectionLost(#[source] io::Error),
     #[error("the target node sent an invalid reply")]
@@ -61,57 +60,4 @@ pub enum ImportError {
     NoKeyCount(String),
     #[error("failed to list the keys of the target node")]
     NoKeyList,
-}
-
-/// A problem with the Redis files in the data directory that prevents the node from starting.
-#[derive(Debug, Error)]
-pub enum FirstStartError {
-    #[error(transparent)]
-    Files(#[from] FilesError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Prepare(#[from] ImportError),
-    #[error("cannot read {MARKER_FILE} in {dir}: {source}. Nothing was changed")]
-    ReadMarker { dir: String, source: io::Error },
-    #[error("cannot write to {dir}: {source}. Nothing was changed")]
-    WriteMarker { dir: String, source: io::Error },
-    #[error("cannot write to {dir}: {source}")]
-    Finish { dir: String, source: io::Error },
-    #[error(
-        "this node was stopped while importing the Redis files in {0}, and holds only part of the \
-         data. To complete the import, put the Redis files back and start the node with the same \
-         options. To start without data, empty the directory"
-    )]
-    CannotResume(String),
-    #[error(
-        "a backup was only partly unpacked into {0}: {MARKER_FILE} comes from the backup, but the \
-         data does not. Nothing was changed. Unpack the backup again, wait for `tar` to finish, \
-         and then start this node"
-    )]
-    PartialBackup(String),
-    #[error(
-        "this node cannot start, because it is unclear which Redis file has the current data. \
-         With `appendonly no`, Redis does not read {aof}, which was last written at {}, but \
-         {other}. Nothing was changed. If Redis last ran with `appendonly yes`, start this node \
-         with that setting. Otherwise, move {aof} out of the directory",
-        format_date(*.written_at)
-    )]
-    AppendOnlyIsOff { aof: String, written_at: u64, other: String },
-    #[error("this node cannot start, because {conflict}. Nothing was changed. {advice}")]
-    Conflict { conflict: String, advice: &'static str },
-    #[error(
-        "this node cannot start, because the Redis files in its directory could not be imported: \
-         {0}. The Redis files are unchanged. Fix the problem and restart this node to repeat the \
-         import"
-    )]
-    Copy(#[source] ImportError),
-    #[error(
-        "this node cannot start, because the Redis files in its directory contain unsupported \
-         data: {0}. The Redis files are unchanged, so the previous container image can still load \
-         them. To import everything else, start this node with --import-redis supported"
-    )]
-    Unsupported(String),
-    #[error("the import thread ended unexpectedly")]
-    ThreadEnded,
 }

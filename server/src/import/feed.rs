@@ -2,7 +2,7 @@
 //! batches. Only a few batches are in flight, so memory use is bounded regardless of the speed of
 //! either side.
 
-use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,8 +54,24 @@ pub enum FeedError {
     Failed(ImportError),
 }
 
-/// The receiving end of a feed. It yields batches of steps, followed by an error if reading failed.
-pub type Batches = mpsc::Receiver<Result<Vec<ImportStep>, ImportError>>;
+/// The receiving end of a feed.
+pub struct Batches {
+    receiver: mpsc::Receiver<Result<Vec<ImportStep>, ImportError>>,
+    bytes_read: Arc<AtomicU64>,
+    bytes_total: u64,
+}
+
+impl Batches {
+    /// Returns the next batch of steps, the error that has ended the reading, or `None` at the end.
+    pub async fn recv(&mut self) -> Option<Result<Vec<ImportStep>, ImportError>> {
+        self.receiver.recv().await
+    }
+
+    /// Returns how much of the source has been read, if its size is known.
+    pub(super) fn percent_read(&self) -> Option<u64> {
+        (self.bytes_read.load(Ordering::Relaxed) * 100).checked_div(self.bytes_total)
+    }
+}
 
 /// The sending end of a feed.
 pub struct Feed {
@@ -67,7 +83,27 @@ pub struct Feed {
 }
 
 impl Feed {
+    /// Creates a feed for a source of `bytes_total` bytes. 0 means that the size is unknown.
+    pub(crate) fn new(bytes_total: u64) -> (Self, Batches) {
+        let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
+        let feed = Self { sender, batch: Vec::new(), bytes: 0, bytes_read: Arc::default() };
+        let batches = Batches { receiver, bytes_read: Arc::clone(&feed.bytes_read), bytes_total };
+        (feed, batches)
+    }
+
+    /// Sends the remaining steps, followed by the error if reading has failed.
+    pub(crate) fn finish(mut self, result: Result<(), FeedError>) {
+        // If the receiver is gone, the steps and the error can be dropped.
+        let _ = self.flush();
+        if let Err(FeedError::Failed(error)) = result {
+            let _ = self.sender.blocking_send(Err(error));
+        }
+    }
+
     /// Adds a step to the current batch, and sends the batch when it is full.
+    ///
+    /// # Errors
+    /// The receiver was dropped.
     pub fn push(&mut self, step: ImportStep) -> Result<(), FeedError> {
         self.bytes += step.bytes();
         self.batch.push(step);
@@ -75,6 +111,9 @@ impl Feed {
     }
 
     /// Sends the current batch, if it is not empty.
+    ///
+    /// # Errors
+    /// The receiver was dropped.
     pub fn flush(&mut self) -> Result<(), FeedError> {
         self.bytes = 0;
         if self.batch.is_empty() {
@@ -85,34 +124,17 @@ impl Feed {
     }
 }
 
-/// Runs `work` on a new reader thread, and returns the batches that it produces.
-pub fn start(
-    bytes_read: Arc<AtomicU64>,
-    work: impl FnOnce(&mut Feed) -> Result<(), FeedError> + Send + 'static,
-) -> Result<Batches, ImportError> {
-    let (sender, batches) = mpsc::channel(BATCHES_WAITING_MAX);
-    let thread = move || {
-        let mut feed = Feed { sender, batch: Vec::new(), bytes: 0, bytes_read };
-        let result = work(&mut feed).and_then(|()| feed.flush());
-        if let Err(FeedError::Failed(error)) = result {
-            // Still deliver the steps read before the error. If the receiver is gone, the error can
-            // be dropped.
-            let _ = feed.flush();
-            let _ = feed.sender.blocking_send(Err(error));
-        }
-    };
-    let started = std::thread::Builder::new().name("steadfast-read".to_owned()).spawn(thread);
-    started.map_err(ImportError::Thread)?;
-    Ok(batches)
-}
-
 /// Reads all files into the feed.
-pub(super) fn read_files(files: &RedisFiles, feed: &mut Feed) -> Result<(), FeedError> {
+pub(crate) fn read_files<R: Read>(
+    files: &RedisFiles,
+    open: impl Fn(&Path) -> io::Result<R>,
+    feed: &mut Feed,
+) -> Result<(), FeedError> {
     let mut base_offset = 0;
     for (at, path) in files.paths.iter().enumerate() {
         let is_last = at + 1 == files.paths.len();
         let failed = |source| FeedError::Failed(ImportError::Read { path: path.clone(), source });
-        let file = File::open(path).map_err(|error| failed(ReadError::Io(error)))?;
+        let file = open(path).map_err(|error| failed(ReadError::Io(error)))?;
         let mut input = InputReader::new(file, 0);
         if !files.has_commands || matches!(input.peek().map_err(failed)?, Some(b'R' | b'V')) {
             let mut rdb = RdbReader::new(&mut input).map_err(failed)?;
@@ -147,7 +169,7 @@ pub(super) fn read_files(files: &RedisFiles, feed: &mut Feed) -> Result<(), Feed
 /// partial command. That command was never acknowledged as durable, so it is skipped, as Redis does
 /// with `aof-load-truncated`.
 fn read_commands(
-    input: &mut InputReader<File>,
+    input: &mut InputReader<impl Read>,
     path: &Path,
     is_last: bool,
     base_offset: u64,

@@ -1,25 +1,27 @@
 //! The INFO sections `commandstats`, `errorstats` and `latencystats`.
 
-use super::{SectionContext, SectionFields};
+use super::{InfoValue, SectionContext, SectionFields};
 
 pub(super) fn commandstats(
     SectionContext { node, .. }: SectionContext<'_>,
     out: &mut SectionFields,
 ) {
     for stats in node.front.stats.activity.commands.all() {
-        let micros = stats.nanos / 1000;
         let per_call = stats.nanos as f64 / 1000.0 / stats.calls.max(1) as f64;
-        let value = format!(
-            "calls={},usec={micros},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}",
-            stats.calls, stats.rejected, stats.failed
-        );
-        out.put(format!("cmdstat_{}", stats.name.to_ascii_lowercase()), value);
+        let parts = vec![
+            ("calls", stats.calls.into()),
+            ("usec", (stats.nanos / 1000).into()),
+            ("usec_per_call", InfoValue::Float(per_call, 2)),
+            ("rejected_calls", stats.rejected.into()),
+            ("failed_calls", stats.failed.into()),
+        ];
+        out.put(format!("cmdstat_{}", stats.name.to_ascii_lowercase()), InfoValue::Parts(parts));
     }
 }
 
 pub(super) fn errorstats(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     for (code, count) in node.front.stats.activity.commands.errors() {
-        out.put(format!("errorstat_{code}"), format!("count={count}"));
+        out.put(format!("errorstat_{code}"), InfoValue::Parts(vec![("count", count.into())]));
     }
 }
 

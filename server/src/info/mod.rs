@@ -34,6 +34,8 @@ pub(crate) enum InfoValue {
     Float(f64, usize),
     /// A string.
     Text(String),
+    /// Named parts, printed as `a=1,b=2`.
+    Parts(Vec<(&'static str, Self)>),
 }
 
 /// One `name:value` line of INFO.
@@ -104,6 +106,10 @@ impl fmt::Display for InfoValue {
             Self::Float(number, digits) => write!(f, "{number:.digits$}"),
             // A line break in a setting would add a field to INFO, and so a label to the metrics.
             Self::Text(text) => f.write_str(&text.replace(['\r', '\n'], " ")),
+            Self::Parts(parts) => {
+                let parts = parts.iter().map(|(name, value)| format!("{name}={value}"));
+                f.write_str(&parts.collect::<Vec<_>>().join(","))
+            }
         }
     }
 }

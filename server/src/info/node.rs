@@ -29,7 +29,7 @@ pub(super) fn server(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("os", system_name.map_or(std::env::consts::OS, |system| system));
     out.put("arch_bits", usize::BITS);
     out.put("monotonic_clock", "POSIX clock_gettime");
-    out.put("multiplexing_api", crate::os::MULTIPLEXING_API);
+    out.put("multiplexing_api", if cfg!(target_os = "macos") { "kqueue" } else { "epoll" });
     out.put("process_id", std::process::id());
     out.put("process_supervised", "no");
     // 40 hex digits, different after each restart.

@@ -69,7 +69,7 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
         counters.get(Counter::OutputLimitDisconnections),
     );
     zeros(out, &["reply_buffer_shrinks", "reply_buffer_expands"]);
-    let denials = node.front.stats.acl_log.counts();
+    let denials = node.front.stats.acl_log.borrow().counts();
     out.put("acl_access_denied_auth", denials.auth);
     out.put("acl_access_denied_cmd", denials.commands);
     out.put("acl_access_denied_key", denials.keys);
@@ -92,8 +92,12 @@ fn state_machine_counters(machine: &Statistics, out: &mut SectionFields) {
 pub(super) fn keyspace(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     for db in node.machine().databases_in_use() {
         let stats = node.machine().database_stats(db);
-        let keys = format!("keys={},expires={},", stats.keys, stats.expires);
-        let ttl_fields = format!("avg_ttl={},subexpiry={}", stats.avg_ttl_ms, stats.subexpiry);
-        out.put(format!("db{db}"), keys + &ttl_fields);
+        let parts = vec![
+            ("keys", stats.keys.into()),
+            ("expires", stats.expires.into()),
+            ("avg_ttl", stats.avg_ttl_ms.into()),
+            ("subexpiry", stats.subexpiry.into()),
+        ];
+        out.put(format!("db{db}"), InfoValue::Parts(parts));
     }
 }

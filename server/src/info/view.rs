@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
-use super::topology;
 use crate::client::session::{ConnectionStats, Session};
 use crate::config::Config;
-use crate::errors;
-use crate::frontend::Frontend;
+use crate::frontend::{Access, Frontend};
 use crate::replica::sandbox::LuaSandbox;
 use crate::replica::{DeferredCommands, RdbSaves, Replica};
 
@@ -52,14 +49,12 @@ impl<'a> NodeView<'a> {
         self.front.env.now().saturating_sub(self.front.stats.samples().started)
     }
 
-    /// Fails with `LOADING` until the node serves clients.
-    pub(crate) fn check_serving(self) -> Result<(), ReplyError> {
-        if self.front.lifecycle.is_serving() { Ok(()) } else { Err(errors::LOADING) }
-    }
-
-    /// Whether the node reports itself as a replica.
-    pub(crate) fn is_replica(self) -> bool {
-        topology::is_replica(self.config(), self.status(), self.replica.node_id())
+    /// Returns the parts that decide what a client may do.
+    #[inline]
+    pub(crate) fn access(self) -> Access<'a> {
+        let Frontend { env, lifecycle, clients, stats, .. } = self.front;
+        let (status, acl_log) = (self.status(), Some(&stats.acl_log));
+        Access { env, lifecycle, clients, status, state: self.machine(), acl_log }
     }
 
     /// Returns the number of clients that are blocked on a key, in WAIT or WAITAOF, or by CLIENT

@@ -111,10 +111,13 @@ fn listen_at_first(host: &str, port: u16, backlog: u32) -> io::Result<TcpListene
     Err(last_error)
 }
 
-/// Fails with `AddrInUse` if a server accepts connections at `address`. Blocks for at most a second.
+/// Checks that `address` is unused. Blocks for at most a second.
 ///
 /// On macOS, a bind succeeds even if another server listens on all addresses, as Docker does. The
 /// new listener would then receive that server's clients.
+///
+/// # Errors
+/// `AddrInUse` if a server accepts connections at `address`.
 pub fn check_no_listener(address: SocketAddr) -> io::Result<()> {
     match std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
         Ok(_) => Err(rustix::io::Errno::ADDRINUSE.into()),

@@ -1,11 +1,13 @@
 //! Process statistics and control.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 
 use super::{Credentials, allocator, disk, platform, service, spill, watchdog};
+use crate::config::LogSettings;
 use crate::ports::{Process, ProcessUsage, StopCause};
 
 /// The current OS process.
@@ -54,6 +56,14 @@ impl Process for SystemProcess {
 
     fn report_ready(&self) {
         service::report_ready();
+    }
+
+    fn fill_entropy(&self, bytes: &mut [u8]) -> io::Result<()> {
+        super::fill_entropy(bytes)
+    }
+
+    fn configure_logging(&self, settings: &LogSettings) {
+        super::logging::reload_settings(settings);
     }
 
     fn sleep(&self, duration: Duration) {

@@ -1,6 +1,6 @@
 //! Tracks, by content, which RDB and append-only files in the data directory this node has written
 //! or imported. At startup, this reveals whether an operator has placed another `dump.rdb` there
-//! (`import/conflict.rs`).
+//! (`start/conflict.rs`).
 //!
 //! The list is the text file `redis-files`, with one line per file: `status length checksum name`.
 

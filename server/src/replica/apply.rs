@@ -18,14 +18,14 @@ use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
 use steadfast_core::state::{Replicated, State};
 use steadfast_core::txn::{Handler, Sandbox};
+use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::{
     Checkpoint, CommittedEntry, DigestError, LogDigests, is_checkpoint,
 };
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
 use super::early_messages::EarlyMessages;
-use super::publish::{Publisher, WaitingPublishes};
-use super::subscribing::message_sender;
+use super::publish::{Publisher, WaitingPublishes, message_sender};
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -174,6 +174,12 @@ impl Replica {
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok(effects)
+    }
+
+    /// Reports that a cancellation has ended the hold.
+    fn report_cancellation(&mut self) {
+        self.observer.cancelled(self.machine.statistics().cancelled_requests);
+        self.raft.send(DriverRequest::HoldEnded);
     }
 
     /// Gives the state machine the node-local settings that it needs to apply entries.

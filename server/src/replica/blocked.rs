@@ -208,6 +208,41 @@ impl Replica {
         self.blocked.requests = kept;
         lost.into_values().for_each(|to| report_lost_reply(clients, &to));
     }
+
+    /// Resumes the scripts of a client whose whole pipeline has been queued
+    /// (`core/src/machine/script_suspension.rs`). The request follows all that it had in flight.
+    pub(crate) fn resume_scripts(&mut self, env: &Env, client: &Rc<Client>) {
+        client.resume_scripts();
+        self.propose_cleanup(env, ReplyTo::new(client, RESUME_TICKET));
+    }
+
+    /// Handles the suspensions that no connection is about to end: those of closed connections, and
+    /// those that this node has received in a snapshot.
+    #[cold]
+    pub(crate) fn check_suspended_clients(&mut self, front: &Frontend) {
+        let mut ids = BTreeSet::from_iter(self.machine.suspended_clients(self.node_id()));
+        if ids.is_empty() || !front.lifecycle.has_started() || front.lifecycle.is_closing() {
+            return;
+        }
+        for to in self.proposals.owners() {
+            if to.ticket == RESUME_TICKET || to.client.is_closed() {
+                ids.remove(&to.client.id);
+            }
+        }
+        let mut argv = vec![RESUME_SCRIPTS.to_vec()];
+        for id in ids {
+            match front.clients.get(id) {
+                Some(client) => client.suspend_scripts(),
+                None => argv.push(id.to_string().into_bytes()),
+            }
+        }
+        if argv.len() > 1
+            && self.may_send_proposals(front)
+            && self.proposals.is_applied(self.resume_sequence)
+        {
+            self.resume_sequence = self.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
+        }
+    }
 }
 
 /// Closes the connection of a request that was applied as part of a snapshot, which has no replies.

@@ -2,9 +2,7 @@
 //! those after this node's hold (`replication/src/node/hold.rs`).
 
 use steadfast_core::entry::cancel::{Cancellations, RequestPosition, cancelled_from};
-use steadfast_replication::api::DriverRequest;
 
-use super::Replica;
 use crate::lifecycle::FatalError;
 
 /// The requests that this node does not run.
@@ -47,21 +45,13 @@ impl SkippedRequests {
         }
         Ok(hold.or_else(|| Some(self.cancellations.covering(index)?.0)))
     }
-}
 
-impl Replica {
-    /// Reports that a cancellation has ended the hold.
-    pub(super) fn report_cancellation(&mut self) {
-        self.observer.cancelled(self.machine.statistics().cancelled_requests);
-        self.raft.send(DriverRequest::HoldEnded);
-    }
-
-    /// Ends the hold if a snapshot has taken the state past it.
-    pub(super) fn end_hold_after_restore(&mut self) {
-        let index = self.machine.applied_index();
-        if let Some(from) = self.skipped.hold.take_if(|from| from.index <= index) {
+    /// Ends the hold if a snapshot at `index` has taken the state past it. Returns whether it did.
+    pub(super) fn end_hold_at(&mut self, index: u64) -> bool {
+        let ended = self.hold.take_if(|from| from.index <= index);
+        if let Some(from) = ended {
             tracing::warn!("another node's snapshot has taken this node past request {from}");
-            self.raft.send(DriverRequest::HoldEnded);
         }
+        ended.is_some()
     }
 }

@@ -60,7 +60,9 @@ impl Replica {
             }
             // The transaction would be based on values that may be wrong.
             let mut session = client.session.borrow_mut();
-            session.watch_failed |= !session.watched.is_empty();
+            if session.transaction.watched_count() > 0 {
+                session.transaction.fail_watch();
+            }
             if client.is_dumping() {
                 client.disconnect();
             }

@@ -20,7 +20,6 @@ mod capacity;
 mod divergence;
 mod early_messages;
 mod eviction;
-pub mod lazy_free;
 mod loading;
 mod proposals;
 mod publish;
@@ -28,11 +27,9 @@ mod raft;
 pub mod rdb_save;
 mod reads;
 pub mod sandbox;
-mod script_suspension;
 mod scrub;
 pub(crate) mod snapshot;
 mod startup;
-mod subscribing;
 mod unavailable;
 pub(crate) mod wait;
 mod writes;
@@ -76,6 +73,10 @@ use crate::env::Env;
 use crate::frontend::Frontend;
 use crate::lifecycle::{FatalError, Lifecycle};
 use crate::ports::Observer;
+
+/// The number of deleted keys that are freed per step. A step takes well under a millisecond
+/// (`server/bench/event_loop_stalls.py`).
+pub(crate) const FREED_KEYS_PER_STEP: usize = 2048;
 
 /// This node's state machine, with its in-flight proposals and waiting requests.
 pub(crate) struct Replica {
@@ -277,5 +278,25 @@ impl Replica {
         self.reads.reject_overdue(front, Duration::MAX, None);
         front.clients.iter().for_each(|client| client.replies.borrow_mut().mute_and_close());
         front.lifecycle.stop(result);
+    }
+
+    /// Frees some deleted values. Returns true if none are left. One step runs in each event loop
+    /// iteration, and one per millisecond while work remains (`event_loop/tasks.rs`).
+    pub(crate) fn free_step(&mut self) -> bool {
+        self.machine.reclaim(FREED_KEYS_PER_STEP)
+    }
+
+    /// Frees some deleted values, and leaves the rest to the task that waits for
+    /// [`Self::garbage_notify`]. Also merges the gaps that the freed values have left.
+    pub(crate) fn begin_freeing(&mut self) {
+        self.machine.defragment();
+        if !self.free_step() {
+            self.has_garbage.notify_one();
+        }
+    }
+
+    /// Returns a handle that is notified when deleted values remain to be freed.
+    pub(crate) fn garbage_notify(&self) -> Rc<Notify> {
+        Rc::clone(&self.has_garbage)
     }
 }

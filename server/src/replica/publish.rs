@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{AclRequest, DEFAULT};
+use steadfast_core::acl::AclRequest;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::resolve;
@@ -18,10 +18,10 @@ use steadfast_core::entry::INTERNAL_CLIENT;
 use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_core::state::State;
 use steadfast_core::state::pubsub::Subscriber;
+use steadfast_core::state::pubsub::SubscriptionKind;
 use steadfast_core::txn::Handler;
 
 use super::Replica;
-use super::subscribing::message_sender;
 use crate::client::{Client, Clients, ReplySlot, ReplyTo, WaitingRead};
 use crate::env::Env;
 use crate::frontend::Frontend;
@@ -155,8 +155,7 @@ impl<'a> Publisher<'a> {
                 }
             };
             // The user may have lost the permission while the command waited.
-            let (name, request) =
-                (waiting.user.as_deref().unwrap_or(DEFAULT), AclRequest::new(spec, &argv));
+            let (name, request) = (waiting.login.name(), AclRequest::new(spec, &argv));
             match self.machine.users().check(name, &request) {
                 Err(denied) if client.id != INTERNAL_CLIENT => {
                     send(Reply::Error(request.error(name, denied)));
@@ -270,5 +269,59 @@ impl Replica {
     pub(crate) fn release_publishes(&mut self, front: &mut Frontend) {
         let mut publisher = Publisher::new(&self.machine, self.node_id(), front);
         self.publishes.run(&mut publisher);
+    }
+
+    /// Starts to hold messages for a proposed command, if it subscribes. `request` is the client's
+    /// id and the command's ticket.
+    pub(crate) fn await_confirmation(
+        &mut self,
+        request: (u64, u64),
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) {
+        // On a single node, PUBLISH waits for the subscription instead.
+        if !spec.flags.contains(Flags::SUBSCRIBES) || self.status().is_only_member() {
+            return;
+        }
+        let kind = if spec.flags.contains(Flags::CHANNEL_PATTERNS) {
+            SubscriptionKind::Pattern
+        } else if spec.keys.is_none() {
+            SubscriptionKind::Channel
+        } else {
+            SubscriptionKind::Shard
+        };
+        self.early_messages.add_request(request, kind, &argv[1..]);
+    }
+
+    /// Stops holding messages for the requests that have failed without being applied, and for
+    /// closed connections.
+    pub(crate) fn forget_failed_subscriptions(&mut self, env: &Env, clients: &Clients) {
+        let failed = self.early_messages.requests().filter(|(id, ticket)| {
+            clients.get(*id).is_none_or(|client| !client.replies.borrow_mut().is_pending(*ticket))
+        });
+        for request in failed.collect::<Vec<_>>() {
+            let send = &mut message_sender(env, clients, env.now());
+            self.early_messages.after_reply(request, false, send);
+        }
+    }
+
+    /// Drops the early messages, because a snapshot has replaced the entries that follow them.
+    pub(crate) fn drop_early_messages(&mut self, env: &Env, clients: &Clients) {
+        self.early_messages.drop_early(&mut message_sender(env, clients, env.now()));
+    }
+}
+
+/// Returns a function that sends a message to the client with a given id, if it is connected.
+pub(super) fn message_sender<'a>(
+    env: &Env,
+    clients: &'a Clients,
+    now: Duration,
+) -> impl FnMut(u64, &Reply<'_>) + use<'a> {
+    let limit = env.config().output_limits.pubsub;
+    move |id, message| {
+        if let Some(client) = clients.get(id) {
+            let protocol = client.session.borrow().protocol;
+            client.replies.borrow_mut().push(protocol, message, limit, now);
+        }
     }
 }

@@ -58,7 +58,7 @@ fn encode_read(
     read: &WaitingRead,
     password: Option<&PasswordHash>,
 ) {
-    encode_as(config, batch, read.user.as_deref(), password, |batch| {
+    encode_as(config, batch, read.login.user().as_deref(), password, |batch| {
         entry::push_command(batch, client, LATEST_UNSET, read.db as u16, &read.command.first());
     });
 }
@@ -93,7 +93,7 @@ impl Replica {
         let may_be_revoked = !self.is_sole_voter() && client.id != entry::INTERNAL_CLIENT;
         if !is_injected(Canary::WriteOvertakesRead) {
             replies.batch_reads(|ticket, read| {
-                let password = read.credential.provisional(applied).filter(|_| may_be_revoked);
+                let password = read.login.provisional(applied).filter(|_| may_be_revoked);
                 self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
                     encode_read(config, open, client.id, read, password);
                 });
@@ -103,9 +103,9 @@ impl Replica {
         if session.tracks_reads() {
             replies.mark_tracked(ticket);
         }
-        let password = session.credential.provisional(applied).filter(|_| may_be_revoked);
+        let password = session.login.provisional(applied).filter(|_| may_be_revoked);
         self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-            encode_as(config, open, session.user.as_deref(), password, |open| {
+            encode_as(config, open, session.login.user().as_deref(), password, |open| {
                 encode(open, LATEST_UNSET);
             });
         });
@@ -118,7 +118,7 @@ impl Replica {
     pub(crate) fn propose_head_read(&mut self, env: &Env, client: &Rc<Client>) {
         let (deadline, applied) = (env.deadline(), self.machine.last_stamp().time);
         client.replies.borrow_mut().batch_head_read(|ticket, read| {
-            let password = read.credential.provisional(applied);
+            let password = read.login.provisional(applied);
             self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
                 encode_read(env.config(), open, client.id, read, password);
             });

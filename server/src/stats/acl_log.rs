@@ -9,9 +9,6 @@ use steadfast_core::acl::{AclContext, DenialReason};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Now, UnixMillis};
 
-use crate::client::session::Session;
-use crate::config::Config;
-
 /// The maximum length of the key, user name and client description in an entry. Longer values are
 /// truncated.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -140,7 +137,7 @@ impl AclLog {
 
     /// Records a failed login from `address`. If a warning is due, returns the number of failures
     /// since the last warning.
-    pub(crate) fn record_failed_login(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
+    fn record_failed_login(&mut self, address: IpAddr, now_ms: u64) -> Option<u64> {
         if !self.failed_logins.contains_key(&address) && self.failed_logins.len() >= ADDRESSES_MAX {
             self.failed_logins.retain(|_, (logged_ms, _)| {
                 now_ms.saturating_sub(*logged_ms) < WARNING_INTERVAL_MS
@@ -158,28 +155,13 @@ impl AclLog {
         Some(std::mem::take(failures))
     }
 
-    /// Records a wrong password in the ACL log, and warns in the server log at most once a minute
-    /// per address. `client` describes the connection.
-    pub(crate) fn record_wrong_password(
+    /// Warns in the server log about a wrong password, at most once a minute per address.
+    pub(crate) fn warn_about_wrong_password(
         &mut self,
-        config: &Config,
-        session: &Session,
+        address: Option<IpAddr>,
         user: &[u8],
-        client: String,
         now_ms: u64,
     ) {
-        let context =
-            if session.multi.is_some() { AclContext::Multi } else { AclContext::Toplevel };
-        let object = session.last_command.into();
-        let event = AclLogEvent {
-            reason: AclLogReason::Auth,
-            context,
-            object,
-            user: user.to_vec(),
-            client,
-        };
-        self.record(event, now_ms, config.acllog_max_len);
-        let address = session.endpoints.client.ip();
         // a Unix socket has no IP address
         let address = address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into());
         if let Some(times) = self.record_failed_login(address, now_ms) {

@@ -17,6 +17,7 @@ mod script_log;
 mod slowlog;
 mod timing;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ pub(crate) const EXEC: RunningCommand = RunningCommand { name: "EXEC", flags: Fl
 pub(crate) struct Stats {
     pub(crate) counters: Counters,
     pub(crate) activity: Activity,
-    pub(crate) acl_log: AclLog,
+    /// Shared, because logins are also checked while a long script is being applied.
+    pub(crate) acl_log: RefCell<AclLog>,
     samples: SampledStats,
 }
 
@@ -75,7 +77,7 @@ impl Stats {
         Self {
             counters: Counters::default(),
             activity: Activity::new(started, started_ms, &env.config().stats),
-            acl_log: AclLog::default(),
+            acl_log: RefCell::default(),
             samples: SampledStats {
                 started,
                 started_ms,

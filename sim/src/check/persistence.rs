@@ -140,6 +140,9 @@ impl PersistenceChecker {
 
     /// Simulates a power cut on a copy of the node's disk, runs recovery, and checks the result.
     /// `applied` is the (index, term) that the node last applied, and `log` is the committed log.
+    ///
+    /// # Errors
+    /// The recovery fails, or loses an entry that it must keep.
     pub fn check(
         &self,
         node: u64,

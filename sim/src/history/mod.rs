@@ -222,7 +222,7 @@ impl Outcome {
     pub fn from_reply(value: Value) -> Self {
         match value {
             Value::Error(text) => match code(&text) {
-                "TRYAGAIN" | "LOADING" | "EXECABORT" => Self::NotApplied(text),
+                "TRYAGAIN" | "LOADING" | "BUSY" | "EXECABORT" => Self::NotApplied(text),
                 _ => Self::Reply(Value::Error(text)),
             },
             value => Self::Reply(value),

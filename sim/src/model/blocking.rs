@@ -3,6 +3,7 @@
 
 use super::fair_locks::awaits_lock;
 use super::{ExecutedRequest, Model};
+use crate::history::ConnectionId;
 use crate::history::value::{Argv, Value};
 
 /// A blocked request.
@@ -143,5 +144,11 @@ impl Model {
     /// Returns the requests that are still blocked.
     pub fn blocked_requests(&self) -> impl Iterator<Item = &ExecutedRequest> {
         self.waiters.iter().map(|waiter| &waiter.request)
+    }
+
+    /// Returns whether the waiter of this connection may be served.
+    pub(super) fn is_reachable(&self, connection: ConnectionId) -> bool {
+        self.unreachable_nodes().all(|node| node != connection.node)
+            && !self.departures.includes(connection)
     }
 }

@@ -2,7 +2,6 @@
 
 use steadfast_core::entry::{self, BatchPart, Op, OpIter, RequestBody};
 
-use super::Model;
 use crate::history::ConnectionId;
 
 /// The departures that an entry records. A gateway is a node id and an incarnation.
@@ -57,13 +56,5 @@ impl Departures {
     /// Records that a session has expired, which does not affect the gateway's later waiters.
     pub(super) fn finish_expiry(&mut self, gateway: (u64, u64)) {
         self.expired.retain(|other| *other != gateway);
-    }
-}
-
-impl Model {
-    /// Returns whether the waiter of this connection may be served.
-    pub(super) fn is_reachable(&self, connection: ConnectionId) -> bool {
-        self.unreachable_nodes().all(|node| node != connection.node)
-            && !self.departures.includes(connection)
     }
 }

@@ -15,6 +15,7 @@ mod big_values;
 mod blocked_pop_failover;
 mod broken_transfers;
 mod builder;
+mod busy;
 mod calm;
 mod changing_settings;
 mod client_cache;
@@ -183,6 +184,11 @@ pub const ALL: &[Scenario] = &[
         name: NO_OPS,
         description: "swarm faults with many writes that change nothing",
         plan: no_ops::plan,
+    },
+    Scenario {
+        name: BUSY,
+        description: "swarm faults with long scripts, during which nodes answer BUSY",
+        plan: busy::plan,
     },
     Scenario {
         name: "fields",
@@ -575,6 +581,8 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 
 /// The name of the scenario in which no-op writes bypass the log for every seed.
 pub const NO_OPS: &str = "no-ops";
+/// The name of the scenario in which nodes serve clients during scripts.
+pub const BUSY: &str = "busy";
 
 impl Scenario {
     /// Returns whether the scenario targets a specific situation. All scenarios except `swarm` and

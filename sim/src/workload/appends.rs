@@ -9,30 +9,28 @@ use crate::history::value::{Argv, argv};
 /// The number of steps after which a client switches to new keys, so that lists stay short.
 const STEPS_PER_GENERATION: u64 = 40;
 
-impl WorkloadClient {
-    pub(super) async fn append(&mut self) {
-        let depth = self.pipeline_depth();
-        let requests = (0..depth).map(|_| self.append_request()).collect();
-        self.send(requests).await;
-    }
+pub(super) async fn append(client: &mut WorkloadClient) {
+    let depth = client.pipeline_depth();
+    let requests = (0..depth).map(|_| append_request(client)).collect();
+    client.send(requests).await;
+}
 
-    fn append_request(&mut self) -> Request {
-        if self.rng.chance(40) {
-            return Request::Command(self.append_call());
-        }
-        let calls = self.rng.between(2, 5);
-        Request::Transaction((0..calls).map(|_| self.append_call()).collect())
+fn append_request(client: &mut WorkloadClient) -> Request {
+    if client.rng.chance(40) {
+        return Request::Command(append_call(client));
     }
+    let calls = client.rng.between(2, 5);
+    Request::Transaction((0..calls).map(|_| append_call(client)).collect())
+}
 
-    fn append_call(&mut self) -> Argv {
-        let generation = self.at.0 / STEPS_PER_GENERATION;
-        let mut key = cycles::PREFIX.to_vec();
-        key.extend(format!("{generation}:{}", self.rng.below(4)).bytes());
-        if self.rng.chance(45) {
-            return argv([b"GET", &key]);
-        }
-        let mut token = self.unique_value();
-        token.push(cycles::END);
-        argv([b"APPEND", &key, &token])
+fn append_call(client: &mut WorkloadClient) -> Argv {
+    let generation = client.at.0 / STEPS_PER_GENERATION;
+    let mut key = cycles::PREFIX.to_vec();
+    key.extend(format!("{generation}:{}", client.rng.below(4)).bytes());
+    if client.rng.chance(45) {
+        return argv([b"GET", &key]);
     }
+    let mut token = client.unique_value();
+    token.push(cycles::END);
+    argv([b"APPEND", &key, &token])
 }

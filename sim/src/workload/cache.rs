@@ -22,68 +22,66 @@ const LARGE_ENTRY_BYTES: u64 = 8 << 10;
 pub const COUNTED_KEYS: &str =
     "account:* counter end event:* jobs-done limit:* list:* once:* own:* register:* tally";
 
-impl WorkloadClient {
-    /// Writes this client's share of a full cache.
-    pub(super) async fn fill_cache(&mut self) {
-        let clients = self.shared.borrow().clients as u64;
-        for _ in 0..=LARGE_MAXMEMORY / LARGE_ENTRY_BYTES / clients {
-            let request = self.large_entry_request();
-            self.call_until_applied(request).await;
+/// Writes this client's share of a full cache.
+pub(super) async fn fill_cache(client: &mut WorkloadClient) {
+    let clients = client.shared.borrow().clients as u64;
+    for _ in 0..=LARGE_MAXMEMORY / LARGE_ENTRY_BYTES / clients {
+        let request = large_entry_request(client);
+        client.call_until_applied(request).await;
+    }
+}
+
+pub(super) async fn use_large_entries(client: &mut WorkloadClient) {
+    let (key, mut value) = (large_entry_key(client), client.unique_value());
+    value.resize(600, b'x'); // too large to be protected as a lock
+    let request = match client.rng.below(10) {
+        0..2 => Request::command([b"STRLEN", &key]),
+        2 => Request::command([b"SET", &key, &value, b"NX", b"PX", b"60000"]),
+        _ => large_entry_request(client),
+    };
+    client.call(request).await;
+}
+
+fn large_entry_key(client: &mut WorkloadClient) -> Vec<u8> {
+    format!("page:{}", client.rng.below(4 * LARGE_MAXMEMORY / LARGE_ENTRY_BYTES)).into_bytes()
+}
+
+/// Uses SETRANGE, so that the log stays small.
+fn large_entry_request(client: &mut WorkloadClient) -> Request {
+    let key = large_entry_key(client);
+    let offset = client.rng.between(LARGE_ENTRY_BYTES / 2, LARGE_ENTRY_BYTES * 3 / 2).to_string();
+    let write = argv([b"SETRANGE", &key, offset.as_bytes(), &client.unique_value()]);
+    Request::Transaction(vec![write, argv([b"PEXPIRE", &key, b"60000"])])
+}
+
+pub(super) async fn use_cache(client: &mut WorkloadClient) {
+    let entry = format!("cache:{}", client.rng.below(24)).into_bytes();
+    let ttl = client.rng.pick(&[500, 5_000, 60_000]).to_string().into_bytes();
+    let token = client.unique_value();
+    let mut value = token.clone();
+    value.resize(client.rng.between(70, 600) as usize, b'x');
+    let number = client.rng.below(2).to_string();
+    let protected = [PROTECTED_PREFIX, number.as_bytes()].concat();
+    let request = match client.rng.below(20) {
+        0 => Request::command([b"SET", &protected, &token, b"PX", b"600000"]),
+        1 => Request::command([b"EXISTS", &protected]),
+        2 => return keep_backlog(client, &token).await,
+        3..8 => {
+            let name = format!("window:{}", client.rng.below(8));
+            let window = [lists::PREFIX, name.as_bytes()].concat();
+            let push = argv([b"RPUSH", &window, &value]);
+            Request::Transaction(vec![push, argv([b"PEXPIRE", &window, b"60000"])])
         }
-    }
+        8..12 => Request::command([b"GET", &entry]),
+        _ => Request::command([b"SET", &entry, &value, b"NX", b"PX", &ttl]),
+    };
+    client.call(request).await;
+}
 
-    pub(super) async fn use_large_entries(&mut self) {
-        let (key, mut value) = (self.large_entry_key(), self.unique_value());
-        value.resize(600, b'x'); // too large to be protected as a lock
-        let request = match self.rng.below(10) {
-            0..2 => Request::command([b"STRLEN", &key]),
-            2 => Request::command([b"SET", &key, &value, b"NX", b"PX", b"60000"]),
-            _ => self.large_entry_request(),
-        };
-        self.call(request).await;
-    }
-
-    fn large_entry_key(&mut self) -> Vec<u8> {
-        format!("page:{}", self.rng.below(4 * LARGE_MAXMEMORY / LARGE_ENTRY_BYTES)).into_bytes()
-    }
-
-    /// Uses SETRANGE, so that the log stays small.
-    fn large_entry_request(&mut self) -> Request {
-        let key = self.large_entry_key();
-        let offset = self.rng.between(LARGE_ENTRY_BYTES / 2, LARGE_ENTRY_BYTES * 3 / 2).to_string();
-        let write = argv([b"SETRANGE", &key, offset.as_bytes(), &self.unique_value()]);
-        Request::Transaction(vec![write, argv([b"PEXPIRE", &key, b"60000"])])
-    }
-
-    pub(super) async fn use_cache(&mut self) {
-        let entry = format!("cache:{}", self.rng.below(24)).into_bytes();
-        let ttl = self.rng.pick(&[500, 5_000, 60_000]).to_string().into_bytes();
-        let token = self.unique_value();
-        let mut value = token.clone();
-        value.resize(self.rng.between(70, 600) as usize, b'x');
-        let number = self.rng.below(2).to_string();
-        let protected = [PROTECTED_PREFIX, number.as_bytes()].concat();
-        let request = match self.rng.below(20) {
-            0 => Request::command([b"SET", &protected, &token, b"PX", b"600000"]),
-            1 => Request::command([b"EXISTS", &protected]),
-            2 => return self.keep_backlog(&token).await,
-            3..8 => {
-                let name = format!("window:{}", self.rng.below(8));
-                let window = [lists::PREFIX, name.as_bytes()].concat();
-                let push = argv([b"RPUSH", &window, &value]);
-                Request::Transaction(vec![push, argv([b"PEXPIRE", &window, b"60000"])])
-            }
-            8..12 => Request::command([b"GET", &entry]),
-            _ => Request::command([b"SET", &entry, &value, b"NX", b"PX", &ttl]),
-        };
-        self.call(request).await;
-    }
-
-    /// Pushes a job onto a queue without a TTL if the queue is empty. No client pops it.
-    async fn keep_backlog(&mut self, job: &[u8]) {
-        let backlog = [lists::PREFIX, b"backlog"].concat();
-        if self.call(Request::command([b"LLEN", &backlog])).await.reply() == Some(&Value::Int(0)) {
-            self.call(Request::command([b"RPUSH", &backlog, job])).await;
-        }
+/// Pushes a job onto a queue without a TTL if the queue is empty. No client pops it.
+async fn keep_backlog(client: &mut WorkloadClient, job: &[u8]) {
+    let backlog = [lists::PREFIX, b"backlog"].concat();
+    if client.call(Request::command([b"LLEN", &backlog])).await.reply() == Some(&Value::Int(0)) {
+        client.call(Request::command([b"RPUSH", &backlog, job])).await;
     }
 }

@@ -10,60 +10,55 @@ use crate::base::rng::SimRng;
 use crate::history::Request;
 use crate::history::value::argv;
 
-impl WorkloadClient {
-    pub(super) async fn use_expiring_keys(&mut self) {
-        let depth = self.pipeline_depth();
-        let requests = (0..depth)
-            .map(|_| {
-                let value = self.unique_value();
-                request(&self.mix, &mut self.rng, &value)
-            })
-            .collect();
-        self.send(self.make_some_reads_stale(requests)).await;
-    }
+pub(super) async fn use_expiring_keys(client: &mut WorkloadClient) {
+    let depth = client.pipeline_depth();
+    let requests = (0..depth)
+        .map(|_| {
+            let value = client.unique_value();
+            request(&client.mix, &mut client.rng, &value)
+        })
+        .collect();
+    client.send(client.make_some_reads_stale(requests)).await;
+}
 
-    /// Watches a key that may expire or be deleted before EXEC. Sometimes EXEC is sent to another
-    /// node, where nothing is watched.
-    pub(super) async fn watch_expiring_key(&mut self) {
-        let (key, value, new) = (self.key("watched"), self.unique_value(), self.unique_value());
-        let ms = self.rng.between(20, 400).to_string();
-        match self.rng.below(4) {
-            0 => drop(self.call(Request::command([b"DEL", &key])).await),
-            1 => {}
-            _ => drop(
-                self.call(Request::command([b"SET", &key, &value, b"PX", ms.as_bytes()])).await,
-            ),
+/// Watches a key that may expire or be deleted before EXEC. Sometimes EXEC is sent to another
+/// node, where nothing is watched.
+pub(super) async fn watch_expiring_key(client: &mut WorkloadClient) {
+    let (key, value, new) = (client.key("watched"), client.unique_value(), client.unique_value());
+    let ms = client.rng.between(20, 400).to_string();
+    match client.rng.below(4) {
+        0 => drop(client.call(Request::command([b"DEL", &key])).await),
+        1 => {}
+        _ => {
+            drop(client.call(Request::command([b"SET", &key, &value, b"PX", ms.as_bytes()])).await);
         }
-        let watch = Request::command([b"WATCH", &key]);
-        let percent = self.mix.pipelined_watch_percent;
-        let watched = if percent > 0 && self.rng.chance(percent) {
-            // A command pipelined after WATCH must not enter the log before the WATCH precondition
-            // has been established.
-            let following = Request::command([b"INCR", b"tally"]);
-            self.send(vec![watch, following]).await.into_iter().next()
-        } else {
-            Some(self.call(watch).await)
-        };
-        if watched.is_none_or(|watched| watched.reply().is_none()) {
-            return;
-        }
-        if self.rng.chance(70) {
-            let pause_ms = self.rng.between(1, 400);
-            sleep(Duration::from_millis(pause_ms)).await;
-        }
-        self.call(Request::command([b"GET", &key])).await;
-        if self.rng.chance(8) {
-            let node = self.rng.between(1, self.nodes);
-            self.client.move_to(node);
-        }
-        let calls = vec![argv([b"SET", &key, &new, b"PX", ms.as_bytes()]), argv([b"GET", &key])];
-        let request = if self.rng.chance(10) {
-            Request::Discarded(calls)
-        } else {
-            Request::Transaction(calls)
-        };
-        self.call(request).await;
     }
+    let watch = Request::command([b"WATCH", &key]);
+    let percent = client.mix.pipelined_watch_percent;
+    let watched = if percent > 0 && client.rng.chance(percent) {
+        // A command pipelined after WATCH must not enter the log before the WATCH precondition
+        // has been established.
+        let following = Request::command([b"INCR", b"tally"]);
+        client.send(vec![watch, following]).await.into_iter().next()
+    } else {
+        Some(client.call(watch).await)
+    };
+    if watched.is_none_or(|watched| watched.reply().is_none()) {
+        return;
+    }
+    if client.rng.chance(70) {
+        let pause_ms = client.rng.between(1, 400);
+        sleep(Duration::from_millis(pause_ms)).await;
+    }
+    client.call(Request::command([b"GET", &key])).await;
+    if client.rng.chance(8) {
+        let node = client.rng.between(1, client.nodes);
+        client.connection.move_to(node);
+    }
+    let calls = vec![argv([b"SET", &key, &new, b"PX", ms.as_bytes()]), argv([b"GET", &key])];
+    let request =
+        if client.rng.chance(10) { Request::Discarded(calls) } else { Request::Transaction(calls) };
+    client.call(request).await;
 }
 
 /// Returns a random request on the expiring keys. If the request is a write, it writes `value`.

@@ -46,28 +46,26 @@ impl FenceMonitor {
     }
 }
 
-impl WorkloadClient {
-    pub(super) async fn use_fencing_tokens(&mut self) {
-        let (grant, ttl) = (self.unique_value(), self.rng.between(50, 400).to_string());
-        let set = argv([b"SET", LOCK, &grant, b"PX", ttl.as_bytes(), b"NX"]);
-        if !matches!(self.call(Request::Command(set)).await, Outcome::Reply(Value::Simple(_))) {
-            return;
-        }
-        for _ in 0..self.rng.between(1, 3) {
-            let sent = now();
-            let outcome = self.call(Request::command([b"FENCE", LOCK, &grant])).await;
-            if let Some(Value::Int(token)) = outcome.reply() {
-                let violation =
-                    self.shared.borrow_mut().fences.record_token(&grant, *token, sent, now());
-                if let Some(text) = violation {
-                    self.violated("fence", format!("{}: {text}", self.name));
-                }
+pub(super) async fn use_fencing_tokens(client: &mut WorkloadClient) {
+    let (grant, ttl) = (client.unique_value(), client.rng.between(50, 400).to_string());
+    let set = argv([b"SET", LOCK, &grant, b"PX", ttl.as_bytes(), b"NX"]);
+    if !matches!(client.call(Request::Command(set)).await, Outcome::Reply(Value::Simple(_))) {
+        return;
+    }
+    for _ in 0..client.rng.between(1, 3) {
+        let sent = now();
+        let outcome = client.call(Request::command([b"FENCE", LOCK, &grant])).await;
+        if let Some(Value::Int(token)) = outcome.reply() {
+            let violation =
+                client.shared.borrow_mut().fences.record_token(&grant, *token, sent, now());
+            if let Some(text) = violation {
+                client.violated("fence", format!("{}: {text}", client.name));
             }
-            sleep(Duration::from_millis(self.rng.between(1, 60))).await;
         }
-        if self.rng.chance(60) {
-            self.call(Request::command([b"DEL", LOCK])).await;
-        }
+        sleep(Duration::from_millis(client.rng.between(1, 60))).await;
+    }
+    if client.rng.chance(60) {
+        client.call(Request::command([b"DEL", LOCK])).await;
     }
 }
 

@@ -7,17 +7,15 @@ use crate::check::log_time::real_ms;
 use crate::history::{HASH_PREFIX, Request};
 use crate::model::fields::FIELDS;
 
-impl WorkloadClient {
-    pub(super) async fn use_fields(&mut self) {
-        let depth = self.pipeline_depth();
-        let requests = (0..depth)
-            .map(|_| {
-                let value = self.unique_value();
-                request(&mut self.rng, &value, real_ms(now()))
-            })
-            .collect();
-        self.send(self.make_some_reads_stale(requests)).await;
-    }
+pub(super) async fn use_fields(client: &mut WorkloadClient) {
+    let depth = client.pipeline_depth();
+    let requests = (0..depth)
+        .map(|_| {
+            let value = client.unique_value();
+            request(&mut client.rng, &value, real_ms(now()))
+        })
+        .collect();
+    client.send(client.make_some_reads_stale(requests)).await;
 }
 
 /// Returns a random request on expiring fields. If the request is a write, it writes `value`.

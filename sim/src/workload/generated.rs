@@ -15,33 +15,31 @@ fn reads_idle_time(call: &Call) -> bool {
     call.spec.name == "OBJECT|IDLETIME" || call.inner.as_deref().is_some_and(reads_idle_time)
 }
 
-impl WorkloadClient {
-    pub(super) async fn use_all_commands(&mut self) {
-        let depth = self.pipeline_depth();
-        let requests = (0..depth).map(|_| self.generated_request()).collect();
-        self.send(requests).await;
-    }
+pub(super) async fn use_all_commands(client: &mut WorkloadClient) {
+    let depth = client.pipeline_depth();
+    let requests = (0..depth).map(|_| generated_request(client)).collect();
+    client.send(requests).await;
+}
 
-    fn generated_request(&mut self) -> Request {
-        let mut bits = || self.rng.next_u64();
-        let mut rng = GeneratorRng::unrestricted(&mut bits);
-        loop {
-            let calls = match step(&mut rng) {
-                Step::Command(_, call) => vec![call],
-                Step::Exec(_, calls) => calls,
-                Step::Advance(_) => continue, // simulated time advances on its own
-            };
-            if calls.iter().any(reads_idle_time) {
-                continue;
-            }
-            let calls: Vec<Argv> = calls.into_iter().map(|call| call.argv).collect();
-            let is_queued = |call: &Argv| {
-                let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
-                resolve(&args).is_ok()
-            };
-            if calls.iter().all(is_queued) {
-                return Request::logged_transaction(calls);
-            }
+fn generated_request(client: &mut WorkloadClient) -> Request {
+    let mut bits = || client.rng.next_u64();
+    let mut rng = GeneratorRng::unrestricted(&mut bits);
+    loop {
+        let calls = match step(&mut rng) {
+            Step::Command(_, call) => vec![call],
+            Step::Exec(_, calls) => calls,
+            Step::Advance(_) => continue, // simulated time advances on its own
+        };
+        if calls.iter().any(reads_idle_time) {
+            continue;
+        }
+        let calls: Vec<Argv> = calls.into_iter().map(|call| call.argv).collect();
+        let is_queued = |call: &Argv| {
+            let args: Vec<&[u8]> = call.iter().map(Vec::as_slice).collect();
+            resolve(&args).is_ok()
+        };
+        if calls.iter().all(is_queued) {
+            return Request::logged_transaction(calls);
         }
     }
 }

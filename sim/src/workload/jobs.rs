@@ -86,136 +86,135 @@ fn nested_value<'v>(reply: &'v Value, at: &[usize]) -> Option<&'v Value> {
     })
 }
 
-impl WorkloadClient {
-    pub(super) async fn use_jobs(&mut self) {
-        let jobs = match self.rng.below(20) {
-            0..6 => return self.enqueue_jobs().await,
-            6..8 => return self.read_without_group().await,
-            8..16 => {
-                let count = self.rng.between(1, 4).to_string();
-                let block_ms = if self.rng.chance(70) { self.block_timeout_ms() } else { 0 };
-                self.read_new(count.as_bytes(), block_ms).await
-            }
-            16 => self.read_pending().await,
-            _ => {
-                let idle = self.rng.between(0, 400).to_string();
-                self.claim_idle(idle.as_bytes(), b"3").await
-            }
-        };
-        self.process_jobs(jobs.unwrap_or_default()).await;
-    }
-
-    /// Processes all remaining jobs, and checks that every job was delivered.
-    pub(super) async fn finish_jobs(&mut self) {
-        loop {
-            let new = self.read_new(COUNT_ALL, 0).await;
-            let old = self.claim_idle(b"0", COUNT_ALL).await;
-            match new.zip(old) {
-                Some((new, old)) if new.is_empty() && old.is_empty() => break,
-                Some((_, pending)) => self.acknowledge(pending).await, // these include the new jobs
-                None => sleep(Duration::from_millis(50)).await,
-            }
+pub(super) async fn use_jobs(client: &mut WorkloadClient) {
+    let jobs = match client.rng.below(20) {
+        0..6 => return enqueue_jobs(client).await,
+        6..8 => return read_without_group(client).await,
+        8..16 => {
+            let count = client.rng.between(1, 4).to_string();
+            let block_ms =
+                if client.rng.chance(70) { super::queues::block_timeout_ms(client) } else { 0 };
+            read_new(client, count.as_bytes(), block_ms).await
         }
-        let violation = self.shared.borrow().jobs.check_all_delivered();
-        self.report_job_violation(violation);
-    }
+        16 => read_pending(client).await,
+        _ => {
+            let idle = client.rng.between(0, 400).to_string();
+            claim_idle(client, idle.as_bytes(), b"3").await
+        }
+    };
+    process_jobs(client, jobs.unwrap_or_default()).await;
+}
 
-    /// Sends a command and returns its reply, if there is one.
-    async fn query(&mut self, call: Argv) -> Option<Value> {
-        self.call(Request::Command(call)).await.reply().cloned()
-    }
-
-    async fn enqueue_jobs(&mut self) {
-        let jobs: Vec<Vec<u8>> = (0..self.rng.between(1, 3)).map(|_| self.unique_value()).collect();
-        let calls = jobs.iter().map(|job| argv([b"XADD", STREAM, b"*", b"job", job])).collect();
-        let outcome = self.call(Request::Transaction(calls)).await;
-        if let Some(Value::Array(ids)) = outcome.reply() {
-            let enqueued = jobs.into_iter().zip(ids).filter(|(_, id)| matches!(id, Value::Bulk(_)));
-            self.shared.borrow_mut().jobs.enqueued.extend(enqueued.map(|(job, _)| job));
+/// Processes all remaining jobs, and checks that every job was delivered.
+pub(super) async fn finish_jobs(client: &mut WorkloadClient) {
+    loop {
+        let new = read_new(client, COUNT_ALL, 0).await;
+        let old = claim_idle(client, b"0", COUNT_ALL).await;
+        match new.zip(old) {
+            Some((new, old)) if new.is_empty() && old.is_empty() => break,
+            Some((_, pending)) => acknowledge(client, pending).await, // these include the new jobs
+            None => sleep(Duration::from_millis(50)).await,
         }
     }
+    let violation = client.shared.borrow().jobs.check_all_delivered();
+    report_job_violation(client, violation);
+}
 
-    /// Reads jobs that are new to the group, blocking for up to `block_ms` if there are none.
-    /// Returns `None` if the request fails.
-    async fn read_new(&mut self, count: &[u8], block_ms: u64) -> Option<JobBatch> {
-        let (sent, name) = (now(), self.name.clone().into_bytes());
-        let mut read = argv([b"XREADGROUP", b"GROUP", GROUP, &name, b"COUNT", count]);
-        if block_ms > 0 {
-            read.extend(argv([b"BLOCK", block_ms.to_string().as_bytes()]));
-        }
-        if self.is_injected(InjectedBug::UntrackedJobs) {
-            read.push(b"NOACK".to_vec());
-        }
-        read.extend(argv([b"STREAMS", STREAM, b">"]));
-        let reply = self.query(read).await?;
-        if matches!(reply, Value::Error(_)) {
-            self.query(argv([b"XGROUP", b"CREATE", STREAM, GROUP, b"0", b"MKSTREAM"])).await;
-            return None;
-        }
-        let jobs = nested_value(&reply, &[0, 1]).map(entries).unwrap_or_default();
-        let violation = self.shared.borrow_mut().jobs.record_delivery(&jobs, true, sent);
-        self.report_job_violation(violation);
-        Some(jobs)
+/// Sends a command and returns its reply, if there is one.
+async fn query(client: &mut WorkloadClient, call: Argv) -> Option<Value> {
+    client.call(Request::Command(call)).await.reply().cloned()
+}
+
+async fn enqueue_jobs(client: &mut WorkloadClient) {
+    let jobs: Vec<Vec<u8>> = (0..client.rng.between(1, 3)).map(|_| client.unique_value()).collect();
+    let calls = jobs.iter().map(|job| argv([b"XADD", STREAM, b"*", b"job", job])).collect();
+    let outcome = client.call(Request::Transaction(calls)).await;
+    if let Some(Value::Array(ids)) = outcome.reply() {
+        let enqueued = jobs.into_iter().zip(ids).filter(|(_, id)| matches!(id, Value::Bulk(_)));
+        client.shared.borrow_mut().jobs.enqueued.extend(enqueued.map(|(job, _)| job));
     }
+}
 
-    /// Reads this worker's unacknowledged jobs, as a worker does after a restart. Returns `None` if
-    /// the request fails.
-    async fn read_pending(&mut self) -> Option<JobBatch> {
-        let (sent, name) = (now(), self.name.clone().into_bytes());
-        let read = argv([b"XREADGROUP", b"GROUP", GROUP, &name, b"STREAMS", STREAM, b"0"]);
-        let jobs = entries(nested_value(&self.query(read).await?, &[0, 1])?);
-        let violation = self.shared.borrow_mut().jobs.record_delivery(&jobs, false, sent);
-        self.report_job_violation(violation);
-        Some(jobs)
+/// Reads jobs that are new to the group, blocking for up to `block_ms` if there are none.
+/// Returns `None` if the request fails.
+async fn read_new(client: &mut WorkloadClient, count: &[u8], block_ms: u64) -> Option<JobBatch> {
+    let (sent, name) = (now(), client.name.clone().into_bytes());
+    let mut read = argv([b"XREADGROUP", b"GROUP", GROUP, &name, b"COUNT", count]);
+    if block_ms > 0 {
+        read.extend(argv([b"BLOCK", block_ms.to_string().as_bytes()]));
     }
-
-    /// Reads the stream outside the group, starting at its end or after a delivered job.
-    async fn read_without_group(&mut self) {
-        let known = self.shared.borrow().jobs.new.last().cloned();
-        let after_id = known.filter(|_| self.rng.chance(50)).unwrap_or_else(|| b"$".to_vec());
-        let (count, ms) = (self.rng.between(1, 3).to_string(), self.block_timeout_ms().to_string());
-        let options: [&[u8]; 4] = [b"COUNT", count.as_bytes(), b"BLOCK", ms.as_bytes()];
-        let read = [&[&b"XREAD"[..]], &options[..], &[b"STREAMS", STREAM, &after_id]].concat();
-        self.query(read.into_iter().map(<[u8]>::to_vec).collect()).await;
+    if client.is_injected(InjectedBug::UntrackedJobs) {
+        read.push(b"NOACK".to_vec());
     }
-
-    /// Claims jobs that have been pending for at least `idle_ms`. Returns `None` if the request
-    /// fails.
-    async fn claim_idle(&mut self, idle_ms: &[u8], count: &[u8]) -> Option<JobBatch> {
-        let (sent, name) = (now(), self.name.clone().into_bytes());
-        let claim: [&[u8]; 8] =
-            [b"XAUTOCLAIM", STREAM, GROUP, &name, idle_ms, b"0", b"COUNT", count];
-        let reply = self.query(argv(claim)).await?;
-        let jobs = entries(nested_value(&reply, &[1])?);
-        let violation = self.shared.borrow_mut().jobs.record_delivery(&jobs, false, sent);
-        self.report_job_violation(violation);
-        Some(jobs)
+    read.extend(argv([b"STREAMS", STREAM, b">"]));
+    let reply = query(client, read).await?;
+    if matches!(reply, Value::Error(_)) {
+        query(client, argv([b"XGROUP", b"CREATE", STREAM, GROUP, b"0", b"MKSTREAM"])).await;
+        return None;
     }
+    let jobs = nested_value(&reply, &[0, 1]).map(entries).unwrap_or_default();
+    let violation = client.shared.borrow_mut().jobs.record_delivery(&jobs, true, sent);
+    report_job_violation(client, violation);
+    Some(jobs)
+}
 
-    async fn process_jobs(&mut self, jobs: JobBatch) {
-        if jobs.is_empty() {
-            return;
+/// Reads this worker's unacknowledged jobs, as a worker does after a restart. Returns `None` if
+/// the request fails.
+async fn read_pending(client: &mut WorkloadClient) -> Option<JobBatch> {
+    let (sent, name) = (now(), client.name.clone().into_bytes());
+    let read = argv([b"XREADGROUP", b"GROUP", GROUP, &name, b"STREAMS", STREAM, b"0"]);
+    let jobs = entries(nested_value(&query(client, read).await?, &[0, 1])?);
+    let violation = client.shared.borrow_mut().jobs.record_delivery(&jobs, false, sent);
+    report_job_violation(client, violation);
+    Some(jobs)
+}
+
+/// Reads the stream outside the group, starting at its end or after a delivered job.
+async fn read_without_group(client: &mut WorkloadClient) {
+    let known = client.shared.borrow().jobs.new.last().cloned();
+    let after_id = known.filter(|_| client.rng.chance(50)).unwrap_or_else(|| b"$".to_vec());
+    let (count, ms) =
+        (client.rng.between(1, 3).to_string(), super::queues::block_timeout_ms(client).to_string());
+    let options: [&[u8]; 4] = [b"COUNT", count.as_bytes(), b"BLOCK", ms.as_bytes()];
+    let read = [&[&b"XREAD"[..]], &options[..], &[b"STREAMS", STREAM, &after_id]].concat();
+    query(client, read.into_iter().map(<[u8]>::to_vec).collect()).await;
+}
+
+/// Claims jobs that have been pending for at least `idle_ms`. Returns `None` if the request
+/// fails.
+async fn claim_idle(client: &mut WorkloadClient, idle_ms: &[u8], count: &[u8]) -> Option<JobBatch> {
+    let (sent, name) = (now(), client.name.clone().into_bytes());
+    let claim: [&[u8]; 8] = [b"XAUTOCLAIM", STREAM, GROUP, &name, idle_ms, b"0", b"COUNT", count];
+    let reply = query(client, argv(claim)).await?;
+    let jobs = entries(nested_value(&reply, &[1])?);
+    let violation = client.shared.borrow_mut().jobs.record_delivery(&jobs, false, sent);
+    report_job_violation(client, violation);
+    Some(jobs)
+}
+
+async fn process_jobs(client: &mut WorkloadClient, jobs: JobBatch) {
+    if jobs.is_empty() {
+        return;
+    }
+    let work_ms = client.rng.between(1, 200);
+    sleep(Duration::from_millis(work_ms)).await;
+    if !client.rng.chance(10) {
+        acknowledge(client, jobs).await; // otherwise another worker will claim them
+    }
+}
+
+async fn acknowledge(client: &mut WorkloadClient, jobs: JobBatch) {
+    for (id, _) in jobs {
+        if query(client, argv([b"XACK", STREAM, GROUP, &id])).await == Some(Value::Int(1)) {
+            let violation = client.shared.borrow_mut().jobs.record_ack(&id, now());
+            report_job_violation(client, violation);
         }
-        let work_ms = self.rng.between(1, 200);
-        sleep(Duration::from_millis(work_ms)).await;
-        if !self.rng.chance(10) {
-            self.acknowledge(jobs).await; // otherwise another worker will claim them
-        }
     }
+}
 
-    async fn acknowledge(&mut self, jobs: JobBatch) {
-        for (id, _) in jobs {
-            if self.query(argv([b"XACK", STREAM, GROUP, &id])).await == Some(Value::Int(1)) {
-                let violation = self.shared.borrow_mut().jobs.record_ack(&id, now());
-                self.report_job_violation(violation);
-            }
-        }
-    }
-
-    fn report_job_violation(&self, violation: Option<String>) {
-        if let Some(text) = violation {
-            self.violated("jobs", format!("{}: {text}", self.name));
-        }
+fn report_job_violation(client: &WorkloadClient, violation: Option<String>) {
+    if let Some(text) = violation {
+        client.violated("jobs", format!("{}: {text}", client.name));
     }
 }
 

@@ -61,56 +61,54 @@ impl LimiterMonitor {
     }
 }
 
-impl WorkloadClient {
-    pub(super) async fn use_limiter(&mut self) {
-        let by_script = self.rng.chance(50);
-        let limiter: &'static [u8] = if by_script { b"limit:script" } else { b"limit:multi" };
-        if self.rng.chance(25) {
-            let left = self.call(Request::command([b"PTTL", limiter])).await;
-            if left.reply() == Some(&Value::Int(-1)) {
-                let text = format!("{}: {} has no TTL", self.name, limiter.escape_ascii());
-                self.violated("limiter-stuck", text);
-            }
-            return;
+pub(super) async fn use_limiter(client: &mut WorkloadClient) {
+    let by_script = client.rng.chance(50);
+    let limiter: &'static [u8] = if by_script { b"limit:script" } else { b"limit:multi" };
+    if client.rng.chance(25) {
+        let left = client.call(Request::command([b"PTTL", limiter])).await;
+        if left.reply() == Some(&Value::Int(-1)) {
+            let text = format!("{}: {} has no TTL", client.name, limiter.escape_ascii());
+            client.violated("limiter-stuck", text);
         }
-        let (ms, sent) = (WINDOW_MS.to_string(), now());
-        let ms = ms.as_bytes();
-        if self.is_injected(InjectedBug::NonAtomicLimiter) {
-            return self.use_non_atomic_limiter(limiter, ms).await;
-        }
-        let seen = if self.is_injected(InjectedBug::LimiterReadsBeforeIncrement) {
-            self.call(Request::command([b"GET", limiter])).await.reply().and_then(parse_counter)
-        } else {
-            None
-        };
-        let request = if by_script {
-            Request::command([b"EVAL", scripts::LIMIT.as_bytes(), b"1", limiter, ms])
-        } else {
-            let set = argv([b"SET", limiter, b"0", b"PX", ms, b"NX"]);
-            Request::Transaction(vec![set, argv([b"INCR", limiter])])
-        };
-        let count = match self.call(request).await {
-            Outcome::Reply(Value::Int(hits)) => hits,
-            Outcome::Reply(Value::Array(replies)) => match replies.last() {
-                Some(Value::Int(hits)) => *hits,
-                _ => return,
-            },
-            _ => return,
-        };
-        let hits = seen.map_or(count, |seen| seen + 1);
-        let violation = self.shared.borrow_mut().limiter.record_count(limiter, hits, (sent, now()));
-        if let Some(text) = violation.filter(|_| self.bounded_clocks) {
-            self.violated("limiter-window", format!("{}: {text}", self.name));
-        }
+        return;
     }
+    let (ms, sent) = (WINDOW_MS.to_string(), now());
+    let ms = ms.as_bytes();
+    if client.is_injected(InjectedBug::NonAtomicLimiter) {
+        return use_non_atomic_limiter(client, limiter, ms).await;
+    }
+    let seen = if client.is_injected(InjectedBug::LimiterReadsBeforeIncrement) {
+        client.call(Request::command([b"GET", limiter])).await.reply().and_then(parse_counter)
+    } else {
+        None
+    };
+    let request = if by_script {
+        Request::command([b"EVAL", scripts::LIMIT.as_bytes(), b"1", limiter, ms])
+    } else {
+        let set = argv([b"SET", limiter, b"0", b"PX", ms, b"NX"]);
+        Request::Transaction(vec![set, argv([b"INCR", limiter])])
+    };
+    let count = match client.call(request).await {
+        Outcome::Reply(Value::Int(hits)) => hits,
+        Outcome::Reply(Value::Array(replies)) => match replies.last() {
+            Some(Value::Int(hits)) => *hits,
+            _ => return,
+        },
+        _ => return,
+    };
+    let hits = seen.map_or(count, |seen| seen + 1);
+    let violation = client.shared.borrow_mut().limiter.record_count(limiter, hits, (sent, now()));
+    if let Some(text) = violation.filter(|_| client.bounded_clocks) {
+        client.violated("limiter-window", format!("{}: {text}", client.name));
+    }
+}
 
-    /// Implements the injected bug in which the window's TTL is set by a separate request, which is
-    /// sometimes skipped.
-    async fn use_non_atomic_limiter(&mut self, limiter: &'static [u8], ms: &[u8]) {
-        let count = self.call(Request::command([b"INCR", limiter])).await;
-        if count.reply() == Some(&Value::Int(1)) && !self.rng.chance(20) {
-            self.call(Request::command([b"PEXPIRE", limiter, ms])).await;
-        }
+/// Implements the injected bug in which the window's TTL is set by a separate request, which is
+/// sometimes skipped.
+async fn use_non_atomic_limiter(client: &mut WorkloadClient, limiter: &'static [u8], ms: &[u8]) {
+    let count = client.call(Request::command([b"INCR", limiter])).await;
+    if count.reply() == Some(&Value::Int(1)) && !client.rng.chance(20) {
+        client.call(Request::command([b"PEXPIRE", limiter, ms])).await;
     }
 }
 

@@ -96,112 +96,111 @@ fn trusted_until(from: Duration, ttl_ms: u64) -> Duration {
     from + Duration::from_millis(ttl_ms * TRUST_PERCENT / 100)
 }
 
-impl WorkloadClient {
-    pub(super) async fn lock_cycle(&mut self) {
-        let ttl_ms = self.rng.pick(&[100, 300, 1000]);
-        let Some(mut grant) = self.acquire(ttl_ms).await else { return };
-        let steps = self.rng.between(0, 2);
-        for _ in 0..steps {
-            // The pauses sometimes add up to more than the TTL.
-            let duration_ms = self.rng.between(1, ttl_ms * 3 / 4);
-            sleep(Duration::from_millis(duration_ms)).await;
-            self.extend_lock(&mut grant).await;
-        }
-        let duration_ms = self.rng.between(1, ttl_ms);
+pub(super) async fn lock_cycle(client: &mut WorkloadClient) {
+    let ttl_ms = client.rng.pick(&[100, 300, 1000]);
+    let Some(mut grant) = acquire(client, ttl_ms).await else { return };
+    let steps = client.rng.between(0, 2);
+    for _ in 0..steps {
+        // The pauses sometimes add up to more than the TTL.
+        let duration_ms = client.rng.between(1, ttl_ms * 3 / 4);
         sleep(Duration::from_millis(duration_ms)).await;
-        self.release(&grant).await;
+        extend_lock(client, &mut grant).await;
     }
+    let duration_ms = client.rng.between(1, ttl_ms);
+    sleep(Duration::from_millis(duration_ms)).await;
+    release(client, &grant).await;
+}
 
-    /// Acquires the lock. Returns `None` if another client holds it or the request fails.
-    async fn acquire(&mut self, ttl_ms: u64) -> Option<LockGrant> {
-        let (sent, token, ttl) = (now(), self.unique_value(), ttl_ms.to_string());
-        let mut args = argv([b"SET", b"lock", &token, b"PX", ttl.as_bytes()]);
-        if !self.is_injected(InjectedBug::LockOverwritten) {
-            args.push(b"NX".to_vec());
-        }
-        let set = Request::Command(args);
-        if !matches!(self.call(set).await, Outcome::Reply(Value::Simple(_))) {
-            return None;
-        }
-        let grant =
-            LockGrant { token, ttl_ms, acknowledged: now(), until: trusted_until(sent, ttl_ms) };
-        let times = (grant.acknowledged, grant.until);
-        let violation = self.shared.borrow_mut().locks.record_acquisition(&self.name, sent, times);
-        if let Some(text) = violation.filter(|_| self.bounded_clocks) {
-            self.violated("lock-exclusion", text);
-        }
-        Some(grant)
+/// Acquires the lock. Returns `None` if another client holds it or the request fails.
+async fn acquire(client: &mut WorkloadClient, ttl_ms: u64) -> Option<LockGrant> {
+    let (sent, token, ttl) = (now(), client.unique_value(), ttl_ms.to_string());
+    let mut args = argv([b"SET", b"lock", &token, b"PX", ttl.as_bytes()]);
+    if !client.is_injected(InjectedBug::LockOverwritten) {
+        args.push(b"NX".to_vec());
     }
-
-    /// Extends or reacquires the lock.
-    async fn extend_lock(&mut self, grant: &mut LockGrant) {
-        let sent = now();
-        let (script, arguments, duration_ms) = match self.rng.below(3) {
-            0 => (scripts::REACQUIRE, vec![grant.ttl_ms.to_string()], grant.ttl_ms),
-            1 => (scripts::EXTEND, vec!["200".to_owned(), "0".to_owned()], 200),
-            _ => (scripts::EXTEND, vec![grant.ttl_ms.to_string(), "1".to_owned()], grant.ttl_ms),
-        };
-        let adds = duration_ms == 200;
-        if !adds {
-            grant.until = grant.until.min(trusted_until(sent, duration_ms)); // the new TTL may be shorter
-            self.publish_validity(grant);
-        }
-        let other =
-            self.is_injected(InjectedBug::ExtendWithWrongToken).then(|| self.unique_value());
-        let real_token = other.map(|token| std::mem::replace(&mut grant.token, token));
-        let outcome = self.run_script(script, grant, &arguments).await;
-        grant.token = real_token.unwrap_or_else(|| std::mem::take(&mut grant.token));
-        if matches!(outcome, Outcome::Reply(Value::Int(1))) {
-            grant.until = grant.until.max(trusted_until(sent, duration_ms));
-            self.publish_validity(grant);
-        }
-        let is_valid = self.bounded_clocks && now() < grant.until;
-        if is_valid && matches!(outcome, Outcome::Reply(Value::Int(0))) {
-            let text = format!("{}: the lock was lost before its TTL expired", self.name);
-            self.violated("lock-retention", text);
-        }
+    let set = Request::Command(args);
+    if !matches!(client.call(set).await, Outcome::Reply(Value::Simple(_))) {
+        return None;
     }
-
-    fn publish_validity(&self, grant: &LockGrant) {
-        self.shared.borrow_mut().locks.set_valid_until(&self.name, grant.until);
+    let grant =
+        LockGrant { token, ttl_ms, acknowledged: now(), until: trusted_until(sent, ttl_ms) };
+    let times = (grant.acknowledged, grant.until);
+    let violation = client.shared.borrow_mut().locks.record_acquisition(&client.name, sent, times);
+    if let Some(text) = violation.filter(|_| client.bounded_clocks) {
+        client.violated("lock-exclusion", text);
     }
+    Some(grant)
+}
 
-    async fn release(&mut self, grant: &LockGrant) {
-        let taken = self.shared.borrow_mut().locks.record_release(&self.name, grant.acknowledged);
-        let unchecked = self.is_injected(InjectedBug::UncheckedRelease);
-        let script = if unchecked { scripts::RELEASE_UNCHECKED } else { scripts::RELEASE };
-        let outcome = self.run_script(script, grant, &[]).await;
-        let is_valid = self.bounded_clocks && now() < grant.until;
-        if let Some((check, text)) = check_release(outcome.reply(), taken.as_deref(), is_valid) {
-            self.violated(check, format!("{}: {text}", self.name));
-        }
+/// Extends or reacquires the lock.
+async fn extend_lock(client: &mut WorkloadClient, grant: &mut LockGrant) {
+    let sent = now();
+    let (script, arguments, duration_ms) = match client.rng.below(3) {
+        0 => (scripts::REACQUIRE, vec![grant.ttl_ms.to_string()], grant.ttl_ms),
+        1 => (scripts::EXTEND, vec!["200".to_owned(), "0".to_owned()], 200),
+        _ => (scripts::EXTEND, vec![grant.ttl_ms.to_string(), "1".to_owned()], grant.ttl_ms),
+    };
+    let adds = duration_ms == 200;
+    if !adds {
+        grant.until = grant.until.min(trusted_until(sent, duration_ms)); // the new TTL may be shorter
+        publish_validity(client, grant);
     }
+    let other =
+        client.is_injected(InjectedBug::ExtendWithWrongToken).then(|| client.unique_value());
+    let real_token = other.map(|token| std::mem::replace(&mut grant.token, token));
+    let outcome = run_script(client, script, grant, &arguments).await;
+    grant.token = real_token.unwrap_or_else(|| std::mem::take(&mut grant.token));
+    if matches!(outcome, Outcome::Reply(Value::Int(1))) {
+        grant.until = grant.until.max(trusted_until(sent, duration_ms));
+        publish_validity(client, grant);
+    }
+    let is_valid = client.bounded_clocks && now() < grant.until;
+    if is_valid && matches!(outcome, Outcome::Reply(Value::Int(0))) {
+        let text = format!("{}: the lock was lost before its TTL expired", client.name);
+        client.violated("lock-retention", text);
+    }
+}
 
-    /// Sends EVALSHA and, on `NOSCRIPT`, SCRIPT LOAD and EVALSHA again, as redis-py does. The retry
-    /// can also fail with `NOSCRIPT`, because another client's SCRIPT FLUSH may intervene.
-    async fn run_script(&mut self, body: &str, grant: &LockGrant, arguments: &[String]) -> Outcome {
-        let mut args = vec![
-            b"EVALSHA".to_vec(),
-            scripts::sha(body.as_bytes()),
-            b"1".to_vec(),
-            b"lock".to_vec(),
-        ];
-        args.push(grant.token.clone());
-        args.extend(arguments.iter().map(|arg| arg.clone().into_bytes()));
-        if self.rng.chance(3) {
-            self.call(Request::command([b"SCRIPT", b"FLUSH"])).await;
-        }
-        let first = self.call(Request::Command(args.clone())).await;
-        match &first {
-            Outcome::Reply(Value::Error(text)) if text.starts_with("NOSCRIPT") => {
-                let load = Request::command([b"SCRIPT", b"LOAD", body.as_bytes()]);
-                match self.call(load).await {
-                    Outcome::Reply(_) => self.call(Request::Command(args)).await,
-                    failure => failure, // redis-py raises this error, and the script has not run
-                }
+fn publish_validity(client: &WorkloadClient, grant: &LockGrant) {
+    client.shared.borrow_mut().locks.set_valid_until(&client.name, grant.until);
+}
+
+async fn release(client: &mut WorkloadClient, grant: &LockGrant) {
+    let taken = client.shared.borrow_mut().locks.record_release(&client.name, grant.acknowledged);
+    let unchecked = client.is_injected(InjectedBug::UncheckedRelease);
+    let script = if unchecked { scripts::RELEASE_UNCHECKED } else { scripts::RELEASE };
+    let outcome = run_script(client, script, grant, &[]).await;
+    let is_valid = client.bounded_clocks && now() < grant.until;
+    if let Some((check, text)) = check_release(outcome.reply(), taken.as_deref(), is_valid) {
+        client.violated(check, format!("{}: {text}", client.name));
+    }
+}
+
+/// Sends EVALSHA and, on `NOSCRIPT`, SCRIPT LOAD and EVALSHA again, as redis-py does. The retry
+/// can also fail with `NOSCRIPT`, because another client's SCRIPT FLUSH may intervene.
+async fn run_script(
+    client: &mut WorkloadClient,
+    body: &str,
+    grant: &LockGrant,
+    arguments: &[String],
+) -> Outcome {
+    let mut args =
+        vec![b"EVALSHA".to_vec(), scripts::sha(body.as_bytes()), b"1".to_vec(), b"lock".to_vec()];
+    args.push(grant.token.clone());
+    args.extend(arguments.iter().map(|arg| arg.clone().into_bytes()));
+    if client.rng.chance(3) {
+        client.call(Request::command([b"SCRIPT", b"FLUSH"])).await;
+    }
+    let first = client.call(Request::Command(args.clone())).await;
+    match &first {
+        Outcome::Reply(Value::Error(text)) if text.starts_with("NOSCRIPT") => {
+            let load = Request::command([b"SCRIPT", b"LOAD", body.as_bytes()]);
+            match client.call(load).await {
+                Outcome::Reply(_) => client.call(Request::Command(args)).await,
+                failure => failure, // redis-py raises this error, and the script has not run
             }
-            _ => first,
         }
+        _ => first,
     }
 }
 

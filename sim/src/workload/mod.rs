@@ -118,7 +118,7 @@ pub struct ClientProgress {
 /// A simulated client that runs the workloads.
 pub struct WorkloadClient {
     /// The connection to the cluster.
-    pub client: Client,
+    pub connection: Client,
     /// The client's name.
     pub name: String,
     /// The seed of the run. Each step has its own random stream, so that skipping a step does not
@@ -202,40 +202,40 @@ impl WorkloadClient {
         self.leave_abandoned_node();
         if self.rng.chance(2) {
             self.move_to_random_node();
-            self.client.resp3 = self.mix.resp3 && self.rng.chance(50);
+            self.connection.resp3 = self.mix.resp3 && self.rng.chance(50);
         }
-        self.client.reads_slowly = self.rng.chance(2);
+        self.connection.reads_slowly = self.rng.chance(2);
         if self.at.0 == 1 && self.mix.kinds.contains(&WorkloadKind::LargeEntries) {
-            return self.fill_cache().await;
+            return cache::fill_cache(self).await;
         }
         match self.rng.pick(&self.mix.kinds) {
-            WorkloadKind::Counters => self.use_counters(private_counter).await,
-            WorkloadKind::Registers => self.use_registers().await,
-            WorkloadKind::Transactions => self.transfer().await,
-            WorkloadKind::Expiry => self.use_expiring_keys().await,
-            WorkloadKind::Locks => self.lock_cycle().await,
-            WorkloadKind::Appends => self.append().await,
-            WorkloadKind::Limiter => self.use_limiter().await,
-            WorkloadKind::WatchedExpiry => self.watch_expiring_key().await,
-            WorkloadKind::Queues => self.use_queues().await,
-            WorkloadKind::Random => self.write_random_values().await,
-            WorkloadKind::Flushes => self.fill_and_flush().await,
-            WorkloadKind::Messages => self.use_channels().await,
-            WorkloadKind::ClientCache => self.use_client_cache().await,
-            WorkloadKind::Generated => self.use_all_commands().await,
-            WorkloadKind::Oversized => self.send_oversized().await,
-            WorkloadKind::Cache => self.use_cache().await,
-            WorkloadKind::LargeEntries => self.use_large_entries().await,
-            WorkloadKind::Settings => self.use_settings().await,
-            WorkloadKind::Discovery => self.discover_leader().await,
-            WorkloadKind::Fences => self.use_fencing_tokens().await,
-            WorkloadKind::Jobs => self.use_jobs().await,
-            WorkloadKind::Once => self.use_once().await,
-            WorkloadKind::FairLocks => self.use_fair_lock().await,
-            WorkloadKind::ReliableQueues => self.use_reliable_queues().await,
-            WorkloadKind::Feeds => self.use_feeds().await,
-            WorkloadKind::Search => self.use_indexes().await,
-            WorkloadKind::Fields => self.use_fields().await,
+            WorkloadKind::Counters => counters::use_counters(self, private_counter).await,
+            WorkloadKind::Registers => registers::use_registers(self).await,
+            WorkloadKind::Transactions => transactions::transfer(self).await,
+            WorkloadKind::Expiry => expiry::use_expiring_keys(self).await,
+            WorkloadKind::Locks => locks::lock_cycle(self).await,
+            WorkloadKind::Appends => appends::append(self).await,
+            WorkloadKind::Limiter => limiter::use_limiter(self).await,
+            WorkloadKind::WatchedExpiry => expiry::watch_expiring_key(self).await,
+            WorkloadKind::Queues => queues::use_queues(self).await,
+            WorkloadKind::Random => random::write_random_values(self).await,
+            WorkloadKind::Flushes => random::fill_and_flush(self).await,
+            WorkloadKind::Messages => messages::use_channels(self).await,
+            WorkloadKind::ClientCache => client_cache::use_client_cache(self).await,
+            WorkloadKind::Generated => generated::use_all_commands(self).await,
+            WorkloadKind::Oversized => oversized::send_oversized(self).await,
+            WorkloadKind::Cache => cache::use_cache(self).await,
+            WorkloadKind::LargeEntries => cache::use_large_entries(self).await,
+            WorkloadKind::Settings => settings::use_settings(self).await,
+            WorkloadKind::Discovery => discovery::discover_leader(self).await,
+            WorkloadKind::Fences => fences::use_fencing_tokens(self).await,
+            WorkloadKind::Jobs => jobs::use_jobs(self).await,
+            WorkloadKind::Once => once::use_once(self).await,
+            WorkloadKind::FairLocks => fair_locks::use_fair_lock(self).await,
+            WorkloadKind::ReliableQueues => reliable_queues::use_reliable_queues(self).await,
+            WorkloadKind::Feeds => feeds::use_feeds(self).await,
+            WorkloadKind::Search => search::use_indexes(self).await,
+            WorkloadKind::Fields => fields::use_fields(self).await,
         }
     }
 
@@ -243,18 +243,18 @@ impl WorkloadClient {
     /// (`check/final_state.rs`).
     async fn final_write(&mut self) {
         if self.mix.kinds.contains(&WorkloadKind::Jobs) {
-            self.finish_jobs().await;
+            jobs::finish_jobs(self).await;
         }
         if self.mix.kinds.contains(&WorkloadKind::Once) {
-            self.finish_once().await;
+            once::finish_once(self).await;
         }
         if self.mix.kinds.contains(&WorkloadKind::ReliableQueues) {
-            self.finish_reliable_queues().await;
+            reliable_queues::finish_reliable_queues(self).await;
         }
         if self.mix.kinds.contains(&WorkloadKind::Feeds) {
-            self.finish_feeds().await;
+            feeds::finish_feeds(self).await;
         }
-        self.client.request_final_states();
+        self.connection.request_final_states();
         let value = self.unique_value();
         while self.call(Request::command([b"SET", b"end", &value])).await.reply().is_none() {
             sleep(Duration::from_millis(50)).await;
@@ -266,11 +266,11 @@ impl WorkloadClient {
     async fn final_read(&mut self, private_counter: &counters::CounterBounds) {
         let mut args = vec![b"MGET".to_vec()];
         args.extend(FINAL_READ_KEYS.iter().map(|key| key.to_vec()));
-        args.push(self.private_counter_key());
+        args.push(counters::private_counter_key(self));
         loop {
             let outcome = self.call(Request::Command(args.clone())).await;
             if let Some(reply) = outcome.reply() {
-                self.check_private_counter(private_counter, reply);
+                counters::check_private_counter(self, private_counter, reply);
                 return;
             }
             sleep(Duration::from_millis(50)).await;
@@ -279,22 +279,22 @@ impl WorkloadClient {
 
     fn move_to_random_node(&mut self) {
         let node = self.rng.between(1, self.nodes);
-        self.client.move_to(node);
+        self.connection.move_to(node);
     }
 
     /// Moves to a healthy node if the current one will never recover.
     fn leave_abandoned_node(&mut self) {
         let shared = self.shared.borrow();
-        if shared.healed && shared.abandoned.contains(&self.client.node()) {
+        if shared.healed && shared.abandoned.contains(&self.connection.node()) {
             let healthy = (1..=self.nodes).find(|node| !shared.abandoned.contains(node));
             drop(shared);
-            self.client.move_to(healthy.unwrap_or(1));
+            self.connection.move_to(healthy.unwrap_or(1));
         }
     }
 
     async fn call(&mut self, request: Request) -> Outcome {
         self.leave_abandoned_node();
-        let outcome = self.client.call(request).await;
+        let outcome = self.connection.call(request).await;
         self.record_outcome(&outcome);
         self.back_off(&outcome).await;
         outcome
@@ -317,10 +317,10 @@ impl WorkloadClient {
         if self.rng.chance(4) {
             let missing_bytes = self.rng.between(1, 30) as usize;
             let twice = self.is_injected(InjectedBug::DuplicateRequest);
-            self.client.disconnect_mid_request(requests, missing_bytes, twice).await;
+            self.connection.disconnect_mid_request(requests, missing_bytes, twice).await;
             return Vec::new();
         }
-        let outcomes = self.client.pipeline(requests).await;
+        let outcomes = self.connection.pipeline(requests).await;
         outcomes.iter().for_each(|outcome| self.record_outcome(outcome));
         if let Some(last) = outcomes.last() {
             self.back_off(last).await;

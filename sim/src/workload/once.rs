@@ -28,87 +28,88 @@ fn counter_key(owner: &str) -> Vec<u8> {
     [COUNTER_PREFIX, owner.as_bytes()].concat()
 }
 
-impl WorkloadClient {
-    pub(super) async fn use_once(&mut self) {
-        let (own, shared) = (counter_key(&self.name), counter_key("shared"));
-        let request = match self.rng.below(20) {
-            0..4 => Request::command([b"INCR", &own]),
-            4..6 => Request::command([b"INCR", &shared]),
-            6..9 => Request::Transaction(vec![
-                argv([b"GET", &own]),
-                argv([b"INCR", &shared]),
-                argv([b"INCR", &own]),
-                argv([b"GET", &shared]),
-            ]),
-            9 => return self.increment_if_unchanged(&shared, &own).await,
-            10..12 => Request::command([b"SET", FLAG, &self.unique_value(), b"NX"]),
-            12 => Request::command([b"DEL", FLAG]),
-            13..15 => Request::command([b"RPUSH", LIST, &self.unique_value()]),
-            15..17 => Request::command([b"BLPOP", LIST, &self.timeout_seconds()]),
-            _ => return self.resend_finished_request().await,
-        };
-        self.call_once(request, true).await;
-    }
+pub(super) async fn use_once(client: &mut WorkloadClient) {
+    let (own, shared) = (counter_key(&client.name), counter_key("shared"));
+    let request = match client.rng.below(20) {
+        0..4 => Request::command([b"INCR", &own]),
+        4..6 => Request::command([b"INCR", &shared]),
+        6..9 => Request::Transaction(vec![
+            argv([b"GET", &own]),
+            argv([b"INCR", &shared]),
+            argv([b"INCR", &own]),
+            argv([b"GET", &shared]),
+        ]),
+        9 => return increment_if_unchanged(client, &shared, &own).await,
+        10..12 => Request::command([b"SET", FLAG, &client.unique_value(), b"NX"]),
+        12 => Request::command([b"DEL", FLAG]),
+        13..15 => Request::command([b"RPUSH", LIST, &client.unique_value()]),
+        15..17 => Request::command([b"BLPOP", LIST, &super::queues::timeout_seconds(client)]),
+        _ => return resend_finished_request(client).await,
+    };
+    call_once(client, request, true).await;
+}
 
-    /// Reads all counters and the list, after all other clients have finished.
-    pub(super) async fn finish_once(&mut self) {
-        let clients = 1..=self.shared.borrow().clients;
-        let owners = clients.map(|number| format!("c{number}")).chain(["shared".to_owned()]);
-        let mut reads: Vec<Argv> = owners.map(|it| argv([b"GET", &counter_key(&it)])).collect();
-        reads.push(argv([b"LRANGE", LIST, b"0", b"-1"]));
-        while self.call_once(Request::Transaction(reads.clone()), true).await.elements().is_empty()
-        {
-        }
+/// Reads all counters and the list, after all other clients have finished.
+pub(super) async fn finish_once(client: &mut WorkloadClient) {
+    let clients = 1..=client.shared.borrow().clients;
+    let owners = clients.map(|number| format!("c{number}")).chain(["shared".to_owned()]);
+    let mut reads: Vec<Argv> = owners.map(|it| argv([b"GET", &counter_key(&it)])).collect();
+    reads.push(argv([b"LRANGE", LIST, b"0", b"-1"]));
+    while call_once(client, Request::Transaction(reads.clone()), true).await.elements().is_empty() {
     }
+}
 
-    /// Sends a request under `ONCE` until its result is known, and returns that result. If
-    /// `may_repeat` is false, the client only settles the request after the first attempt.
-    pub(super) async fn call_once(&mut self, request: Request, may_repeat: bool) -> Value {
-        self.progress.session.number += 1;
-        let id = OnceId { session: self.name.clone(), number: self.progress.session.number };
-        let attempt = Request::Once(id.clone(), Box::new(request));
-        let mut is_sent = self.rng.chance(15);
-        if is_sent {
-            let stays_open = self.rng.chance(60);
-            self.client.send_and_abandon(&attempt, stays_open).await;
-            sleep(Duration::from_millis(self.rng.below(30))).await;
-            self.move_to_random_node();
-        }
-        loop {
-            let settles = is_sent && (!may_repeat || self.rng.chance(25));
-            let next = if settles { Request::Settle(id.clone()) } else { attempt.clone() };
-            match self.call(next).await {
-                Outcome::Reply(result) if !result.is_error(TAKEN_OVER) => {
-                    let finished = &mut self.progress.session.finished;
-                    finished.insert(0, attempt);
-                    finished.truncate(RESENT_MAX);
-                    return result;
-                }
-                Outcome::NotApplied(_) => {}
-                Outcome::Reply(_) | Outcome::Unknown(_) => self.move_to_random_node(),
+/// Sends a request under `ONCE` until its result is known, and returns that result. If
+/// `may_repeat` is false, the client only settles the request after the first attempt.
+pub(super) async fn call_once(
+    client: &mut WorkloadClient,
+    request: Request,
+    may_repeat: bool,
+) -> Value {
+    client.progress.session.number += 1;
+    let id = OnceId { session: client.name.clone(), number: client.progress.session.number };
+    let attempt = Request::Once(id.clone(), Box::new(request));
+    let mut is_sent = client.rng.chance(15);
+    if is_sent {
+        let stays_open = client.rng.chance(60);
+        client.connection.send_and_abandon(&attempt, stays_open).await;
+        sleep(Duration::from_millis(client.rng.below(30))).await;
+        client.move_to_random_node();
+    }
+    loop {
+        let settles = is_sent && (!may_repeat || client.rng.chance(25));
+        let next = if settles { Request::Settle(id.clone()) } else { attempt.clone() };
+        match client.call(next).await {
+            Outcome::Reply(result) if !result.is_error(TAKEN_OVER) => {
+                let finished = &mut client.progress.session.finished;
+                finished.insert(0, attempt);
+                finished.truncate(RESENT_MAX);
+                return result;
             }
-            is_sent = true;
+            Outcome::NotApplied(_) => {}
+            Outcome::Reply(_) | Outcome::Unknown(_) => client.move_to_random_node(),
         }
+        is_sent = true;
     }
+}
 
-    /// A transaction with WATCH cannot be repeated, because another connection lacks the watches.
-    async fn increment_if_unchanged(&mut self, watched: &[u8], counter: &[u8]) {
-        if self.call(Request::command([b"WATCH", watched])).await.reply().is_some() {
-            self.call_once(Request::Transaction(vec![argv([b"INCR", counter])]), false).await;
-        }
-        // If EXEC was not sent or WATCH was rejected, the next transaction would be affected.
-        self.move_to_random_node();
+/// A transaction with WATCH cannot be repeated, because another connection lacks the watches.
+async fn increment_if_unchanged(client: &mut WorkloadClient, watched: &[u8], counter: &[u8]) {
+    if client.call(Request::command([b"WATCH", watched])).await.reply().is_some() {
+        call_once(client, Request::Transaction(vec![argv([b"INCR", counter])]), false).await;
     }
+    // If EXEC was not sent or WATCH was rejected, the next transaction would be affected.
+    client.move_to_random_node();
+}
 
-    async fn resend_finished_request(&mut self) {
-        // The checkers of other workloads need every reply, or the retained history.
-        if self.mix.kinds.len() == 1 && self.rng.chance(2) {
-            self.call(Request::command([b"RAFT", b"PURGE"])).await;
-        }
-        let age = self.rng.below(2 * RESENT_MAX as u64).saturating_sub(RESENT_MAX as u64);
-        if let Some(request) = self.progress.session.finished.get(age as usize).cloned() {
-            self.move_to_random_node();
-            self.call(request).await;
-        }
+async fn resend_finished_request(client: &mut WorkloadClient) {
+    // The checkers of other workloads need every reply, or the retained history.
+    if client.mix.kinds.len() == 1 && client.rng.chance(2) {
+        client.call(Request::command([b"RAFT", b"PURGE"])).await;
+    }
+    let age = client.rng.below(2 * RESENT_MAX as u64).saturating_sub(RESENT_MAX as u64);
+    if let Some(request) = client.progress.session.finished.get(age as usize).cloned() {
+        client.move_to_random_node();
+        client.call(request).await;
     }
 }

@@ -8,17 +8,15 @@ use crate::history::Request;
 use crate::history::value::argv;
 use crate::model::scripts;
 
-impl WorkloadClient {
-    pub(super) async fn use_registers(&mut self) {
-        let depth = self.pipeline_depth();
-        let requests = (0..depth)
-            .map(|_| {
-                let value = self.padded_value();
-                request(&self.mix, &mut self.rng, &value)
-            })
-            .collect();
-        self.send(self.make_some_reads_stale(requests)).await;
-    }
+pub(super) async fn use_registers(client: &mut WorkloadClient) {
+    let depth = client.pipeline_depth();
+    let requests = (0..depth)
+        .map(|_| {
+            let value = client.padded_value();
+            request(&client.mix, &mut client.rng, &value)
+        })
+        .collect();
+    client.send(client.make_some_reads_stale(requests)).await;
 }
 
 fn key(rng: &mut SimRng) -> Vec<u8> {

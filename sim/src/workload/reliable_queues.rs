@@ -20,73 +20,71 @@ const RULES: [&str; 2] = [
     "QUEUE SET queue:work:timed* TIMEOUT 200 RETRIES 1 DEADLETTER queue:dead",
 ];
 
-impl WorkloadClient {
-    pub(super) async fn use_reliable_queues(&mut self) {
-        if !std::mem::replace(&mut self.progress.has_set_queue_rules, true) {
-            let rules = RULES.map(|rule| rule.split(' ').map(Vec::from).collect());
-            self.call_until_applied(Request::Transaction(rules.into())).await;
-        }
-        if self.rng.chance(42) {
-            let pushes = (0..self.rng.between(1, 3)).map(|_| self.push_job_request()).collect();
-            self.send(pushes).await;
+pub(super) async fn use_reliable_queues(client: &mut WorkloadClient) {
+    if !std::mem::replace(&mut client.progress.has_set_queue_rules, true) {
+        let rules = RULES.map(|rule| rule.split(' ').map(Vec::from).collect());
+        client.call_until_applied(Request::Transaction(rules.into())).await;
+    }
+    if client.rng.chance(42) {
+        let pushes = (0..client.rng.between(1, 3)).map(|_| push_job_request(client)).collect();
+        client.send(pushes).await;
+        return;
+    }
+    let mut has_unknown = false;
+    for _ in 0..client.rng.between(1, 4) {
+        has_unknown |= work_on_job(client).await;
+    }
+    if has_unknown {
+        client.move_to_random_node();
+    }
+}
+
+/// Lists all jobs, until none is pending or the jobs have had enough time to return.
+pub(super) async fn finish_reliable_queues(client: &mut WorkloadClient) {
+    client.connection.disconnect();
+    let lists =
+        QUEUES.iter().chain(&DEAD_LETTER_LISTS).map(|key| argv([b"LRANGE", key, b"0", b"-1"]));
+    let calls: Vec<Argv> =
+        QUEUES.iter().map(|key| argv([b"QUEUE", b"PENDING", key])).chain(lists).collect();
+    let mut first_reply_at = None;
+    loop {
+        let is_last = first_reply_at.is_some_and(|at| now() > at + RETURNED_WITHIN);
+        let reply = client.call_until_applied(Request::logged_transaction(calls.clone())).await;
+        first_reply_at.get_or_insert_with(now);
+        let mut pending = reply.elements().iter().take(QUEUES.len()).flat_map(Value::elements);
+        if is_last || pending.next().is_none() {
             return;
         }
-        let mut has_unknown = false;
-        for _ in 0..self.rng.between(1, 4) {
-            has_unknown |= self.work_on_job().await;
-        }
-        if has_unknown {
-            self.move_to_random_node();
-        }
+        sleep(Duration::from_millis(500)).await;
     }
+}
 
-    /// Lists all jobs, until none is pending or the jobs have had enough time to return.
-    pub(super) async fn finish_reliable_queues(&mut self) {
-        self.client.disconnect();
-        let lists =
-            QUEUES.iter().chain(&DEAD_LETTER_LISTS).map(|key| argv([b"LRANGE", key, b"0", b"-1"]));
-        let calls: Vec<Argv> =
-            QUEUES.iter().map(|key| argv([b"QUEUE", b"PENDING", key])).chain(lists).collect();
-        let mut first_reply_at = None;
-        loop {
-            let is_last = first_reply_at.is_some_and(|at| now() > at + RETURNED_WITHIN);
-            let reply = self.call_until_applied(Request::logged_transaction(calls.clone())).await;
-            first_reply_at.get_or_insert_with(now);
-            let mut pending = reply.elements().iter().take(QUEUES.len()).flat_map(Value::elements);
-            if is_last || pending.next().is_none() {
-                return;
-            }
-            sleep(Duration::from_millis(500)).await;
-        }
-    }
+fn push_job_request(client: &mut WorkloadClient) -> Request {
+    Request::command([b"LPUSH", client.rng.pick(&QUEUES), &client.unique_value()])
+}
 
-    fn push_job_request(&mut self) -> Request {
-        Request::command([b"LPUSH", self.rng.pick(&QUEUES), &self.unique_value()])
+/// Waits for a job and works on it. Returns whether the outcome of a request is unknown.
+async fn work_on_job(client: &mut WorkloadClient) -> bool {
+    let name: &[u8] = if client.rng.chance(80) { b"BRPOP" } else { b"BLPOP" };
+    let mut pop = argv([name, client.rng.pick(&QUEUES), client.rng.pick(&QUEUES)]);
+    pop.push(super::queues::timeout_seconds(client));
+    let outcome = client.call(Request::Command(pop)).await;
+    if !matches!(outcome, Outcome::Reply(Value::Array(_))) {
+        return matches!(outcome, Outcome::Unknown(_));
     }
-
-    /// Waits for a job and works on it. Returns whether the outcome of a request is unknown.
-    async fn work_on_job(&mut self) -> bool {
-        let name: &[u8] = if self.rng.chance(80) { b"BRPOP" } else { b"BLPOP" };
-        let mut pop = argv([name, self.rng.pick(&QUEUES), self.rng.pick(&QUEUES)]);
-        pop.push(self.timeout_seconds());
-        let outcome = self.call(Request::Command(pop)).await;
-        if !matches!(outcome, Outcome::Reply(Value::Array(_))) {
-            return matches!(outcome, Outcome::Unknown(_));
+    let work_ms = if client.rng.chance(15) { 300 } else { 20 };
+    sleep(Duration::from_millis(client.rng.below(work_ms))).await;
+    let ack = argv([b"QUEUE", b"ACK"]);
+    let request = match client.rng.below(10) {
+        0..2 => Request::Command(ack),
+        2 => Request::Transaction(vec![argv([b"INCR", b"jobs-done"]), ack]),
+        // A pop on another list is part of the work, and acknowledges nothing.
+        3 => Request::command([b"BLPOP", b"queue:empty", b"0.01"]),
+        4..7 => {
+            client.move_to_random_node();
+            return false;
         }
-        let work_ms = if self.rng.chance(15) { 300 } else { 20 };
-        sleep(Duration::from_millis(self.rng.below(work_ms))).await;
-        let ack = argv([b"QUEUE", b"ACK"]);
-        let request = match self.rng.below(10) {
-            0..2 => Request::Command(ack),
-            2 => Request::Transaction(vec![argv([b"INCR", b"jobs-done"]), ack]),
-            // A pop on another list is part of the work, and acknowledges nothing.
-            3 => Request::command([b"BLPOP", b"queue:empty", b"0.01"]),
-            4..7 => {
-                self.move_to_random_node();
-                return false;
-            }
-            _ => return false,
-        };
-        matches!(self.call(request).await, Outcome::Unknown(_))
-    }
+        _ => return false,
+    };
+    matches!(client.call(request).await, Outcome::Unknown(_))
 }

@@ -20,71 +20,69 @@ const DEFINITIONS: [&str; 2] = [
 ];
 const VECTOR: &str = "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
 
-impl WorkloadClient {
-    pub(super) async fn use_indexes(&mut self) {
-        if !std::mem::replace(&mut self.progress.has_created_indexes, true) {
-            self.call_until_applied(recreate_indexes()).await;
+pub(super) async fn use_indexes(client: &mut WorkloadClient) {
+    if !std::mem::replace(&mut client.progress.has_created_indexes, true) {
+        client.call_until_applied(recreate_indexes()).await;
+    }
+    let requests = (0..client.rng.between(1, 3)).map(|_| index_request(client)).collect();
+    client.send(requests).await;
+}
+
+fn index_request(client: &mut WorkloadClient) -> Request {
+    let (hash, document) = (client.rng.pick(&HASHES.1), client.rng.pick(&DOCUMENTS.1));
+    let (field, ms) = (client.rng.pick(&FIELDS), client.rng.between(1, 200).to_string());
+    match client.rng.below(100) {
+        0..24 => Request::Command(write_call(client)),
+        24..28 => Request::Transaction(vec![write_call(client), random_search(client)]),
+        28..36 => Request::command([b"HPEXPIRE", hash, ms.as_bytes(), b"FIELDS", b"1", field]),
+        36..41 => Request::command([b"PEXPIRE", document, ms.as_bytes()]),
+        41..43 => Request::command([b"HDEL", hash, field]),
+        43..45 => Request::command([b"DEL", client.rng.pick(&[hash, document])]),
+        45..48 => Request::command([b"RENAME", document, client.rng.pick(&DOCUMENTS.1)]),
+        48..52 => {
+            let script = argv([b"EVAL", scripts::RUNAWAY_CALL.as_bytes(), b"1", b"unused"]);
+            Request::Command([script, write_call(client)].concat())
         }
-        let requests = (0..self.rng.between(1, 3)).map(|_| self.index_request()).collect();
-        self.send(requests).await;
+        52 => recreate_indexes(),
+        // Other workloads fill the cache. A backup of it would not fit once the index is complete.
+        53 if client.mix.kinds.len() == 1 => start_long_backfill(client),
+        _ => Request::Command(random_search(client)),
     }
+}
 
-    fn index_request(&mut self) -> Request {
-        let (hash, document) = (self.rng.pick(&HASHES.1), self.rng.pick(&DOCUMENTS.1));
-        let (field, ms) = (self.rng.pick(&FIELDS), self.rng.between(1, 200).to_string());
-        match self.rng.below(100) {
-            0..24 => Request::Command(self.write_call()),
-            24..28 => Request::Transaction(vec![self.write_call(), self.random_search()]),
-            28..36 => Request::command([b"HPEXPIRE", hash, ms.as_bytes(), b"FIELDS", b"1", field]),
-            36..41 => Request::command([b"PEXPIRE", document, ms.as_bytes()]),
-            41..43 => Request::command([b"HDEL", hash, field]),
-            43..45 => Request::command([b"DEL", self.rng.pick(&[hash, document])]),
-            45..48 => Request::command([b"RENAME", document, self.rng.pick(&DOCUMENTS.1)]),
-            48..52 => {
-                let script = argv([b"EVAL", scripts::RUNAWAY_CALL.as_bytes(), b"1", b"unused"]);
-                Request::Command([script, self.write_call()].concat())
-            }
-            52 => recreate_indexes(),
-            // Other workloads fill the cache. A backup of it would not fit once the index is complete.
-            53 if self.mix.kinds.len() == 1 => self.start_long_backfill(),
-            _ => Request::Command(self.random_search()),
-        }
-    }
+/// Indexes one document with so many fields that the backfill takes several entries. No client
+/// searches this index, but its progress and its memory must be equal on all nodes.
+fn start_long_backfill(client: &mut WorkloadClient) -> Request {
+    let json = format!(r#"["{}"]"#, "x ".repeat(client.rng.between(400, 800) as usize));
+    let fields = (1..=32).map(|number| format!(" $[0:{number}] AS f{number} TEXT"));
+    let start = "FT.CREATE long ON JSON PREFIX 1 long: SCHEMA".to_owned();
+    let create: String = std::iter::once(start).chain(fields).collect();
+    Request::Transaction(vec![
+        argv([b"FT.DROPINDEX", b"long"]),
+        argv([b"JSON.SET", b"long:0", b"$", json.as_bytes()]),
+        create.split(' ').map(Vec::from).collect(),
+    ])
+}
 
-    /// Indexes one document with so many fields that the backfill takes several entries. No client
-    /// searches this index, but its progress and its memory must be equal on all nodes.
-    fn start_long_backfill(&mut self) -> Request {
-        let json = format!(r#"["{}"]"#, "x ".repeat(self.rng.between(400, 800) as usize));
-        let fields = (1..=32).map(|number| format!(" $[0:{number}] AS f{number} TEXT"));
-        let start = "FT.CREATE long ON JSON PREFIX 1 long: SCHEMA".to_owned();
-        let create: String = std::iter::once(start).chain(fields).collect();
-        Request::Transaction(vec![
-            argv([b"FT.DROPINDEX", b"long"]),
-            argv([b"JSON.SET", b"long:0", b"$", json.as_bytes()]),
-            create.split(' ').map(Vec::from).collect(),
-        ])
+fn write_call(client: &mut WorkloadClient) -> Argv {
+    let [tag, first, second] = [(); 3].map(|()| client.rng.pick(&WORDS));
+    let [number, component] = [(); 2].map(|()| client.rng.below(NUMBER_MAX));
+    if client.rng.chance(50) {
+        let json =
+            format!(r#"{{"a":"{tag}","b":{number},"c":[{component}],"d":"{first} {second}"}}"#);
+        return argv([b"JSON.SET", client.rng.pick(&DOCUMENTS.1), b"$", json.as_bytes()]);
     }
+    let vector = (component as f32).to_le_bytes().into();
+    let values =
+        [tag.into(), number.to_string().into(), vector, format!("{first} {second}").into()];
+    let pairs = FIELDS.into_iter().zip(values).flat_map(|(field, value)| [field.into(), value]);
+    argv([b"HSET", client.rng.pick(&HASHES.1)]).into_iter().chain(pairs).collect()
+}
 
-    fn write_call(&mut self) -> Argv {
-        let [tag, first, second] = [(); 3].map(|()| self.rng.pick(&WORDS));
-        let [number, component] = [(); 2].map(|()| self.rng.below(NUMBER_MAX));
-        if self.rng.chance(50) {
-            let json =
-                format!(r#"{{"a":"{tag}","b":{number},"c":[{component}],"d":"{first} {second}"}}"#);
-            return argv([b"JSON.SET", self.rng.pick(&DOCUMENTS.1), b"$", json.as_bytes()]);
-        }
-        let vector = (component as f32).to_le_bytes().into();
-        let values =
-            [tag.into(), number.to_string().into(), vector, format!("{first} {second}").into()];
-        let pairs = FIELDS.into_iter().zip(values).flat_map(|(field, value)| [field.into(), value]);
-        argv([b"HSET", self.rng.pick(&HASHES.1)]).into_iter().chain(pairs).collect()
-    }
-
-    fn random_search(&mut self) -> Argv {
-        let index = self.rng.pick(&[HASHES.0, DOCUMENTS.0]);
-        let query = self.rng.pick(&[WITH_TAG, WITHOUT_TAG, WITH_WORD, NEAREST]);
-        search_call(index, query, self.rng.pick(&WORDS).as_bytes(), self.rng.below(NUMBER_MAX / 2))
-    }
+fn random_search(client: &mut WorkloadClient) -> Argv {
+    let index = client.rng.pick(&[HASHES.0, DOCUMENTS.0]);
+    let query = client.rng.pick(&[WITH_TAG, WITHOUT_TAG, WITH_WORD, NEAREST]);
+    search_call(index, query, client.rng.pick(&WORDS).as_bytes(), client.rng.below(NUMBER_MAX / 2))
 }
 
 /// Drops and creates both indexes atomically, so that no search finds an index missing.

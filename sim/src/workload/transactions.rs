@@ -9,84 +9,81 @@ use crate::history::value::{Value, argv};
 use crate::model::scripts;
 use crate::plan::InjectedBug;
 
-impl WorkloadClient {
-    pub(super) async fn transfer(&mut self) {
-        let (from, to) = (self.key("account"), self.key("account"));
-        let amount = self.rng.between(1, 9);
-        if self.rng.chance(15) {
-            self.check_total().await;
-            return;
-        }
-        if self.rng.chance(5) {
-            // A low instruction limit keeps the runaway script cheap. The other scripts stay below
-            // it.
-            let budget = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
-            let (body, by) = (scripts::RUNAWAY.as_bytes(), amount.to_string());
-            let runaway = Request::command([b"EVAL", body, b"1", &from, by.as_bytes()]);
-            let body = scripts::TRANSFER.as_bytes();
-            let next = Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()]);
-            self.send(vec![Request::Transaction(vec![budget]), runaway, next]).await;
-            return;
-        }
-        if self.rng.chance(25) {
-            let by = amount.to_string();
-            let body = scripts::TRANSFER.as_bytes();
-            self.call(Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()])).await;
-            return;
-        }
-        if self.rng.chance(50) {
-            let (add, take) = (amount.to_string(), format!("-{amount}"));
-            let calls = vec![
-                argv([b"INCRBY", &from, take.as_bytes()]),
-                argv([b"INCRBY", &to, add.as_bytes()]),
-                argv([b"MGET", &from, &to]),
-            ];
-            self.send(vec![Request::Transaction(calls)]).await;
-            return;
-        }
-        if from == to {
-            return; // two SETs of the same key would create money
-        }
-        let watch = self.call(Request::command([b"WATCH", &from, &to])).await;
-        let watched_on = self.client.connection();
-        let read = self.call(Request::command([b"MGET", &from, &to])).await;
-        let (Some(_), Some(Value::Array(values))) = (watch.reply(), read.reply()) else {
-            return;
-        };
-        self.leave_abandoned_node();
-        if watched_on.is_none() || self.client.connection() != watched_on {
-            return; // the WATCH was lost with the connection
-        }
-        let new = |at: usize, by: i64| {
-            let old = match values.get(at) {
-                Some(Value::Bulk(text)) => String::from_utf8_lossy(text).parse().unwrap_or(0),
-                _ => 0,
-            };
-            (old + by).to_string()
-        };
-        let (left, right) = (new(0, -(amount as i64)), new(1, amount as i64));
-        let calls =
-            vec![argv([b"SET", &from, left.as_bytes()]), argv([b"SET", &to, right.as_bytes()])];
-        if self.is_injected(InjectedBug::NonAtomicTransfer) {
-            for call in calls {
-                self.call(Request::Command(call)).await;
-            }
-            return;
-        }
-        self.call(Request::Transaction(calls)).await;
+pub(super) async fn transfer(client: &mut WorkloadClient) {
+    let (from, to) = (client.key("account"), client.key("account"));
+    let amount = client.rng.between(1, 9);
+    if client.rng.chance(15) {
+        check_total(client).await;
+        return;
     }
-
-    async fn check_total(&mut self) {
-        let all = Request::command([b"MGET", b"account:0", b"account:1", b"account:2"]);
-        let outcome = self.call(all).await;
-        if let Some(Value::Array(values)) = outcome.reply()
-            && sum(values) != Some(0)
-        {
-            self.violated(
-                "total-balance",
-                format!("{}: the account balances do not sum to zero: {values:?}", self.name),
-            );
+    if client.rng.chance(5) {
+        // A low instruction limit keeps the runaway script cheap. The other scripts stay below
+        // it.
+        let budget = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
+        let (body, by) = (scripts::RUNAWAY.as_bytes(), amount.to_string());
+        let runaway = Request::command([b"EVAL", body, b"1", &from, by.as_bytes()]);
+        let body = scripts::TRANSFER.as_bytes();
+        let next = Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()]);
+        client.send(vec![Request::Transaction(vec![budget]), runaway, next]).await;
+        return;
+    }
+    if client.rng.chance(25) {
+        let by = amount.to_string();
+        let body = scripts::TRANSFER.as_bytes();
+        client.call(Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()])).await;
+        return;
+    }
+    if client.rng.chance(50) {
+        let (add, take) = (amount.to_string(), format!("-{amount}"));
+        let calls = vec![
+            argv([b"INCRBY", &from, take.as_bytes()]),
+            argv([b"INCRBY", &to, add.as_bytes()]),
+            argv([b"MGET", &from, &to]),
+        ];
+        client.send(vec![Request::Transaction(calls)]).await;
+        return;
+    }
+    if from == to {
+        return; // two SETs of the same key would create money
+    }
+    let watch = client.call(Request::command([b"WATCH", &from, &to])).await;
+    let watched_on = client.connection.connection();
+    let read = client.call(Request::command([b"MGET", &from, &to])).await;
+    let (Some(_), Some(Value::Array(values))) = (watch.reply(), read.reply()) else {
+        return;
+    };
+    client.leave_abandoned_node();
+    if watched_on.is_none() || client.connection.connection() != watched_on {
+        return; // the WATCH was lost with the connection
+    }
+    let new = |at: usize, by: i64| {
+        let old = match values.get(at) {
+            Some(Value::Bulk(text)) => String::from_utf8_lossy(text).parse().unwrap_or(0),
+            _ => 0,
+        };
+        (old + by).to_string()
+    };
+    let (left, right) = (new(0, -(amount as i64)), new(1, amount as i64));
+    let calls = vec![argv([b"SET", &from, left.as_bytes()]), argv([b"SET", &to, right.as_bytes()])];
+    if client.is_injected(InjectedBug::NonAtomicTransfer) {
+        for call in calls {
+            client.call(Request::Command(call)).await;
         }
+        return;
+    }
+    client.call(Request::Transaction(calls)).await;
+}
+
+async fn check_total(client: &mut WorkloadClient) {
+    let all = Request::command([b"MGET", b"account:0", b"account:1", b"account:2"]);
+    let outcome = client.call(all).await;
+    if let Some(Value::Array(values)) = outcome.reply()
+        && sum(values) != Some(0)
+    {
+        client.violated(
+            "total-balance",
+            format!("{}: the account balances do not sum to zero: {values:?}", client.name),
+        );
     }
 }
 

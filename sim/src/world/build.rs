@@ -40,7 +40,7 @@ use crate::ports::net::{
     CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, Tap, TurmoilNet,
 };
 use crate::ports::pause::Pausable;
-use crate::scenario::{NO_OPS, SWARM, empty_disks, interrupted_formation};
+use crate::scenario::{BUSY, NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
@@ -155,7 +155,7 @@ impl World<'_> {
         let worker = |at: u64| {
             let name = format!("c{}", at + 1);
             WorkloadClient {
-                client: Client::new(name.clone(), at % nodes + 1, self.recorder.clone()),
+                connection: Client::new(name.clone(), at % nodes + 1, self.recorder.clone()),
                 name: name.clone(),
                 seed: header.seed,
                 rng: SimRng::new(header.seed, name.clone()),
@@ -235,6 +235,8 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         },
         snapshot_log_bytes_min: header.snapshot_log_bytes / ADAPTIVE_THRESHOLD_DIVISOR,
         skip_noop_writes: header.seed >= LOW_MEMORY_FIRST_SEED || header.scenario == NO_OPS,
+        // No time passes during a simulated script, so only a threshold of zero is ever reached.
+        busy_reply_threshold: (header.scenario == BUSY).then_some(Duration::ZERO),
         memory_limit: header.memory_limit + if id == 1 { 0 } else { header.memory_limit / 6 },
         held_log_bytes: held_log_bytes(header),
         snapshot_step_bytes: snapshot_step_bytes(header),

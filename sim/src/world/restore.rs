@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
@@ -157,7 +158,8 @@ impl Operator {
 }
 
 async fn connect() -> StepResult<Copier> {
-    let mut copier = Copier::new(Box::new(ClientStream::connect(1).await?), false);
+    let stream = Box::new(ClientStream::connect(1).await?);
+    let mut copier = Copier::new(stream, Arc::new(SimClock::new(0, 0)), false);
     copier.wait_until_serving().await?;
     Ok(copier)
 }

@@ -729,6 +729,9 @@ impl<'a> Iterator for RequestIter<'a> {
 }
 
 /// Decodes a non-empty entry payload into its stamp and operations.
+///
+/// # Errors
+/// The payload is truncated, or has an unknown version.
 pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
     let mut rest = EntryReader { rest: payload };
     let version = rest.u8()?;
@@ -740,6 +743,9 @@ pub fn decode_entry(payload: &[u8]) -> Result<(Stamp, OpIter<'_>), EntryError> {
 }
 
 /// Decodes exactly one length-prefixed operation.
+///
+/// # Errors
+/// The bytes are not exactly one valid operation.
 pub fn decode_op(bytes: &[u8]) -> Result<Op<'_>, EntryError> {
     let mut rest = EntryReader { rest: bytes };
     let op = rest.op()?;

@@ -140,6 +140,7 @@ impl SnapshotReceiver {
 
     /// Returns the channel for a stream's data, and whether more data is expected.
     fn sink(&self, stream: u64) -> io::Result<(mpsc::Sender<IncomingChunk>, bool)> {
+        assert_eq!(self.partial.is_some(), self.sink.is_some(), "progress is kept with its data");
         let partial =
             self.partial.as_ref().zip(self.sink.as_ref()).filter(|_| self.streams == stream);
         let (partial_snapshot, sink) = partial.ok_or_else(|| {
@@ -157,11 +158,11 @@ impl SnapshotReceiver {
         chunk: Bytes,
     ) -> io::Result<()> {
         self.sink(stream)?;
-        if let Some(partial) = &mut self.partial {
-            let offset = partial.received_bytes;
-            partial.received_bytes += chunk.len() as u64;
-            permit.send(IncomingChunk::Bytes(offset, chunk));
-        }
+        let partial = self.partial.as_mut().expect("the stream has a sink");
+        let offset = partial.received_bytes;
+        assert!(offset < partial.bytes, "a stream is read only while data is missing");
+        partial.received_bytes += chunk.len() as u64;
+        permit.send(IncomingChunk::Bytes(offset, chunk));
         Ok(())
     }
 
@@ -169,7 +170,7 @@ impl SnapshotReceiver {
     fn end(&mut self, stream: u64) -> io::Result<SnapshotSink> {
         self.sink(stream)?;
         self.partial = None;
-        self.sink.take().ok_or_else(|| invalid("the snapshot transfer was aborted"))
+        Ok(self.sink.take().expect("the stream has a sink"))
     }
 
     fn close(&mut self, stream: u64) {
@@ -219,6 +220,7 @@ impl Links {
     /// silently, because its report would be mistaken for the result of this transfer.
     pub fn send_snapshot(&self, message: RaftMessage, snapshot: SnapshotStream) -> bool {
         let Some(peer) = self.peers.get(&message.to) else { return false };
+        assert!(message.snapshot.is_some(), "the receiver checks the data against this message");
         let (shared, dialer) = (Rc::clone(&self.shared), Rc::clone(&peer.dialer));
         let mut transfers = self.transfers.borrow_mut();
         while transfers.tasks.try_join_next().is_some() {}

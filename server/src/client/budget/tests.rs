@@ -6,6 +6,7 @@ use steadfast_core::base::reply::Reply;
 
 use super::*;
 use crate::client::ReplySlot;
+use crate::client::login::Login;
 use crate::client::session::{Endpoints, Session};
 use crate::resp::Protocol;
 
@@ -19,7 +20,7 @@ fn budget<const N: usize>(data_capacity: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
         let (id, client) = (index as u64 + 1, SocketAddr::from(([127, 0, 0, 1], 1)).into());
         let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
         let client = Rc::new(Client::new(
-            Session::new(id, endpoints, true, 0),
+            Session::new(id, endpoints, Login::internal(), 0),
             Account::new(&budget, id, 0),
         ));
         budget.register(&client);

@@ -194,7 +194,8 @@ impl Budget {
 
 /// Measures the progress of a client's open transaction, unless the client waits for the node.
 fn sample_transaction(client: &Client) {
-    let (queued, replies) = (client.session.borrow().multi_bytes(), client.replies.borrow());
+    let (queued, replies) =
+        (client.session.borrow().transaction.queue_memory_bytes(), client.replies.borrow());
     let is_delayed = client.account.is_stalled()
         || replies.is_parked()
         || !replies.is_empty()
@@ -207,8 +208,8 @@ fn sample_transaction(client: &Client) {
 fn expire(clients: Vec<(usize, Rc<Client>)>, mut bytes: usize) {
     for (size, client) in clients {
         let mut session = client.session.borrow_mut();
-        if session.multi_bytes() >= RECLAIMED_BYTES_MIN {
-            session.abort_multi();
+        if session.transaction.queue_memory_bytes() >= RECLAIMED_BYTES_MIN {
+            session.transaction.fail();
             drop(session);
             client.charge_session();
         }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::*;
 use crate::client::PlannedCall;
 use crate::client::budget::Budget;
-use crate::client::login::Credential;
+use crate::client::login::Login;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
 use crate::config::limits::OutputLimit;
@@ -14,8 +14,7 @@ fn read(name: &[u8]) -> ReplySlot {
     ReplySlot::Read(Box::new(WaitingRead {
         protocol: Protocol::Resp2,
         db: 0,
-        user: None,
-        credential: Credential::default(),
+        login: Login::default(),
         command: PackedCommands::from_argv(&[name]),
         consistency: Consistency::Linearizable,
         purpose: ReadPurpose::Command,

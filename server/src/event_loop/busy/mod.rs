@@ -7,6 +7,7 @@
 
 mod responder;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -37,7 +38,7 @@ const SCRIPT_SLICE_FACTOR: u32 = 4;
 /// The listeners and client connections of a node.
 pub(crate) trait Sockets {
     /// Accepts pending connections and answers the commands that have arrived. Never blocks.
-    fn serve(&self, responder: &mut Responder<'_, '_>);
+    fn serve(&self, responder: &mut Responder<'_>);
     /// Starts a task for each connection that `serve` has accepted, and returns their clients.
     fn spawn_accepted(&self) -> Vec<Rc<Client>>;
 }
@@ -50,7 +51,6 @@ pub(crate) struct Scripts {
 
 /// The part of the monitor's state that outlives a script.
 struct BusyState {
-    node_id: u64,
     /// A separate handle, because the replica is borrowed during a script.
     status: Arc<Status>,
     sockets: Option<Rc<dyn Sockets>>,
@@ -59,11 +59,8 @@ struct BusyState {
 }
 
 impl Scripts {
-    pub(crate) fn new(node_id: u64, status: Arc<Status>) -> Self {
-        Self {
-            sandbox: LuaSandbox::new(),
-            busy: BusyState { node_id, status, sockets: None, counts: None },
-        }
+    pub(crate) fn new(status: Arc<Status>) -> Self {
+        Self { sandbox: LuaSandbox::new(), busy: BusyState { status, sockets: None, counts: None } }
     }
 
     pub(crate) const fn sandbox(&self) -> &LuaSandbox {
@@ -121,11 +118,12 @@ struct BusyStats {
 }
 
 /// The parts of the node that are available while a script runs.
+#[derive(Clone, Copy)]
 pub(crate) struct NodeParts<'a> {
     pub(crate) env: &'a Env,
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) clients: &'a Clients,
-    pub(crate) acl_log: &'a mut AclLog,
+    pub(crate) acl_log: &'a RefCell<AclLog>,
     /// The digest of the ACL users as of the event loop's last check for clients that had lost
     /// their permissions.
     pub(crate) users_digest: u128,
@@ -135,7 +133,7 @@ pub(crate) struct NodeParts<'a> {
 }
 
 impl NodeParts<'_> {
-    const fn is_killable(&self) -> bool {
+    const fn is_killable(self) -> bool {
         self.reading_client.is_some()
     }
 }
@@ -165,7 +163,6 @@ impl Sandbox for MonitoredSandbox<'_> {
 
 struct BusyMonitor<'a> {
     busy: &'a mut BusyState,
-
     node: NodeParts<'a>,
     /// Started at a command's first metering point, so that short scripts do not read the clock.
     timer: Option<ScriptTimer>,
@@ -193,25 +190,19 @@ impl ScriptMonitor for BusyMonitor<'_> {
 
 impl BusyMonitor<'_> {
     fn serve_if_due(&mut self, script: &RunningScript<'_>) {
-        let (now, threshold) = (self.node.env.now(), self.node.env.config().busy_reply_threshold);
+        let Some(threshold) = self.node.env.config().busy_reply_threshold else { return };
+        let now = self.node.env.now();
         let timer = self.timer.get_or_insert(ScriptTimer { started: now, next_service: None });
         let elapsed = now.saturating_sub(timer.started);
         let is_due = timer.next_service.map_or(elapsed >= threshold, |next| now >= next);
-        let Some(sockets) = self.busy.sockets.as_ref().filter(|_| is_due && !threshold.is_zero())
-        else {
+        let Some(sockets) = self.busy.sockets.as_ref().filter(|_| is_due) else {
             return;
         };
         if timer.next_service.is_none() {
             log_slow_script(script, self.node.is_killable(), elapsed);
         }
         let counts = self.busy.counts.get_or_insert_default();
-        let mut responder = Responder::new(
-            &mut self.node,
-            counts,
-            *script,
-            elapsed,
-            (self.busy.node_id, &self.busy.status),
-        );
+        let mut responder = Responder::new(self.node, &self.busy.status, counts, *script, elapsed);
         // If a panic propagated into the script, the script would be rolled back on this replica
         // only.
         let has_panicked =

@@ -18,7 +18,6 @@ use super::{
 };
 use crate::client::Client;
 use crate::client::session::Endpoints;
-use crate::commands::AuthContext;
 use crate::event_loop::busy::{Responder, Sockets};
 use crate::event_loop::listeners::DirectListener;
 use crate::event_loop::{EventLoop, SharedEventLoop};
@@ -95,7 +94,7 @@ impl<N: Listeners> ConnectionSet<N> {
         }));
     }
 
-    fn accept_now(&self, responder: &mut Responder<'_, '_>) {
+    fn accept_now(&self, responder: &mut Responder<'_>) {
         let Some(event_loop) = self.event_loop.upgrade() else { return };
         let mut accepted = self.accepted.borrow_mut();
         for listener in self.listeners.borrow().iter().filter_map(Weak::upgrade) {
@@ -119,7 +118,7 @@ impl<N: Listeners> ConnectionSet<N> {
 }
 
 impl<N: Listeners> Sockets for ConnectionSet<N> {
-    fn serve(&self, responder: &mut Responder<'_, '_>) {
+    fn serve(&self, responder: &mut Responder<'_>) {
         let mut spare = None;
         for connection in self.spawned.borrow().values().filter_map(Weak::upgrade) {
             // A connection is already borrowed if the script is running in its task.
@@ -155,7 +154,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn serve_now(
         &mut self,
         net: &impl Listeners<Stream = S>,
-        responder: &mut Responder<'_, '_>,
+        responder: &mut Responder<'_>,
         spare: &mut Option<Box<RequestReader>>,
     ) -> bool {
         if responder.has_killed() || !responder.may_serve(&self.client) {
@@ -186,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn answer_input(
         &mut self,
         net: &impl Listeners<Stream = S>,
-        responder: &mut Responder<'_, '_>,
+        responder: &mut Responder<'_>,
         spare: &mut Option<Box<RequestReader>>,
     ) -> io::Result<()> {
         let client = &*self.client;
@@ -250,7 +249,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 /// Whether the client's next command can be answered now. If an earlier reply is pending, a `BUSY`
 /// reply would be stuck behind it until the script ends, and by then the command could run
 /// normally.
-fn accepts_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
+fn accepts_commands(client: &Client, responder: &Responder<'_>) -> bool {
     let must_authenticate = responder.must_authenticate(&client.session.borrow());
     let mut replies = client.replies.borrow_mut();
     !responder.has_killed() && replies.is_empty() && replies.can_run_command_as(must_authenticate)
@@ -261,7 +260,7 @@ fn accepts_commands(client: &Client, responder: &Responder<'_, '_>) -> bool {
 fn answer_commands(
     client: &Client,
     reader: &mut RequestReader,
-    responder: &mut Responder<'_, '_>,
+    responder: &mut Responder<'_>,
     bytes_max: usize,
 ) {
     while accepts_commands(client, responder) {
@@ -276,7 +275,9 @@ fn answer_commands(
                 let source = reader.decoder.unquoted().unwrap_or(input);
                 with_argv(source, reader.decoder.argv(), |argv| responder.run(client, argv));
                 reader.start += consumed;
-                if client.account.is_unauthenticated() && client.session.borrow().authenticated {
+                if client.account.is_unauthenticated()
+                    && client.session.borrow().login.is_authenticated()
+                {
                     client.account.record_login();
                 }
             }

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{only_deletes, request_bytes_min};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -15,6 +14,7 @@ use super::reader::RequestReader;
 use crate::client::budget::{InputClass, MemoryDecision};
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
+use crate::event_loop::dispatch::reject_for_now;
 use crate::event_loop::{EventLoop, SharedEventLoop};
 use crate::resp::{Discard, command_name};
 
@@ -58,17 +58,9 @@ pub(super) fn reject_request(
 ) {
     let name = command_name(reader.unread());
     let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
-    let mut session = client.session.borrow_mut();
-    session.begin_command();
-    session.abort_multi();
-    session.watch_failed |= real.as_deref().unwrap_or(name).eq_ignore_ascii_case(b"WATCH");
-    let protocol = session.reply_protocol();
-    drop(session);
-    client.charge_session();
-    let mut replies = client.replies.borrow_mut();
-    replies.reply(protocol, &Reply::Error(error.clone()));
-    replies.take_error(); // the error is not attributed to any command
-    event_loop.front.stats.activity.record_rejection(None, error);
+    client.session.borrow_mut().begin_command();
+    let error = reject_for_now(client, &[real.as_deref().unwrap_or(name)], error.clone());
+    event_loop.front.stats.activity.record_rejection(None, &error);
     reader.begin_discard();
 }
 
@@ -103,7 +95,7 @@ fn classify_large(
     let name = command_name(&unread[..FREE_INPUT_BYTES]);
     let real = event_loop.real_name(client, name);
     let name = real.as_deref().unwrap_or(name);
-    if only_deletes(name) && client.session.borrow().multi.is_none() {
+    if only_deletes(name) && !client.session.borrow().transaction.is_open() {
         let can_spill = event_loop.front.env.process().can_spill();
         let excess_max = config.memory_plan().map_or(0, |it| it.deletion_bytes(can_spill)) as usize;
         return (needed <= budget.own_usable() + excess_max)

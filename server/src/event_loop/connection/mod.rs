@@ -278,16 +278,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client.replies.borrow_mut().record_backlog(reader.usage().0);
         let mut count = 0_usize;
         let is_stalled = loop {
-            if client.account.is_unauthenticated() && !event_loop.is_unauthenticated(client) {
+            // Checked for each command, because the previous one may have been AUTH, and CONFIG SET
+            // affects open connections.
+            let is_unauthenticated =
+                event_loop.access().is_unauthenticated(&client.session.borrow());
+            if client.account.is_unauthenticated() && !is_unauthenticated {
                 client.account.record_login();
             }
             if reader.discard.is_some() && !discard(client, reader) || reader.start == reader.filled
             {
                 break false;
             }
-            // Checked for each command, because the previous one may have been AUTH, and CONFIG SET
-            // affects open connections.
-            let is_unauthenticated = event_loop.is_unauthenticated(client);
             if !client.replies.borrow_mut().can_run_command_as(is_unauthenticated) {
                 break true;
             }
@@ -458,7 +459,7 @@ fn run_unless_held(
         inner_renamed = inner_real.as_ref().map(|real| [&[&**real], &inner[1..]].concat());
         let inner = inner_renamed.as_deref().unwrap_or(inner);
         // A queued command cannot have an id of its own. ONCE then stays in place, and is rejected.
-        if client.session.borrow().multi.is_none() || is_exec(inner) {
+        if !client.session.borrow().transaction.is_open() || is_exec(inner) {
             id = once_id;
             (argv, once) = (inner, Some(&id));
         }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::event_loop::SharedEventLoop;
 use crate::info::health::{self, Problem, Severity};
-use crate::info::{self, NodeView};
+use crate::info::{self, InfoField, NodeView};
 use crate::stats::Counter;
 
 /// A request from the HTTP thread for a report. It holds the channel for the response.
@@ -29,8 +29,8 @@ pub(super) struct ReportRequest(pub(super) oneshot::Sender<NodeReport>);
 pub(super) struct NodeReport {
     /// This node's id.
     pub(super) node: u64,
-    /// All sections of INFO.
-    pub(super) info: String,
+    /// The fields of all sections of INFO.
+    pub(super) info: Vec<InfoField>,
     problems: Vec<Problem>,
     /// The node's start time, in Unix milliseconds.
     started_ms: u64,
@@ -68,9 +68,10 @@ pub(super) async fn serve_reports(
 }
 
 fn report(node: NodeView<'_>) -> NodeReport {
+    let sections = info::fields(node, None, &[b"everything"]);
     NodeReport {
         node: node.replica.node_id(),
-        info: info::sections(node, None, &[b"everything"]),
+        info: sections.into_iter().flat_map(|(_, fields)| fields).collect(),
         problems: health::problems(node),
         started_ms: node.front.stats.samples().started_ms,
         applied_index: node.replica.machine().applied_index(),

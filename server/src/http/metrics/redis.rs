@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::exposition::MetricFamilies;
 use super::exposition::MetricType::{self, Counter, Gauge};
 use crate::errors::is_builtin_code;
+use crate::info::{InfoField, InfoValue};
 
 /// `(INFO field, metric name, metric type, scale)`. The field's value is multiplied by `scale` to
 /// convert it to the metric's unit.
@@ -232,41 +233,40 @@ const INSTANCE_LABELS: [&str; 10] = [
     "master_replid",
 ];
 
-/// Parses an INFO reply and adds the corresponding metrics.
-pub(in crate::http) fn add(families: &mut MetricFamilies, info: &str) {
-    let lines: BTreeMap<&str, &str> =
-        info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
+/// Adds the metrics for the fields of INFO.
+pub(in crate::http) fn add(families: &mut MetricFamilies, info: &[InfoField]) {
+    let fields: BTreeMap<&str, &InfoValue> = info.iter().map(|it| (&*it.name, &it.value)).collect();
     for (field, name, kind, scale) in FIELDS {
-        if let Some(value) = lines.get(field).and_then(|value| parse_value(value)) {
+        if let Some(value) = fields.get(field).and_then(|value| number(value)) {
             families.add(name, *kind, &format!("INFO field {field}"), &[], value * scale);
         }
     }
     for FieldGroup { prefix, label, label_includes_prefix, parts } in GROUPS {
-        for (field, value) in &lines {
+        for (field, value) in &fields {
             let Some(suffix) = field.strip_prefix(prefix) else { continue };
             let label_value = if *label_includes_prefix { field } else { suffix };
-            let values: BTreeMap<&str, &str> =
-                value.split(',').filter_map(|part| part.split_once('=')).collect();
             for (part, name, kind, scale) in *parts {
-                if let Some(value) = values.get(part).and_then(|value| parse_value(value)) {
+                if let Some(value) = part_number(value, part) {
                     let help = format!("Value of {part} in the INFO fields {prefix}*");
                     families.add(name, *kind, &help, &[(label, label_value)], value * scale);
                 }
             }
         }
     }
-    add_errors(families, &lines);
-    let labels = INSTANCE_LABELS.map(|name| (name, lines.get(name).copied().unwrap_or_default()));
+    add_errors(families, &fields);
+    let values = INSTANCE_LABELS.map(|name| fields.get(name).map(ToString::to_string));
+    let values = values.iter().map(|value| value.as_deref().unwrap_or_default());
+    let labels: Vec<_> = INSTANCE_LABELS.into_iter().zip(values).collect();
     families.add("redis_instance_info", Gauge, "Information about this server", &labels, 1.0);
 }
 
 /// Adds the error counts. A custom error code from a script counts as `ERR`, because it may contain
 /// stored data, and the metrics need no password.
-fn add_errors(families: &mut MetricFamilies, lines: &BTreeMap<&str, &str>) {
+fn add_errors(families: &mut MetricFamilies, fields: &BTreeMap<&str, &InfoValue>) {
     let mut counts: BTreeMap<&str, f64> = BTreeMap::new();
-    for (field, value) in lines {
+    for (field, value) in fields {
         if let Some(code) = field.strip_prefix("errorstat_")
-            && let Some(count) = value.strip_prefix("count=").and_then(parse_value)
+            && let Some(count) = part_number(value, "count")
         {
             *counts.entry(if is_builtin_code(code) { code } else { "ERR" }).or_default() += count;
         }
@@ -277,12 +277,19 @@ fn add_errors(families: &mut MetricFamilies, lines: &BTreeMap<&str, &str>) {
     }
 }
 
-fn parse_value(value: &str) -> Option<f64> {
+fn number(value: &InfoValue) -> Option<f64> {
     match value {
-        "ok" => Some(1.0),
-        "err" | "fail" => Some(0.0),
-        text => text.parse().ok().filter(|number: &f64| number.is_finite()),
+        InfoValue::Int(number) => Some(*number as f64),
+        InfoValue::Float(number, _) => Some(*number).filter(|number| number.is_finite()),
+        InfoValue::Text(text) if text == "ok" => Some(1.0),
+        InfoValue::Text(text) if text == "err" => Some(0.0),
+        InfoValue::Text(_) | InfoValue::Parts(_) => None,
     }
+}
+
+fn part_number(value: &InfoValue, name: &str) -> Option<f64> {
+    let InfoValue::Parts(parts) = value else { return None };
+    number(&parts.iter().find(|(part, _)| *part == name)?.1)
 }
 
 #[cfg(test)]
@@ -290,16 +297,26 @@ mod tests {
     use super::super::exposition::ExpositionFormat;
     use super::*;
 
-    /// Each kind of line is converted as redis_exporter does, and unknown lines are ignored.
+    /// Each kind of field is converted as redis_exporter does, and unknown fields are ignored.
     #[test]
-    fn info_lines_become_metrics() {
-        let info = "# Server\r\nredis_version:7.4.1\r\nused_memory:1024\r\nused_memory_human:1K\r\n\
-            aof_last_write_status:ok\r\nmaxclients:5\r\n# Commandstats\r\n\
-            cmdstat_get:calls=21,usec=1500000,usec_per_call=8.33,rejected_calls=1,failed_calls=0\r\n\
-            cmdstat_config|get:calls=2,usec=0,usec_per_call=0.00\r\nerrorstat_ERR:count=4\r\n\
-            db0:keys=3,expires=1,avg_ttl=2500,subexpiry=0\r\ndb15:keys=1,expires=0\r\n";
+    fn info_fields_become_metrics() {
+        let parts = |parts: &[(&'static str, i64)]| {
+            InfoValue::Parts(parts.iter().map(|(name, value)| (*name, (*value).into())).collect())
+        };
+        let info = [
+            ("redis_version", "7.4.1".into()),
+            ("used_memory", 1024.into()),
+            ("used_memory_human", "1K".into()),
+            ("aof_last_write_status", "ok".into()),
+            ("maxclients", 5.into()),
+            ("cmdstat_get", parts(&[("calls", 21), ("usec", 1_500_000), ("rejected_calls", 1)])),
+            ("cmdstat_config|get", parts(&[("calls", 2)])),
+            ("errorstat_ERR", parts(&[("count", 4)])),
+            ("db0", parts(&[("keys", 3), ("avg_ttl", 2500)])),
+            ("db15", parts(&[("keys", 1)])),
+        ];
         let mut families = MetricFamilies::default();
-        add(&mut families, info);
+        add(&mut families, &info.map(|(name, value)| InfoField { name: name.into(), value }));
         let text = families.write(ExpositionFormat::Prometheus);
         for line in [
             "redis_memory_used_bytes 1024",

@@ -9,7 +9,3 @@ mod macos;
 pub(super) use linux::{boot_id, creation_id, resource_usage, time_since_boot};
 #[cfg(target_os = "macos")]
 pub(super) use macos::{boot_id, creation_id, resource_usage, time_since_boot};
-
-/// The interface with which tokio waits for sockets.
-pub(crate) const MULTIPLEXING_API: &str =
-    if cfg!(target_os = "macos") { "kqueue" } else { "epoll" };

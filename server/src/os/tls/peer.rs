@@ -14,7 +14,8 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConnection, ServerConne
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificates::Credentials;
-use crate::os::{listener_connections_max, net};
+use crate::os::limits::listener_connections_max;
+use crate::os::net;
 
 /// The TLS send buffer limit. It is small because a snapshot transfer's timeout applies to flushing
 /// the whole buffer.

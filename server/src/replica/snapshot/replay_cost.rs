@@ -5,10 +5,6 @@
 use std::time::Duration;
 
 use steadfast_core::base::cost::INSTRUCTIONS_PER_SECOND;
-use steadfast_replication::api::DriverRequest;
-
-use crate::frontend::Frontend;
-use crate::replica::Replica;
 
 /// The estimated number of instructions needed to write one byte of the state to a snapshot.
 const SNAPSHOT_INSTRUCTIONS_PER_BYTE: u64 = 1;
@@ -65,16 +61,28 @@ impl ReplayWork {
     }
 
     /// Returns the replay work, given the index of the newest durable snapshot.
-    fn remaining(&mut self, durable_index: u64) -> u64 {
+    pub(super) fn remaining(&mut self, durable_index: u64) -> u64 {
         if let Some((_, covered)) = self.snapshot.take_if(|(index, _)| *index <= durable_index) {
             self.instructions -= covered;
         }
         self.instructions
     }
+
+    /// Returns whether a shutdown has begun, and may still wait for a snapshot.
+    pub(super) fn may_wait_at_shutdown(&self, now: Duration) -> bool {
+        self.shutdown.as_ref().is_some_and(|shutdown| now < shutdown.deadline)
+    }
+
+    /// Returns true on the first call during a shutdown.
+    pub(super) fn claim_shutdown_snapshot(&mut self) -> bool {
+        self.shutdown
+            .as_mut()
+            .is_some_and(|it| !std::mem::replace(&mut it.has_requested_snapshot, true))
+    }
 }
 
 /// Returns true if a running node should take a snapshot.
-const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: u64) -> bool {
+pub(super) const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: u64) -> bool {
     let limit =
         DUE_INSTRUCTIONS + DUE_SNAPSHOT_MULTIPLE * SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes;
     // All members compute the same replay cost. Staggering the limits keeps them from writing their
@@ -84,67 +92,10 @@ const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: u64) -> boo
 
 /// Returns true if a snapshot at shutdown saves more work than it costs, and is likely to finish in
 /// time.
-const fn is_due_at_shutdown(replay_instructions: u64, state_bytes: u64) -> bool {
+pub(super) const fn is_due_at_shutdown(replay_instructions: u64, state_bytes: u64) -> bool {
     let snapshot_instructions = SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes;
     replay_instructions > SHUTDOWN_SAVING_INSTRUCTIONS + snapshot_instructions
         && snapshot_instructions < SHUTDOWN_WAIT_MAX.as_secs() * INSTRUCTIONS_PER_SECOND
-}
-
-impl Replica {
-    /// Requests a snapshot if the log has become expensive to replay.
-    pub(crate) fn limit_replay_work(&mut self, front: &Frontend) {
-        // The replication layer publishes a snapshot's index before it reports that the snapshot
-        // has ended. Check for a running snapshot first, and read the index afterwards.
-        if front.lifecycle.is_closing()
-            || self.is_restoring()
-            || self.is_saving()
-            || self.check_health().is_err()
-        {
-            return;
-        }
-        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
-        if is_due(work, self.machine.used_bytes(), self.node_id()) {
-            self.request_snapshot();
-        }
-    }
-
-    /// Starts the deadline for the shutdown snapshot, unless it is already set.
-    pub(crate) fn begin_shutdown(&mut self, now: Duration) {
-        self.snapshots.replay_work.begin_shutdown(now);
-    }
-
-    /// Returns true if shutdown should keep the log open for a snapshot. Requests that snapshot at
-    /// most once.
-    pub(crate) fn awaits_last_snapshot(&mut self, front: &Frontend) -> bool {
-        if front.env.config().persistence.is_off() {
-            return false;
-        }
-        if self.check_health().is_err() {
-            return false; // replaying from the older snapshot may still produce the correct state
-        }
-        let is_saving = self.is_saving();
-        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
-        let is_restoring = self.is_restoring();
-        let shutdown = self.snapshots.replay_work.shutdown.as_mut();
-        let Some(shutdown) = shutdown else { return false }; // the node has failed
-        let is_possible =
-            front.lifecycle.has_started() && !is_restoring && front.env.now() < shutdown.deadline;
-        if !is_possible || !is_due_at_shutdown(work, self.machine.used_bytes()) {
-            return false;
-        }
-        if is_saving {
-            return true;
-        }
-        if std::mem::replace(&mut shutdown.has_requested_snapshot, true) {
-            // the snapshot has failed, or other nodes have written more since it began
-            return false;
-        }
-        tracing::info!("saving a snapshot to shorten the next start");
-        // so that clients of the leader do not have to wait for the snapshot
-        self.raft.send(DriverRequest::TransferLeadership { to: None });
-        self.request_snapshot();
-        true
-    }
 }
 
 #[cfg(test)]

@@ -199,7 +199,9 @@ impl Replica {
             .filter(|client| client.replies.borrow().has_read_at_head())
             .for_each(|client| clients.mark_ready(client));
         self.observer.restored(&self.machine);
-        self.end_hold_after_restore();
+        if self.skipped.end_hold_at(self.machine.applied_index()) {
+            self.raft.send(DriverRequest::HoldEnded);
+        }
         self.report_restored(&front.env);
         self.restore_blocked(clients);
         let index = self.machine.applied_index();

@@ -14,6 +14,7 @@ use steadfast_replication::storage::{CHUNKS_MAX, StateChunk};
 use tokio::sync::mpsc;
 
 use super::Snapshots;
+use super::replay_cost::{is_due, is_due_at_shutdown};
 use crate::config::Config;
 use crate::frontend::Frontend;
 use crate::redis_format::RdbCompatibility;
@@ -200,6 +201,59 @@ impl Replica {
             return None;
         }
         Some(elapsed)
+    }
+
+    /// Requests a snapshot if the log has become expensive to replay.
+    pub(crate) fn limit_replay_work(&mut self, front: &Frontend) {
+        // The replication layer publishes a snapshot's index before it reports that the snapshot
+        // has ended. Check for a running snapshot first, and read the index afterwards.
+        if front.lifecycle.is_closing()
+            || self.is_restoring()
+            || self.is_saving()
+            || self.check_health().is_err()
+        {
+            return;
+        }
+        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
+        if is_due(work, self.machine.used_bytes(), self.node_id()) {
+            self.request_snapshot();
+        }
+    }
+
+    /// Starts the deadline for the shutdown snapshot, unless it is already set.
+    pub(crate) fn begin_shutdown(&mut self, now: Duration) {
+        self.snapshots.replay_work.begin_shutdown(now);
+    }
+
+    /// Returns true if shutdown should keep the log open for a snapshot. Requests that snapshot at
+    /// most once.
+    pub(crate) fn awaits_last_snapshot(&mut self, front: &Frontend) -> bool {
+        if front.env.config().persistence.is_off() {
+            return false;
+        }
+        if self.check_health().is_err() {
+            return false; // replaying from the older snapshot may still produce the correct state
+        }
+        let is_saving = self.is_saving();
+        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
+        let is_possible = front.lifecycle.has_started()
+            && !self.is_restoring()
+            && self.snapshots.replay_work.may_wait_at_shutdown(front.env.now());
+        if !is_possible || !is_due_at_shutdown(work, self.machine.used_bytes()) {
+            return false;
+        }
+        if is_saving {
+            return true;
+        }
+        if !self.snapshots.replay_work.claim_shutdown_snapshot() {
+            // the snapshot has failed, or other nodes have written more since it began
+            return false;
+        }
+        tracing::info!("saving a snapshot to shorten the next start");
+        // so that clients of the leader do not have to wait for the snapshot
+        self.raft.send(DriverRequest::TransferLeadership { to: None });
+        self.request_snapshot();
+        true
     }
 }
 

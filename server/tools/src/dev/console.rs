@@ -7,7 +7,7 @@ use std::sync::Arc;
 use steadfast_console::{
     Browser, ConnectError, Connecting, Connector, DemoReport, NodeAction, NodeState, Stream,
 };
-use steadfast_server::http::spawn_server;
+use steadfast_server::os::spawn_http_server;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::demo::Demo;
@@ -20,7 +20,7 @@ pub(super) async fn start(
     demo: Option<Demo>,
 ) -> io::Result<()> {
     let router = steadfast_console::router(LocalCluster { supervisor, demo }, "");
-    spawn_server(vec![TcpListener::bind(address).await?], router, None);
+    spawn_http_server(vec![TcpListener::bind(address).await?], router, None);
     Ok(())
 }
 

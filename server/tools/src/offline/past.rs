@@ -11,7 +11,7 @@ use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point, Progress};
-use steadfast_server::import::PROGRESS_INTERVAL;
+use steadfast_server::import::copier::PROGRESS_INTERVAL;
 use steadfast_server::os::{FileDisk, LOCK_FILE, SharedMemoryLimit, SystemClock};
 
 /// How long to wait for a running node to record that its newest entries are committed.

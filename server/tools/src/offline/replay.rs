@@ -16,8 +16,8 @@ use steadfast_core::machine::{Outcome, Sink, StateMachine};
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Replay, ReplayContext};
-use steadfast_server::import::MARKER_FILE;
 use steadfast_server::os::{DirectoryError, FileDisk};
+use steadfast_server::start::MARKER_FILE;
 
 use crate::offline::logged_requests::summary;
 

@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use steadfast_server::config::parse_address;
-use steadfast_server::import::copier::Copier;
-use steadfast_server::import::feed::{self, Batches, ImportStep};
-use steadfast_server::import::{ImportError, PROGRESS_INTERVAL};
+use steadfast_server::import::ImportError;
+use steadfast_server::import::copier::{Copier, PROGRESS_INTERVAL};
+use steadfast_server::import::feed::{Batches, ImportStep};
+use steadfast_server::os::spawn_feed;
 use tokio::signal::ctrl_c;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -58,7 +59,7 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
     copier.begin(existing_data_policy(args)).await?;
     let progress = Arc::new(SyncProgress::default());
     let reader = (source.clone(), Arc::clone(&progress));
-    let batches = feed::start(Arc::default(), move |feed| reader.0.follow(&reader.1, feed))?;
+    let batches = spawn_feed(0, move |feed| reader.0.follow(&reader.1, feed))?;
     let (sender, source_offset) = watch::channel(PolledOffset::default());
     let watcher_progress = Arc::clone(&progress);
     let watcher = move || source.poll_offset(&watcher_progress, &sender);

@@ -11,13 +11,14 @@ mod restore_past;
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
 use steadfast_server::import::copier::{Copier, ExistingData};
 use steadfast_server::import::metadata::BackupMetadata;
 use steadfast_server::import::report::ImportStats;
-use steadfast_server::import::{copy, verify_files};
+use steadfast_server::os::{SystemClock, read_redis_files, verify_redis_files};
 use steadfast_server::redis_format::RedisFiles;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -101,12 +102,12 @@ async fn copy_files(
 ) -> Result<ImportStats, TransferError> {
     copier.begin(existing_data_policy).await?;
     if existing_data_policy == ExistingData::Flush {
-        verify_files(&files).await?;
+        verify_redis_files(&files).await?;
     }
     for path in &files.paths {
         eprintln!("reading {}", path.display());
     }
-    let copied = copy(&mut copier, files, &|text| eprintln!("{text}")).await;
+    let copied = copier.copy(read_redis_files(files)?, &|text| eprintln!("{text}")).await;
     copied.map_err(|error| TransferError::from(error).with_progress(&copier.stats))?;
     Ok(copier.stats)
 }
@@ -148,7 +149,7 @@ async fn connect(args: &NodeArgs, postpones_expiry: bool) -> Result<Copier, Tran
     } else {
         Box::new(stream)
     };
-    let mut copier = Copier::new(stream, postpones_expiry);
+    let mut copier = Copier::new(stream, Arc::new(SystemClock), postpones_expiry);
     if let Some(password) = password(args.password.as_ref()) {
         copier.authenticate(args.user.as_deref().unwrap_or_default(), &password).await?;
     }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
 use steadfast_server::ports::Listeners;
@@ -120,6 +120,24 @@ impl Listeners for TurmoilNet {
         let window = (!is_peer).then(|| SendWindow::open(address));
         let reads_until_panic = self.reads_until_panic;
         Ok((WatchedStream { inner, monitor, window, reads_until_panic }, address))
+    }
+
+    fn read_now(&self, stream: &mut WatchedStream, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut buffer = ReadBuf::new(buffer);
+        poll_once(|context| Pin::new(stream).poll_read(context, &mut buffer))?;
+        Ok(buffer.filled().len())
+    }
+
+    fn write_now(&self, stream: &mut WatchedStream, bytes: &[u8]) -> io::Result<usize> {
+        poll_once(|context| Pin::new(stream).poll_write(context, bytes))
+    }
+}
+
+/// Fails with `WouldBlock` if the operation is not ready.
+fn poll_once<T>(poll: impl FnOnce(&mut Context<'_>) -> Poll<io::Result<T>>) -> io::Result<T> {
+    match poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
     }
 }
 

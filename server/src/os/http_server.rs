@@ -19,7 +19,8 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
-use crate::os::{Credentials, accept_tcp, listener_connections_max};
+use super::limits::listener_connections_max;
+use super::{Credentials, net};
 
 /// Maximum size of a request's URL and headers, which include the cookies of all ports of the host.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -32,7 +33,11 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Serves `router` on `listeners`, in tasks of the current `LocalSet`. Each request carries a
 /// [`Browser`] extension. With `credentials`, a client may also use the TLS of the Redis port.
-pub fn spawn_server(listeners: Vec<TcpListener>, router: Router, credentials: Option<Credentials>) {
+pub fn spawn_http_server(
+    listeners: Vec<TcpListener>,
+    router: Router,
+    credentials: Option<Credentials>,
+) {
     let connections = Mutex::new(ConnectionTasks::new(listener_connections_max()));
     let server = Rc::new(HttpServer { router, credentials, connections });
     for listener in listeners {
@@ -42,7 +47,7 @@ pub fn spawn_server(listeners: Vec<TcpListener>, router: Router, credentials: Op
 
 async fn accept(server: Rc<HttpServer>, listener: TcpListener) {
     loop {
-        match accept_tcp(&listener).await {
+        match net::accept(&listener).await {
             Ok((stream, address)) => {
                 let shared = Rc::clone(&server);
                 let serve = |keep_open| async move {

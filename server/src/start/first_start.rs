@@ -16,22 +16,22 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{Origin, origin};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
-use super::copier::{Copier, ExistingData};
-use super::metadata::BackupMetadata;
-use super::report::ImportStats;
-use super::{FirstStartError, ImportError, conflict, copy, verify_files};
+use super::conflict;
+use super::error::FirstStartError;
 use crate::config::{Config, ImportMode};
-use crate::event_loop::SharedEventLoop;
-use crate::event_loop::connection::serve_client;
+use crate::import::copier::{Copier, ExistingData};
+use crate::import::metadata::BackupMetadata;
+use crate::import::report::ImportStats;
+use crate::import::{ImportError, InitialImport};
 use crate::os::logging::format_date;
+use crate::os::{SystemClock, read_redis_files, verify_redis_files};
 use crate::private_files::{private_file, rename_durably};
 use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_reserved_name};
 use crate::replica::rdb_save::RdbDirectory;
@@ -46,20 +46,13 @@ const PIPE_BYTES: usize = 256 << 10;
 /// may be missing, because they were lost or are still being unpacked.
 const NODE_FILE_PREFIXES: [&str; 5] = ["meta", "origin", "end-of-log", "log-", "snapshot-"];
 
-/// A running initial import. Until it ends, the node serves only the import's connection.
-pub struct InitialImport {
-    stream: DuplexStream,
-    /// Resolves when the import has completed or failed.
-    done: oneshot::Receiver<Result<ImportStats, FirstStartError>>,
-}
-
 /// Looks for Redis files in the data directory and starts importing them. Call this after the
 /// directory is locked and before the node writes to it.
 ///
 /// # Errors
 /// Fails if the Redis files cannot be used, or if an interrupted import cannot be repeated because
 /// the files are missing.
-pub fn start_initial_import(
+pub(super) fn start_initial_import(
     config: &Config,
     disk: &dyn Disk,
     directory: &RdbDirectory,
@@ -96,7 +89,7 @@ pub fn start_initial_import(
 ///
 /// # Errors
 /// Fails if the import thread cannot be started.
-pub fn start_in_memory_import(
+pub(super) fn start_in_memory_import(
     config: &Config,
     directory: &RdbDirectory,
 ) -> Result<Option<InitialImport>, FirstStartError> {
@@ -134,7 +127,7 @@ fn files_to_import(
         check_append_only_setting(config, &files)?;
         // The import begins by deleting the node's data, so first verify that the files are
         // complete.
-        runtime()?.block_on(verify_files(&files))?;
+        runtime()?.block_on(verify_redis_files(&files))?;
         return Ok(Some(files));
     }
     let found = if is_interrupted {
@@ -363,7 +356,8 @@ fn spawn_import(
             runtime.block_on(run_import(client_stream, files, import, restores_metadata))
         });
         // the node may have been stopped
-        let _ = sender.send(imported.and_then(|stats| finish().map(|()| stats)));
+        let _ =
+            sender.send(imported.and_then(|stats| finish().map(|()| stats)).map_err(Into::into));
     };
     let started = std::thread::Builder::new().name("steadfast-import".to_owned()).spawn(work);
     started.map_err(ImportError::Thread)?;
@@ -376,13 +370,13 @@ async fn run_import(
     import: ImportMode,
     restores_metadata: bool,
 ) -> Result<ImportStats, FirstStartError> {
-    let mut copier = Copier::new(Box::new(stream), files.has_commands);
+    let mut copier = Copier::new(Box::new(stream), Arc::new(SystemClock), files.has_commands);
     // a Steadfast backup also contains the users and settings
     copier.metadata = restores_metadata.then(|| BackupMetadata::new(""));
     copier.wait_until_serving().await?;
     let log = |text| tracing::info!("import: {text}");
     copier.begin(ExistingData::Flush).await?;
-    let copied = copy(&mut copier, files, &log).await;
+    let copied = copier.copy(read_redis_files(files)?, &log).await;
     copied.map_err(FirstStartError::Copy)?;
     let stats = copier.stats;
     stats.skipped.iter().for_each(|description| tracing::warn!("the import skipped {description}"));
@@ -396,26 +390,6 @@ async fn run_import(
         return Ok(stats);
     }
     Err(FirstStartError::Unsupported(missing))
-}
-
-/// Serves the import's connection. From this call until the import ends, no other client is served.
-pub(crate) fn serve_initial_import(
-    event_loop: SharedEventLoop,
-    import: InitialImport,
-) -> impl Future<Output = ()> {
-    let InitialImport { stream, done } = import;
-    let client = event_loop.borrow_mut().begin_import();
-    async move {
-        drop(spawn_local(serve_client(Rc::clone(&event_loop), stream, client)));
-        let result = done.await.unwrap_or(Err(FirstStartError::ThreadEnded));
-        let mut event_loop = event_loop.borrow_mut();
-        match result {
-            Ok(ImportStats { keys, expired_keys, .. }) => {
-                event_loop.end_import(keys - expired_keys, expired_keys);
-            }
-            Err(error) => event_loop.fail_import(error.into()),
-        }
-    }
 }
 
 #[cfg(test)]

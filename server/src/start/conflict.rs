@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use steadfast_replication::storage::Origin;
 
-use super::FirstStartError;
+use super::error::FirstStartError;
 use super::first_start::{is_cluster_member, node_files};
 use crate::config::{Config, ImportMode};
 use crate::os::logging::format_date;
@@ -180,7 +180,7 @@ pub(super) fn rdb_to_load_in_memory(config: &Config, known: &KnownFiles) -> Opti
 
 /// Warns if the working directory contains an RDB file that this node ignores. Redis would load the
 /// file, because its `dir` defaults to the working directory.
-pub fn warn_about_dump_in_working_directory(config: &Config) {
+pub(super) fn warn_about_dump_in_working_directory(config: &Config) {
     let name = config.persistence.rdb_name();
     let default_dir = std::path::absolute(Config::default().dir);
     if default_dir.is_ok_and(|dir| dir == Path::new(&config.dir)) && Path::new(name).is_file() {

@@ -1,8 +1,14 @@
 //! Sets up the process for `steadfast server`: loads the settings, starts logging, applies the
 //! resource limits, and calls `run` with the real disk, network and clock.
+//!
+//! `first_start` imports the Redis files in a new node's directory, and `conflict` handles Redis
+//! files that are found on a later startup.
+
+mod conflict;
+mod error;
+mod first_start;
 
 use std::error::Error;
-use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -11,15 +17,22 @@ use std::time::Duration;
 
 use steadfast_replication::ports::Disk;
 use tokio::runtime::{Builder, LocalOptions};
+use tokio::task::LocalSet;
+
+pub use first_start::MARKER_FILE;
+
+use error::StartError;
 
 use crate::apply_tracker::ApplyTracker;
-use crate::config::{Config, LoadedConfig, LogFormat, MemoryPlan};
-use crate::http;
-use crate::import::{self, InitialImport};
+use crate::config::{Config, ConsoleAccess, LoadedConfig, LogFormat, MemoryPlan};
+use crate::event_loop::listeners::bind;
+use crate::http::{self, HttpRequests};
+use crate::import::InitialImport;
 use crate::os::{
     ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator, SystemClock,
-    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, logging, notify_parent,
-    open_apply_record, random_seed, reap_orphans, set_process_title, set_up_allocator, stop_signal,
+    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, listen_tcp, logging,
+    notify_parent, open_apply_record, random_seed, reap_orphans, set_process_title,
+    set_up_allocator, spawn_http_server, stop_signal,
 };
 use crate::private_files::make_directory_private;
 use crate::replica::rdb_save::RdbDirectory;
@@ -27,15 +40,6 @@ use crate::run::{NodeDependencies, Placement, run};
 
 /// A scrub interval long enough to disable scrubbing.
 const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
-
-/// Startup errors that no other module reports.
-#[derive(Debug, thiserror::Error)]
-enum StartError {
-    #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
-    Environment(String),
-    #[error("cannot start: {0}")]
-    System(#[source] io::Error),
-}
 
 /// Flushes the log when the node stops, even after a panic.
 struct FlushLog;
@@ -115,11 +119,11 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     adjust_open_files_limit(&mut config);
     detect_memory_limit(&mut config);
     let credentials = Credentials::new(&config.tls)?;
-    import::warn_about_dump_in_working_directory(&config);
+    conflict::warn_about_dump_in_working_directory(&config);
     if config.persistence.is_off() {
         config.scrub_pause = NEVER; // no files to scrub
         let rdb_directory = RdbDirectory::new(&config.dir, None);
-        let initial_import = import::start_in_memory_import(&config, &rdb_directory)?;
+        let initial_import = first_start::start_in_memory_import(&config, &rdb_directory)?;
         return run_on(
             Arc::new(NullDisk::default()),
             config,
@@ -133,7 +137,7 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     limit_allocator(allocator, &config, config.dir.as_ref());
     let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
-    let initial_import = import::start_initial_import(&config, &disk, &rdb_directory)?;
+    let initial_import = first_start::start_initial_import(&config, &disk, &rdb_directory)?;
     run_on(Arc::new(disk), config, credentials, rdb_directory, initial_import)
 }
 
@@ -145,7 +149,7 @@ fn run_on(
     rdb_directory: RdbDirectory,
     initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
-    let http_requests = http::open(&config, &credentials)?;
+    let http_requests = start_http_server(&config, &credentials)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
     let runtime = runtime.map_err(StartError::System)?;
@@ -170,6 +174,31 @@ fn run_on(
         http_requests,
     };
     Ok(runtime.block_on(run(config, dependencies, stop))?)
+}
+
+/// Starts the HTTP server on a thread of its own, if a metrics port is configured.
+fn start_http_server(
+    config: &Config,
+    credentials: &Credentials,
+) -> Result<Option<HttpRequests>, Box<dyn Error>> {
+    let port = config.metrics_port;
+    if port == 0 {
+        return Ok(None);
+    }
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::System)?;
+    let listen = async |host: &str| listen_tcp(host, port).await;
+    let settings = "--metrics-port or --metrics-bind";
+    let listeners = runtime.block_on(bind(config.metrics_hosts(), port, settings, listen))?;
+    let (router, monitoring, requests) = http::router(config, Arc::new(SystemClock));
+    let credentials = (config.console.access != ConsoleAccess::No).then(|| credentials.clone());
+    let serve = async move {
+        spawn_http_server(listeners, router, credentials);
+        monitoring.wait_for_event_loop().await;
+        std::future::pending::<()>().await;
+    };
+    let thread = std::thread::Builder::new().name("steadfast-http".to_owned());
+    thread.spawn(move || LocalSet::new().block_on(&runtime, serve)).map_err(StartError::System)?;
+    Ok(Some(requests))
 }
 
 /// Loads the configuration. Fails if an environment variable is not valid UTF-8, because a

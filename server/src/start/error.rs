@@ -1,0 +1,71 @@
+//! The errors that prevent a node from starting.
+
+use std::io;
+
+use steadfast_replication::storage::StoreError;
+use thiserror::Error;
+
+use super::MARKER_FILE;
+use crate::import::ImportError;
+use crate::os::logging::format_date;
+use crate::redis_format::FilesError;
+
+/// Startup errors that no other module reports.
+#[derive(Debug, Error)]
+pub(super) enum StartError {
+    #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
+    Environment(String),
+    #[error("cannot start: {0}")]
+    System(#[source] io::Error),
+}
+
+/// A problem with the Redis files in the data directory that prevents the node from starting.
+#[derive(Debug, Error)]
+pub(super) enum FirstStartError {
+    #[error(transparent)]
+    Files(#[from] FilesError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Prepare(#[from] ImportError),
+    #[error("cannot read {MARKER_FILE} in {dir}: {source}. Nothing was changed")]
+    ReadMarker { dir: String, source: io::Error },
+    #[error("cannot write to {dir}: {source}. Nothing was changed")]
+    WriteMarker { dir: String, source: io::Error },
+    #[error("cannot write to {dir}: {source}")]
+    Finish { dir: String, source: io::Error },
+    #[error(
+        "this node was stopped while importing the Redis files in {0}, and holds only part of the \
+         data. To complete the import, put the Redis files back and start the node with the same \
+         options. To start without data, empty the directory"
+    )]
+    CannotResume(String),
+    #[error(
+        "a backup was only partly unpacked into {0}: {MARKER_FILE} comes from the backup, but the \
+         data does not. Nothing was changed. Unpack the backup again, wait for `tar` to finish, \
+         and then start this node"
+    )]
+    PartialBackup(String),
+    #[error(
+        "this node cannot start, because it is unclear which Redis file has the current data. \
+         With `appendonly no`, Redis does not read {aof}, which was last written at {}, but \
+         {other}. Nothing was changed. If Redis last ran with `appendonly yes`, start this node \
+         with that setting. Otherwise, move {aof} out of the directory",
+        format_date(*.written_at)
+    )]
+    AppendOnlyIsOff { aof: String, written_at: u64, other: String },
+    #[error("this node cannot start, because {conflict}. Nothing was changed. {advice}")]
+    Conflict { conflict: String, advice: &'static str },
+    #[error(
+        "this node cannot start, because the Redis files in its directory could not be imported: \
+         {0}. The Redis files are unchanged. Fix the problem and restart this node to repeat the \
+         import"
+    )]
+    Copy(#[source] ImportError),
+    #[error(
+        "this node cannot start, because the Redis files in its directory contain unsupported \
+         data: {0}. The Redis files are unchanged, so the previous container image can still load \
+         them. To import everything else, start this node with --import-redis supported"
+    )]
+    Unsupported(String),
+}
