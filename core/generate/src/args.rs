@@ -530,7 +530,7 @@ impl ArgGenerator<'_, '_> {
 
     fn unix_seconds(&mut self) -> i64 {
         let from_now = [100, 1000, 1000, 100_000, 100_000, 10, -EPOCH_SECONDS, -10];
-        EPOCH_SECONDS + from_now.get(self.rng.below(8)).expect("the index is below 8")
+        EPOCH_SECONDS + self.rng.choose(&from_now)
     }
 
     /// Generates a BY or GET pattern for SORT. With ALPHA, equal weights have no defined order, so

@@ -77,7 +77,7 @@ pub fn extreme_call(
 ) -> Argv {
     // Limit the repeats for SORT, because `fill` removes excess GET patterns one at a time.
     let max_repeats = if spec.name.starts_with("SORT") { 8 } else { repeats };
-    let times = [0, 0, 1, 4, max_repeats][rng.below(5)];
+    let times = rng.choose(&[0, 0, 1, 4, max_repeats]);
     let mut slots = repeating_sentence(rng, spec.syntax, times);
     // `fill` does not generate function names.
     for slot in slots.iter_mut().filter(|slot| **slot == Slot::Value("function")) {

@@ -53,7 +53,7 @@ pub(crate) fn placeholder(
     Some(match placeholder {
         "serialized-value" if command == "FUNCTION|RESTORE" => payload(rng),
         "function-code" => library(rng),
-        "library-name" => library_name(rng),
+        "library-name" => rng.choose_bytes(&LIBRARY_NAMES),
         "library-name-pattern" => rng.choose_bytes(&["*", "C*", "other", "?e*", "none"]),
         _ => return None,
     })
@@ -62,10 +62,6 @@ pub(crate) fn placeholder(
 /// Generates the source of a library.
 pub(crate) fn library(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
     if rng.one_in(4) { rng.choose_bytes(&INVALID_LIBRARIES) } else { rng.choose_bytes(&LIBRARIES) }
-}
-
-pub(crate) fn library_name(rng: &mut GeneratorRng<'_>) -> Vec<u8> {
-    rng.choose_bytes(&LIBRARY_NAMES)
 }
 
 /// Generates a function name. It usually names a function that runs the command passed in its

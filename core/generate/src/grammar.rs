@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
-use std::str::SplitWhitespace;
 
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::txn::Handler;
@@ -44,8 +43,7 @@ struct SyntaxParser(Peekable<std::vec::IntoIter<&'static str>>);
 impl SyntaxParser {
     fn new(syntax: &'static str) -> Self {
         let mut tokens = Vec::new();
-        let words: SplitWhitespace<'static> = syntax.split_whitespace();
-        for mut word in words {
+        for mut word in syntax.split_whitespace() {
             while let Some(rest) = word.strip_prefix(['[', '<']) {
                 tokens.push(&word[..1]);
                 word = rest;
@@ -155,13 +153,8 @@ fn expand_one_of(
     length: Length,
     slots: &mut Vec<Slot>,
 ) {
-    let chosen = alternatives.get(rng.below(alternatives.len()));
-    expand_sequence(
-        rng,
-        chosen.expect("a syntax string has at least one alternative"),
-        length,
-        slots,
-    );
+    let chosen = &alternatives[rng.below(alternatives.len())];
+    expand_sequence(rng, chosen, length, slots);
 }
 
 /// Expands a sequence in order, except that adjacent options may be reordered.

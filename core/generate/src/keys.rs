@@ -104,7 +104,7 @@ impl KeyClass {
             (_, "COPY") => GENERIC_CLASSES.split_last().expect("the list is not empty").1,
             _ => &GENERIC_CLASSES,
         };
-        *choices.get(rng.below(choices.len())).expect("there is at least one choice")
+        rng.choose(choices)
     }
 
     /// Returns a key of this class that holds a large value.

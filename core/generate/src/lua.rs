@@ -86,7 +86,7 @@ fn bytes(rng: &mut GeneratorRng<'_>, max_length: usize) -> Vec<u8> {
     let byte = |_| match rng.below(3) {
         0 => rng.below(256) as u8,
         1 => b'a' + rng.below(26) as u8,
-        _ => *b"\"\\/\n\t\0 \x7F".get(rng.below(8)).expect("the index is below 8"),
+        _ => rng.choose(b"\"\\/\n\t\0 \x7F"),
     };
     (0..length).map(byte).collect()
 }

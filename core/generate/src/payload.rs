@@ -1,17 +1,10 @@
 //! Generates RESTORE payloads in the plain RDB encodings, which predate the compact encodings of
 //! small collections.
 
+use steadfast_core::rdb::append_footer;
+
 use crate::GeneratorRng;
 use crate::keys::KeyClass;
-
-/// Computes the CRC-64 of a payload, one bit at a time.
-fn checksum(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |sum, byte| {
-        (0..8).fold(sum ^ u64::from(*byte), |sum: u64, _| {
-            (sum >> 1) ^ if sum & 1 == 1 { 0x95ac_9329_ac4b_c9b5 } else { 0 }
-        })
-    })
-}
 
 fn push_text(body: &mut Vec<u8>, text: &[u8]) {
     body.push(u8::try_from(text.len()).expect("the string is short") & 0x3F);
@@ -53,9 +46,7 @@ pub(crate) fn payload(rng: &mut GeneratorRng<'_>, class: KeyClass) -> Vec<u8> {
 
 /// Appends the version and the checksum, and occasionally flips a bit.
 pub(crate) fn finish(rng: &mut GeneratorRng<'_>, mut body: Vec<u8>) -> Vec<u8> {
-    body.extend([10, 0]);
-    let sum = checksum(&body);
-    body.extend(sum.to_le_bytes());
+    append_footer(&mut body, 10);
     if rng.one_in(12) {
         let index = rng.below(body.len());
         body[index] ^= 1;

@@ -36,8 +36,8 @@ impl<'a> GeneratorRng<'a> {
     }
 
     /// Returns a random element of a non-empty slice.
-    pub fn choose<'w>(&mut self, choices: &[&'w str]) -> &'w str {
-        choices.get(self.below(choices.len())).expect("there is at least one choice")
+    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
+        *choices.get(self.below(choices.len())).expect("there is at least one choice")
     }
 
     /// Returns a random element of a non-empty slice, as bytes.

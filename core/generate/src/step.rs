@@ -10,24 +10,23 @@ use crate::args::fill;
 use crate::grammar::{Slot, sentence};
 use crate::{Argv, DATABASES, GeneratorRng, functions, lua};
 
-/// Commands that are never generated, as `(command, option, reason)`. An empty `option` excludes
-/// the whole command.
-const EXCLUDED: &[(&str, &str, &str)] = &[
-    ("FENCED", "", "the generator has no valid fencing token"),
-    ("FUNCTION|HELP", "", "the help text differs from Redis's"),
-    ("FUNCTION|KILL", "", "functions never run concurrently with another command"),
-    ("MEMORY|USAGE", "", "memory usage is implementation-specific"),
-    ("PSUBSCRIBE", "", SUBSCRIBER_MODE),
-    ("PUNSUBSCRIBE", "", SUBSCRIBER_MODE),
-    ("SCRIPT|DEBUG", "", "script debugging is not supported"),
-    ("SCRIPT|KILL", "", "scripts never run concurrently with another command"),
-    ("PFSELFTEST", "", "takes a second in Redis"),
-    ("SCRIPT|HELP", "", "the help text differs from Redis's"),
-    ("SSUBSCRIBE", "", SUBSCRIBER_MODE),
-    ("SUBSCRIBE", "", SUBSCRIBER_MODE),
-    ("SUNSUBSCRIBE", "", SUBSCRIBER_MODE),
-    ("TIME", "", "the compared servers have different clocks"),
-    ("UNSUBSCRIBE", "", SUBSCRIBER_MODE),
+/// Commands that are never generated, as `(command, reason)`.
+const EXCLUDED: &[(&str, &str)] = &[
+    ("FENCED", "the generator has no valid fencing token"),
+    ("FUNCTION|HELP", "the help text differs from Redis's"),
+    ("FUNCTION|KILL", "functions never run concurrently with another command"),
+    ("MEMORY|USAGE", "memory usage is implementation-specific"),
+    ("PSUBSCRIBE", SUBSCRIBER_MODE),
+    ("PUNSUBSCRIBE", SUBSCRIBER_MODE),
+    ("SCRIPT|DEBUG", "script debugging is not supported"),
+    ("SCRIPT|KILL", "scripts never run concurrently with another command"),
+    ("PFSELFTEST", "takes a second in Redis"),
+    ("SCRIPT|HELP", "the help text differs from Redis's"),
+    ("SSUBSCRIBE", SUBSCRIBER_MODE),
+    ("SUBSCRIBE", SUBSCRIBER_MODE),
+    ("SUNSUBSCRIBE", SUBSCRIBER_MODE),
+    ("TIME", "the compared servers have different clocks"),
+    ("UNSUBSCRIBE", SUBSCRIBER_MODE),
 ];
 const SUBSCRIBER_MODE: &str = "a subscribed connection accepts only a few commands";
 
@@ -52,17 +51,14 @@ pub fn is_redis_comparable(spec: &CommandSpec<Handler>) -> bool {
 /// Returns whether a command's option is generated for comparisons with Redis 7.4. Pass `""` as the
 /// option to check the command itself.
 pub fn is_generated_for_redis(name: &str, option: &str) -> bool {
-    is_generated(name, option)
+    is_generated(name)
         && lookup(name.as_bytes()).is_none_or(is_redis_comparable)
         && !NEWER_OPTIONS.iter().any(|(command, newer)| *command == name && newer.contains(&option))
 }
 
-/// Returns whether a command's option is generated in any mode. Pass `""` as the option to check
-/// the command itself.
-pub fn is_generated(name: &str, option: &str) -> bool {
-    !EXCLUDED.iter().any(|(command, excluded_option, _)| {
-        *command == name && (excluded_option.is_empty() || *excluded_option == option)
-    })
+/// Returns whether a command is generated in any mode.
+pub fn is_generated(name: &str) -> bool {
+    !EXCLUDED.iter().any(|(command, _)| *command == name)
 }
 
 impl GeneratorRng<'_> {
@@ -70,7 +66,7 @@ impl GeneratorRng<'_> {
         if self.redis_comparable {
             is_generated_for_redis(name, option)
         } else {
-            is_generated(name, option)
+            is_generated(name)
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The permission check for a command. Gateways, the state machine and scripts all use this same
 //! check.
 
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -140,40 +139,20 @@ impl<'a> AclRequest<'a> {
 
     /// Returns the error reply for a denied command.
     pub fn error(&self, user: &[u8], reason: DenialReason) -> ReplyError {
-        match reason {
-            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
-                ReplyError::new(reason.text())
-            }
-            _ => ReplyError::new([&b"NOPERM "[..], &self.message(user, reason)].concat()),
-        }
+        reason.to_error(b"NOPERM ", &self.message(user, reason))
     }
 
     /// Returns the error reply for a denied command that a script called.
     pub fn error_in_script(&self, user: &[u8], reason: DenialReason) -> ReplyError {
-        match reason {
-            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
-                ReplyError::new(reason.text())
-            }
-            _ => {
-                let text = self.message(user, reason);
-                ReplyError::new([&b"ERR ACL failure in script: "[..], &text].concat())
-            }
-        }
+        reason.to_error(b"ERR ACL failure in script: ", &self.message(user, reason))
     }
 
     /// Returns the error reply for a command that was allowed when it was queued but is denied at
     /// EXEC.
     pub fn error_in_exec(reason: DenialReason) -> ReplyError {
-        match reason {
-            DenialReason::SortBy | DenialReason::SortGet | DenialReason::TooMuchWork => {
-                ReplyError::new(reason.text())
-            }
-            _ => ReplyError::new(format!(
-                "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer \
-                 allowed for the following reason: {}",
-                reason.text()
-            )),
-        }
+        let prefix = b"NOPERM ACLs rules changed between the moment the transaction was \
+            accumulated and the EXEC call. This command is no longer allowed for the following reason: ";
+        reason.to_error(prefix, reason.text().as_bytes())
     }
 
     fn message(&self, user: &[u8], reason: DenialReason) -> Vec<u8> {
@@ -228,6 +207,14 @@ impl DenialReason {
                 "ERR the command would take too long because its arguments must be matched against many ACL patterns; it was not applied. \
                  Split it into smaller commands"
             }
+        }
+    }
+
+    /// Joins `prefix` and `message`, unless this reason has an error reply of its own.
+    fn to_error(self, prefix: &[u8], message: &[u8]) -> ReplyError {
+        match self {
+            Self::SortBy | Self::SortGet | Self::TooMuchWork => ReplyError::new(self.text()),
+            _ => ReplyError::new([prefix, message].concat()),
         }
     }
 

@@ -27,6 +27,7 @@ pub(crate) use reports::AclCaller;
 pub use reports::{AclContext, Denial, UserChange};
 pub use user::{PasswordHash, RuleError, User, hash_password, hex};
 
+use crate::base::bytes::{put_prefixed, read_array, read_prefixed};
 use crate::base::xxh3::xxh3_128;
 use crate::entry::Principal;
 use crate::spec::Table;
@@ -53,7 +54,7 @@ impl UserUndo {
 }
 
 /// All users, sorted by name. `default` always exists.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Users {
     all: BTreeMap<Box<[u8]>, Arc<User>>,
     /// Whether `default` has all permissions. Cached because it is checked before each command.
@@ -222,11 +223,11 @@ impl Users {
     pub fn read<H>(mut bytes: &[u8], commands: &Table<H>) -> Option<Self> {
         let mut users = Self::default();
         while !bytes.is_empty() {
-            let name = read_bytes(&mut bytes)?;
-            let count = read_u32(&mut bytes)?;
+            let name = read_prefixed(&mut bytes)?;
+            let count = u32::from_le_bytes(read_array(&mut bytes)?);
             let mut user = User::new(false);
             for _ in 0..count {
-                user.set(read_bytes(&mut bytes)?, false, commands).ok()?;
+                user.set(read_prefixed(&mut bytes)?, false, commands).ok()?;
             }
             users.put(name, Some(Arc::new(user)));
         }
@@ -234,37 +235,10 @@ impl Users {
     }
 }
 
-impl PartialEq for Users {
-    fn eq(&self, other: &Self) -> bool {
-        self.all == other.all
-    }
-}
-
-impl Eq for Users {}
-
 fn encode_user(name: &[u8], user: &User) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut put = |bytes: &[u8]| {
-        out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-        out.extend_from_slice(bytes);
-    };
-    let rules = user.rules();
-    put(name);
-    rules.iter().for_each(|rule| put(rule));
-    let count = (rules.len() as u32).to_le_bytes();
-    out.splice(4 + name.len()..4 + name.len(), count);
+    let (mut out, rules) = (Vec::new(), user.rules());
+    put_prefixed(&mut out, name);
+    out.extend_from_slice(&(rules.len() as u32).to_le_bytes());
+    rules.iter().for_each(|rule| put_prefixed(&mut out, rule));
     out
-}
-
-fn read_u32(bytes: &mut &[u8]) -> Option<u32> {
-    let (head, rest) = bytes.split_first_chunk::<4>()?;
-    *bytes = rest;
-    Some(u32::from_le_bytes(*head))
-}
-
-fn read_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = read_u32(bytes)? as usize;
-    let (head, rest) = bytes.split_at_checked(length)?;
-    *bytes = rest;
-    Some(head)
 }

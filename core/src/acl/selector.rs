@@ -134,20 +134,15 @@ impl Selector {
     /// Adds `+command`, `+container|subcommand` or `+command|first-argument`.
     fn allow<H>(&mut self, name: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
         let name = as_name(name)?;
+        let kind_of = |name| command_kind(name, commands).ok_or(RuleError::Unknown);
         let target = match name.rsplit_once('|') {
-            None => command_kind(name, commands)
-                .map(|_| RuleTarget::Command)
-                .ok_or(RuleError::Unknown)?,
-            Some((command, argument)) => {
-                match command_kind(command, commands).ok_or(RuleError::Unknown)? {
-                    CommandKind::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
-                    _ if argument.is_empty() => return Err(RuleError::Syntax),
-                    CommandKind::Container => command_kind(name, commands)
-                        .map(|_| RuleTarget::Command)
-                        .ok_or(RuleError::Unknown)?,
-                    CommandKind::Plain => RuleTarget::FirstArgument,
-                }
-            }
+            None => kind_of(name).map(|_| RuleTarget::Command)?,
+            Some((command, argument)) => match kind_of(command)? {
+                CommandKind::Subcommand => return Err(RuleError::ArgumentOfSubcommand),
+                _ if argument.is_empty() => return Err(RuleError::Syntax),
+                CommandKind::Container => kind_of(name).map(|_| RuleTarget::Command)?,
+                CommandKind::Plain => RuleTarget::FirstArgument,
+            },
         };
         self.add(Rule { allows: true, text: name.to_ascii_lowercase(), target });
         Ok(())
@@ -212,14 +207,9 @@ impl Selector {
         Ok(())
     }
 
-    /// The number of key and channel patterns.
-    pub(super) const fn pattern_count(&self) -> usize {
-        self.keys.len() + self.channels.len()
-    }
-
     /// The number of patterns and command rules.
     pub(super) const fn rule_count(&self) -> usize {
-        self.pattern_count() + self.rules.len()
+        self.keys.len() + self.channels.len() + self.rules.len()
     }
 
     /// Estimates the work of checking one command with these keys and channels.

@@ -140,13 +140,7 @@ impl User {
             (b"RESETPASS", _) => (self.needs_no_password, self.passwords) = (false, Vec::new()),
             (b"RESET", _) => *self = Self::new(all_channels),
             (b"CLEARSELECTORS", _) => self.selectors.clear(),
-            (_, [b'>' | b'#', ..]) => {
-                let hash = parse_password_rule(rule)?;
-                if !self.passwords.contains(&hash) {
-                    self.passwords.push(hash);
-                }
-                self.needs_no_password = false;
-            }
+            (_, [b'>' | b'#', ..]) => self.add_password(parse_password_rule(rule)?),
             (_, [b'<' | b'!', ..]) => {
                 let hash = parse_password_rule(rule)?;
                 let at = self.passwords.iter().position(|stored| *stored == hash);
@@ -203,11 +197,15 @@ impl User {
     /// Adds a password hash. Existing passwords remain valid.
     #[must_use]
     pub fn with_password(mut self, hash: PasswordHash) -> Self {
+        self.add_password(hash);
+        self
+    }
+
+    fn add_password(&mut self, hash: PasswordHash) {
         if !self.passwords.contains(&hash) {
             self.passwords.push(hash);
         }
         self.needs_no_password = false;
-        self
     }
 
     /// Replaces this user's passwords and `nopass` flag with those of another user.

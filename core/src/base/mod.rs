@@ -6,10 +6,12 @@
 //!   measured, so all replicas agree.
 //! * Time and randomness, which come only from log entries: `stamp`, `rng`.
 //! * Redis-compatible parsing and formatting: `number`, `quoting`, `glob`, `cursor`.
+//! * Fields of stored formats: `bytes`.
 //! * Hashing and memory access: `key_hash`, `xxh3`, `prefetch`.
 //! * Hooks for the simulator: `canary` (injected bugs), `coverage`.
 
 pub mod budget;
+pub(crate) mod bytes;
 pub mod cost;
 pub(crate) mod cursor;
 pub mod error;

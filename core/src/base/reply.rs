@@ -62,6 +62,9 @@ impl<'a> Reply<'a> {
     pub fn into_owned(self) -> Reply<'static> {
         let to_owned = |bytes: Cow<'a, [u8]>| Cow::Owned(bytes.into_owned());
         let all = |replies: Vec<Self>| replies.into_iter().map(Self::into_owned).collect();
+        let all_pairs = |pairs: Vec<(Self, Self)>| {
+            pairs.into_iter().map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
+        };
         match self {
             Self::Ok => Reply::Ok,
             Self::Status(text) => Reply::Status(to_owned(text)),
@@ -70,15 +73,9 @@ impl<'a> Reply<'a> {
             Self::Nil => Reply::Nil,
             Self::NilArray => Reply::NilArray,
             Self::Array(replies) => Reply::Array(all(replies)),
-            Self::Map(pairs) => Reply::Map(
-                pairs.into_iter().map(|(k, v)| (k.into_owned(), v.into_owned())).collect(),
-            ),
-            Self::Pairs(pairs) => Reply::Pairs(
-                pairs.into_iter().map(|(k, v)| (k.into_owned(), v.into_owned())).collect(),
-            ),
-            Self::Sections(pairs) => Reply::Sections(
-                pairs.into_iter().map(|(k, v)| (k.into_owned(), v.into_owned())).collect(),
-            ),
+            Self::Map(pairs) => Reply::Map(all_pairs(pairs)),
+            Self::Pairs(pairs) => Reply::Pairs(all_pairs(pairs)),
+            Self::Sections(pairs) => Reply::Sections(all_pairs(pairs)),
             Self::Set(replies) => Reply::Set(all(replies)),
             Self::Push(replies) => Reply::Push(all(replies)),
             Self::Several(replies) => Reply::Several(all(replies)),

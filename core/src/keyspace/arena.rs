@@ -85,6 +85,13 @@ const fn number_and_offset(address: u64) -> (usize, usize) {
     ((address >> SEGMENT_BITS) as usize, address as usize % SEGMENT_BYTES)
 }
 
+/// Moves the elements to a new vector of the same capacity. `vector` keeps its allocation.
+pub(super) fn moved<T>(vector: &mut Vec<T>) -> Vec<T> {
+    let mut moved = Vec::with_capacity(vector.capacity());
+    moved.append(vector);
+    moved
+}
+
 impl Default for Arena {
     fn default() -> Self {
         Self::EMPTY
@@ -285,14 +292,13 @@ impl Arena {
         old: &mut Vec<Vec<u8>>,
     ) -> usize {
         let segments = self.segments.iter_mut().skip(first).step_by(step);
-        let mut moved = 0;
+        let mut moved_bytes = 0;
         for segment in segments.filter(|segment| segment.bytes.capacity() == SEGMENT_BYTES) {
-            let mut copy = Vec::with_capacity(SEGMENT_BYTES);
-            copy.extend_from_slice(&segment.bytes);
+            let copy = moved(&mut segment.bytes);
             old.push(core::mem::replace(&mut segment.bytes, copy));
-            moved += SEGMENT_BYTES;
+            moved_bytes += SEGMENT_BYTES;
         }
-        moved
+        moved_bytes
     }
 
     /// Frees one segment of a discarded arena. Returns false if there are no segments left.

@@ -49,13 +49,12 @@ impl Tombstones {
         (revision >= self.complete_after).then(|| self.latest.iter().any(is_match))
     }
 
-    /// Returns the contents as a sequence of integers, for a snapshot.
-    pub(crate) fn snapshot_values(&self) -> impl Iterator<Item = u64> {
-        let latest = self.latest.iter().flat_map(|(key_id, changed)| [*key_id, *changed]);
-        core::iter::once(self.complete_after).chain(latest)
+    /// Returns the revision after which the list is complete, and the list, for a snapshot.
+    pub(crate) const fn to_snapshot(&self) -> (u64, &VecDeque<(u64, u64)>) {
+        (self.complete_after, &self.latest)
     }
 
-    /// Rebuilds the tombstones from the output of [`Self::snapshot_values`].
+    /// Rebuilds the tombstones from the output of [`Self::to_snapshot`].
     pub(crate) const fn from_snapshot(complete_after: u64, latest: VecDeque<(u64, u64)>) -> Self {
         Self { latest, complete_after }
     }

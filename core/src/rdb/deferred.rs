@@ -9,7 +9,8 @@ use super::rdb_type;
 use super::stream::{put_entries, put_metadata};
 use super::write::{put_length, put_string};
 use crate::base::stamp::{Now, UnixMillis};
-use crate::types::{self, SortedTree, Stream, StreamId, split_length};
+use crate::types::packed::{PackedIter, put_entry};
+use crate::types::{SortedTree, Stream, StreamId, split_entry};
 
 /// The maximum number of elements and bytes in a block. These match Redis's default limits for a
 /// stream node, because each block of a stream is written as one node.
@@ -72,8 +73,7 @@ impl DeferredValue {
             {
                 self.close_block();
             }
-            types::put_length(&mut self.open.0, entry.len());
-            self.open.0.extend_from_slice(entry);
+            put_entry(&mut self.open.0, entry);
             self.open.1 += 1;
             self.elements += 1;
             return true;
@@ -81,7 +81,7 @@ impl DeferredValue {
         match &mut self.metadata {
             Metadata::Stream(stream, _) => stream.push(entry, true),
             Metadata::Hash { deadlines, earliest, expired } => {
-                let Some(at) = SortedTree::split(entry).and_then(|(_, rest)| deadline(rest)) else {
+                let Some(at) = split_entry(entry).and_then(|(_, rest)| deadline(rest)) else {
                     return false;
                 };
                 *earliest = at.min(*earliest);
@@ -131,14 +131,9 @@ impl DeferredValue {
     }
 
     /// Appends the elements of the next block. Returns false if the block is malformed.
-    pub fn put_block(&mut self, mut block: &[u8], out: &mut Vec<u8>) -> bool {
-        let mut elements = Vec::new();
-        while let Some((element, rest)) =
-            split_length(block).and_then(|(length, rest)| rest.split_at_checked(length))
-        {
-            elements.push(element);
-            block = rest;
-        }
+    pub fn put_block(&mut self, block: &[u8], out: &mut Vec<u8>) -> bool {
+        let mut unread = PackedIter::from_rank(block, 0);
+        let elements: Vec<_> = unread.by_ref().collect();
         let written = match &mut self.metadata {
             Metadata::Stream(stream, first) => {
                 let mut part = stream.clone();
@@ -149,7 +144,7 @@ impl DeferredValue {
                 are_valid && entries.len() == elements.len()
             }
             Metadata::Hash { deadlines, earliest, .. } => elements.iter().all(|entry| {
-                let Some((field, value)) = SortedTree::split(entry) else { return false };
+                let Some((field, value)) = split_entry(entry) else { return false };
                 let at = deadlines.value_of(field).and_then(deadline);
                 if at.is_none_or(|at| at > self.now.time.0) {
                     if *earliest != u64::MAX {
@@ -162,7 +157,7 @@ impl DeferredValue {
                 true
             }),
         };
-        written && block.is_empty()
+        written && unread.bytes_left() == 0
     }
 
     /// Appends the data that follows the elements.

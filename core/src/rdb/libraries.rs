@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::read::RdbDecoder;
-use super::{PayloadError, VERSION_WRITTEN, append_footer, body, write};
+use super::{VERSION_WRITTEN, append_footer, body, write};
 use crate::base::budget::Budget;
 use crate::base::cost::Work;
 use crate::base::error::ReplyError;
@@ -35,7 +35,7 @@ pub(crate) fn restore<'a>(
     budget: &'a Budget,
     work: &'a Work,
 ) -> Result<impl Iterator<Item = Result<Vec<u8>, ReplyError>> + use<'a>, ReplyError> {
-    let mut reader = RdbDecoder::new(body(payload).map_err(PayloadError::error)?, budget, work);
+    let mut reader = RdbDecoder::new(body(payload)?, budget, work);
     Ok(core::iter::from_fn(move || {
         let text = match reader.byte()? {
             OPCODE_FUNCTION => reader.string().ok_or("ERR Failed loading library payload"),

@@ -4,7 +4,10 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use crate::base::number::{decode_signed_le, int_bytes, parse_int};
+use super::Element;
+use super::read::read_int;
+use crate::base::bytes::read_prefixed;
+use crate::base::number::{int_bytes, parse_int};
 use crate::types::listpack_size::{HEADER_BYTES, backlen_bytes, entry_bytes};
 
 const END: u8 = 0xFF;
@@ -113,40 +116,28 @@ impl<'a> ListpackReader<'a> {
         fits.then_some(Self { rest, count, seen: 0 })
     }
 
-    fn entry(&mut self) -> Option<Cow<'a, [u8]>> {
-        let start = self.rest;
-        let (&prefix, rest) = start.split_first()?;
-        let int = |bytes: usize| {
-            let (number, rest) = rest.split_at_checked(bytes)?;
-            Some((Cow::Owned(int_bytes(decode_signed_le(number))), rest))
-        };
-        let text = |length: usize, rest: &'a [u8]| {
-            rest.split_at_checked(length).map(|(text, rest)| (Cow::Borrowed(text), rest))
-        };
-        let (element, rest) = match prefix {
-            0..0x80 => (Cow::Owned(int_bytes(i64::from(prefix))), rest),
-            0x80..0xC0 => text(usize::from(prefix & 0x3F), rest)?,
+    fn entry(&mut self) -> Option<Element<'a>> {
+        let mut rest = self.rest;
+        let prefix = *rest.split_off_first()?;
+        let element = match prefix {
+            0..0x80 => Cow::Owned(int_bytes(i64::from(prefix))),
+            0x80..0xC0 => Cow::Borrowed(rest.split_off(..usize::from(prefix & 0x3F))?),
             0xC0..0xE0 => {
-                let (&low, rest) = rest.split_first()?;
-                let high = (prefix & 0x1F) << 3;
-                let number = i64::from((high as i8) >> 3) << 8 | i64::from(low);
-                (Cow::Owned(int_bytes(number)), rest)
+                let (high, low) = ((prefix & 0x1F) << 3, *rest.split_off_first()?);
+                Cow::Owned(int_bytes(i64::from((high as i8) >> 3) << 8 | i64::from(low)))
             }
             0xE0..0xF0 => {
-                let (&low, rest) = rest.split_first()?;
-                text(usize::from(prefix & 0x0F) << 8 | usize::from(low), rest)?
+                let length = u16::from_be_bytes([prefix & 0x0F, *rest.split_off_first()?]);
+                Cow::Borrowed(rest.split_off(..usize::from(length))?)
             }
-            0xF0 => {
-                let (length, rest) = rest.split_first_chunk()?;
-                text(u32::from_le_bytes(*length) as usize, rest)?
-            }
-            0xF1 => int(2)?,
-            0xF2 => int(3)?,
-            0xF3 => int(4)?,
-            0xF4 => int(8)?,
+            0xF0 => Cow::Borrowed(read_prefixed(&mut rest)?),
+            0xF1 => read_int(&mut rest, 2)?,
+            0xF2 => read_int(&mut rest, 3)?,
+            0xF3 => read_int(&mut rest, 4)?,
+            0xF4 => read_int(&mut rest, 8)?,
             _ => return None,
         };
-        let size = start.len() - rest.len();
+        let size = self.rest.len() - rest.len();
         let mut backlen = Vec::new();
         put_backlen(&mut backlen, size);
         self.rest = rest.strip_prefix(backlen.as_slice())?;
@@ -155,8 +146,8 @@ impl<'a> ListpackReader<'a> {
     }
 
     /// Returns the next entry, `Some(None)` at the end, or `None` if the listpack is malformed.
-    #[allow(clippy::type_complexity, clippy::option_option)] // distinguishes the end from an error
-    pub(super) fn next_entry(&mut self) -> Option<Option<Cow<'a, [u8]>>> {
+    #[allow(clippy::option_option)] // distinguishes the end from an error
+    pub(super) fn next_entry(&mut self) -> Option<Option<Element<'a>>> {
         if self.rest == [END] {
             let fits = self.count == COUNT_UNKNOWN || usize::from(self.count) == self.seen;
             return fits.then_some(None);

@@ -10,26 +10,20 @@ pub(super) const WORK_PER_BYTE: usize = 8;
 /// `length` bytes. The output is not preallocated, because `length` is untrusted.
 pub(super) fn decompress(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
     let (mut output, mut rest) = (Vec::new(), bytes);
-    while let Some((&control, tail)) = rest.split_first() {
+    while let Some(control) = rest.split_off_first().copied().map(usize::from) {
         if control < 32 {
-            let (literal, remaining) = tail.split_at_checked(usize::from(control) + 1)?;
-            output.extend_from_slice(literal);
-            rest = remaining;
+            output.extend_from_slice(rest.split_off(..=control)?);
         } else {
-            let (match_len, remaining) = match control >> 5 {
-                7 => tail
-                    .split_first()
-                    .map(|(more, after_length)| (7 + usize::from(*more), after_length))?,
-                short => (usize::from(short), tail),
-            };
-            let (low, tail) = remaining.split_first()?;
-            let distance = (usize::from(control & 31) << 8) + usize::from(*low) + 1;
+            let mut match_len = control >> 5;
+            if match_len == 7 {
+                match_len += usize::from(*rest.split_off_first()?);
+            }
+            let distance = ((control & 31) << 8) + usize::from(*rest.split_off_first()?) + 1;
             let start = output.len().checked_sub(distance)?;
             // Copy byte by byte, because the source may overlap the output.
             for at in start..start + match_len + 2 {
                 output.push(output[at]);
             }
-            rest = tail;
         }
         if output.len() > length {
             return None;

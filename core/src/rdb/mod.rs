@@ -27,6 +27,7 @@ use alloc::vec::Vec;
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
 pub use json::is_json_module_type;
+pub use write::put_length;
 
 use read::RdbDecoder;
 
@@ -75,24 +76,18 @@ mod rdb_type {
     pub(super) const HASH_LISTPACK_EX: u8 = 25;
 }
 
-/// The reason a payload was rejected.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PayloadError {
-    /// The version is too new or the checksum does not match.
-    Footer,
-    /// The value is malformed.
-    Format,
-}
+/// The node types of a quicklist: a single element, or a listpack.
+const NODE_PLAIN: u64 = 1;
+const NODE_PACKED: u64 = 2;
 
-impl PayloadError {
-    /// Returns the error reply that Redis uses.
-    pub(crate) const fn error(self) -> ReplyError {
-        ReplyError::from_static(match self {
-            Self::Footer => "ERR DUMP payload version or checksum are wrong",
-            Self::Format => "ERR Bad data format",
-        })
-    }
-}
+/// The version is too new or the checksum does not match.
+const BAD_FOOTER: ReplyError =
+    ReplyError::from_static("ERR DUMP payload version or checksum are wrong");
+/// The value is malformed.
+const BAD_FORMAT: ReplyError = ReplyError::from_static("ERR Bad data format");
+
+/// A decoded string. It is owned if it was stored as an integer or compressed.
+type Element<'a> = Cow<'a, [u8]>;
 
 /// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time.
 pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {
@@ -159,33 +154,23 @@ pub(crate) fn restore(
     wall_offset: WallOffset,
     budget: &Budget,
     work: &Work,
-) -> Result<Value, PayloadError> {
-    RdbDecoder::new(body(payload)?, budget, work).value(wall_offset).ok_or(PayloadError::Format)
+) -> Result<Value, ReplyError> {
+    RdbDecoder::new(body(payload)?, budget, work).value(wall_offset).ok_or(BAD_FORMAT)
 }
 
 /// Verifies a payload's version and checksum, and returns the bytes before them.
-fn body(payload: &[u8]) -> Result<&[u8], PayloadError> {
-    let footer = payload.len().checked_sub(FOOTER_BYTES).ok_or(PayloadError::Footer)?;
-    let (body, footer) = payload.split_at(footer);
-    let (version, sum) = footer.split_first_chunk().ok_or(PayloadError::Footer)?;
-    let checksummed = &payload[..body.len() + version.len()];
-    if u16::from_le_bytes(*version) > VERSION_READ_MAX
-        || crc64(0, checksummed).to_le_bytes() != *sum
-    {
-        return Err(PayloadError::Footer);
-    }
-    Ok(body)
+fn body(payload: &[u8]) -> Result<&[u8], ReplyError> {
+    let (checksummed, sum) = payload.split_last_chunk().ok_or(BAD_FOOTER)?;
+    let (body, version) = checksummed.split_last_chunk().ok_or(BAD_FOOTER)?;
+    let is_valid = u16::from_le_bytes(*version) <= VERSION_READ_MAX
+        && u64::from_le_bytes(*sum) == crc64(0, checksummed);
+    if is_valid { Ok(body) } else { Err(BAD_FOOTER) }
 }
 
 /// Decodes an RDB string, which may be integer-encoded or compressed. Returns `None` if it is
 /// malformed.
 pub fn decode_string(packed: &[u8]) -> Option<Vec<u8>> {
     RdbDecoder::new(packed, &Budget::unlimited(), &Work::default()).string().map(Cow::into_owned)
-}
-
-/// Appends a length in RDB encoding.
-pub fn put_length(out: &mut Vec<u8>, length: u64) {
-    write::put_length(out, length);
 }
 
 #[cfg(test)]
@@ -197,7 +182,7 @@ mod tests {
     use crate::types::value::TypeName;
     use crate::types::{Hash, List, ListEnd, Set, Stream, StreamId, Zset};
 
-    fn restore(payload: &[u8]) -> Result<Value, PayloadError> {
+    fn restore(payload: &[u8]) -> Result<Value, ReplyError> {
         super::restore(payload, WallOffset(0), &Budget::unlimited(), &Work::default())
     }
 
@@ -342,23 +327,19 @@ mod tests {
         assert_eq!(restored(b"\x03\x01\x01a\x031.5"), pair(b"a", &score(1.5)));
         assert_eq!(restored(b"\x03\x01\x01a\xFE"), pair(b"a", &score(f64::INFINITY)));
         assert_eq!(restored(b"\x03\x01\x01a\xFF"), pair(b"a", &score(f64::NEG_INFINITY)));
-        assert_eq!(restored(b"\x03\x01\x01a\xFD"), Err(PayloadError::Format));
+        assert_eq!(restored(b"\x03\x01\x01a\xFD"), Err(BAD_FORMAT));
         assert_eq!(restored(b"\x09\x09\x01\x01f\x02\x01vwx\xFF"), pair(b"f", b"vw"));
         // A ziplist of "ab" and the number 1. The last case covers the other integer encodings.
         let ziplist = b"\x12\0\0\0\x0E\0\0\0\x02\0\0\x02ab\x04\xF2\xFF";
         let zl = |rdb_type: u8| [&[rdb_type, ziplist.len() as u8], &ziplist[..]].concat();
-        assert_eq!(restored(&zl(10)), Err(PayloadError::Format), "wrong size in the header");
+        assert_eq!(restored(&zl(10)), Err(BAD_FORMAT), "wrong size in the header");
         let ziplist = b"\x11\0\0\0\x0E\0\0\0\x02\0\0\x02ab\x04\xF2\xFF";
         let zl = |rdb_type: u8| [&[rdb_type, ziplist.len() as u8], &ziplist[..]].concat();
         assert_eq!(restored(&zl(10)), Ok(elements(&[b"ab", b"1"])));
         assert_eq!(restored(&zl(13)), pair(b"ab", b"1"));
         assert_eq!(restored(&zl(12)), pair(b"ab", &score(1.0)));
         let twice = b"\x04\x02\x01a\x01b\x01a\x01c";
-        assert_eq!(
-            restored(twice),
-            Err(PayloadError::Format),
-            "duplicate field (Redis accepts this)"
-        );
+        assert_eq!(restored(twice), Err(BAD_FORMAT), "duplicate field (Redis accepts this)");
         let quick = [&b"\x0E\x01\x11"[..], &ziplist[..]].concat();
         assert_eq!(restored(&quick), Ok(elements(&[b"ab", b"1"])));
         let numbers = b"\x1F\0\0\0\x1B\0\0\0\x05\0\0\xC0\xFF\xFF\x04\xD0\0\0\x01\0\x06\xF0\0\0\x80\x05\xFE\x80\x03\xF1\xFF";
@@ -426,7 +407,7 @@ mod tests {
         let deadlines = [b"a", b"b", b"c"].map(|field| hash.as_ref().deadline(field));
         assert_eq!(deadlines, [Some(9), Some(NEVER), None]);
         for invalid in [&[&b"a"[..], b"1", b"-9"][..], &[b"a", b"1", b"x"], &[b"a", b"1"], &[]] {
-            assert_eq!(restored(invalid).err(), Some(PayloadError::Format));
+            assert_eq!(restored(invalid).err(), Some(BAD_FORMAT));
         }
     }
 
@@ -450,11 +431,11 @@ mod tests {
             append_footer(&mut payload, 10);
             restore(&payload).map(|value| content(&value)[0].0.clone())
         };
-        assert_eq!(restored(b"\0\xC3\x05\x0C\x01ab\xE0\x01"), Err(PayloadError::Format));
+        assert_eq!(restored(b"\0\xC3\x05\x0C\x01ab\xE0\x01"), Err(BAD_FORMAT));
         assert_eq!(restored(b"\0\xC3\x06\x0C\x01ab\xE0\x01\x01"), Ok(b"abababababab".to_vec()));
-        assert_eq!(restored(b"\0\xC3\x06\x0D\x01ab\xE0\x01\x01"), Err(PayloadError::Format));
-        assert_eq!(restored(b"\0\xC3\x06\x0B\x01ab\xE0\x01\x01"), Err(PayloadError::Format));
-        assert_eq!(restored(b"\0\xC3\x06\x0C\x01ab\xE0\x01\x02"), Err(PayloadError::Format));
+        assert_eq!(restored(b"\0\xC3\x06\x0D\x01ab\xE0\x01\x01"), Err(BAD_FORMAT));
+        assert_eq!(restored(b"\0\xC3\x06\x0B\x01ab\xE0\x01\x01"), Err(BAD_FORMAT));
+        assert_eq!(restored(b"\0\xC3\x06\x0C\x01ab\xE0\x01\x02"), Err(BAD_FORMAT));
     }
 
     /// A corrupted payload is either rejected or decoded as some other value of bounded size.
@@ -494,7 +475,7 @@ mod tests {
             }
             let mut flipped = payload.clone();
             flipped[rng.below(payload.len() as u64) as usize] ^= 1 << rng.below(8);
-            assert_eq!(restore(&flipped).err(), Some(PayloadError::Footer));
+            assert_eq!(restore(&flipped).err(), Some(BAD_FOOTER));
         }
         assert!(rejected > 1000 && accepted > 1000, "{rejected} {accepted}");
     }

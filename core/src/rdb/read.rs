@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 
 use super::json::read_json;
 use super::stream::read_stream;
-use super::{listpack, lzf, rdb_type, ziplist};
+use super::{Element, NODE_PACKED, NODE_PLAIN, listpack, lzf, rdb_type, ziplist};
 use crate::base::budget::Budget;
+use crate::base::bytes::read_array;
 use crate::base::cost::Work;
 use crate::base::number::{decode_signed_le, int_bytes, parse_double, parse_int};
 use crate::base::stamp::WallOffset;
@@ -15,11 +16,7 @@ use crate::types::{Hash, List, ListEnd, Set, Zset};
 
 /// The latest field deadline that Redis accepts, in Unix milliseconds.
 const DEADLINE_MAX: u64 = (1 << 48) - 1;
-/// The node types of a quicklist: a single element, or a listpack.
-const NODE_PLAIN: u64 = 1;
-const NODE_PACKED: u64 = 2;
 
-type Element<'a> = Cow<'a, [u8]>;
 /// A callback for one element. Returns `None` to reject the element.
 type ElementVisitor<'v, W> = &'v mut dyn FnMut(W) -> Option<()>;
 /// A callback for a field and its value, or a member and its score.
@@ -163,31 +160,20 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
 
     fn hash(&mut self, kind: u8) -> Option<Hash> {
         let (mut hash, charges) = (Hash::default(), self.charges);
-        let set = |hash: &mut Hash, field: &[u8], value: &[u8]| {
+        let count = if kind == rdb_type::HASH { self.count()? } else { 0 };
+        // Trust the count only if the input is long enough for that many pairs. Each pair takes at
+        // least two bytes.
+        if count <= self.rest.len() as u64 / 2 {
+            hash.reserve(count as usize);
+        }
+        let mut set = |field: &[u8], value: &[u8]| {
             (charges.try_add_element(field.len() + value.len(), 1) && hash.set(field, value))
                 .then_some(())
         };
         match kind {
-            rdb_type::HASH => {
-                let count = self.count()?;
-                // Trust the count only if the input is long enough for that many pairs. Each pair
-                // takes at least two bytes.
-                if count <= self.rest.len() as u64 / 2 {
-                    hash.reserve(count as usize);
-                }
-                for _ in 0..count {
-                    let (field, value) = (self.string()?, self.string()?);
-                    set(&mut hash, &field, &value)?;
-                }
-            }
-            rdb_type::HASH_ZIPMAP => {
-                ziplist::for_each_zipmap_pair(&self.string()?, &mut |field, value| {
-                    set(&mut hash, field, value)
-                })?;
-            }
-            _ => self.for_each_pair(kind == rdb_type::HASH_LISTPACK, &mut |field, value| {
-                set(&mut hash, field, value)
-            })?,
+            rdb_type::HASH => (0..count).try_for_each(|_| set(&self.string()?, &self.string()?))?,
+            rdb_type::HASH_ZIPMAP => ziplist::for_each_zipmap_pair(&self.string()?, &mut set)?,
+            _ => self.for_each_pair(kind == rdb_type::HASH_LISTPACK, &mut set)?,
         }
         (hash.len() > 0).then_some(hash)
     }
@@ -277,21 +263,15 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
     }
 
     pub(super) fn byte(&mut self) -> Option<u8> {
-        let (&byte, rest) = self.rest.split_first()?;
-        self.rest = rest;
-        Some(byte)
+        self.rest.split_off_first().copied()
     }
 
     fn read_bytes(&mut self, length: u64) -> Option<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(usize::try_from(length).ok()?)?;
-        self.rest = rest;
-        Some(taken)
+        self.rest.split_off(..usize::try_from(length).ok()?)
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.rest.split_first_chunk()?;
-        self.rest = rest;
-        Some(*taken)
+        read_array(&mut self.rest)
     }
 
     fn length(&mut self) -> Option<Length> {
@@ -314,12 +294,9 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
     }
 
     pub(super) fn string(&mut self) -> Option<Element<'a>> {
-        let number = |number: i64| Some(Cow::Owned(int_bytes(number)));
         match self.length()? {
             Length::Plain(length) => self.read_bytes(length).map(Cow::Borrowed),
-            Length::Special(0) => number(i8::from_le_bytes(self.array()?).into()),
-            Length::Special(1) => number(i16::from_le_bytes(self.array()?).into()),
-            Length::Special(2) => number(i32::from_le_bytes(self.array()?).into()),
+            Length::Special(kind @ 0..=2) => read_int(&mut self.rest, 1 << kind),
             Length::Special(3) => {
                 let (packed, length) = (self.count()?, self.count()?);
                 let packed = self.read_bytes(packed)?;
@@ -349,6 +326,11 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             length => parse_double(self.read_bytes(length.into())?),
         }
     }
+}
+
+/// Reads a signed little-endian integer of `width` bytes, and returns its decimal text.
+pub(super) fn read_int(bytes: &mut &[u8], width: usize) -> Option<Element<'static>> {
+    Some(Cow::Owned(int_bytes(decode_signed_le(bytes.split_off(..width)?))))
 }
 
 /// Calls `visit` for every entry of a listpack.

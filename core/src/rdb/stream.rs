@@ -8,13 +8,12 @@
 //! therefore written as owned by a consumer with an empty name, with a delivery time of 0. This
 //! makes them immediately claimable in Redis as well.
 
-use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::read::{DecodeCharges, RdbDecoder};
 use super::write::{put_bytes, put_length, put_string};
-use super::{listpack, rdb_type};
+use super::{Element, listpack, rdb_type};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::{UnixMillis, WallOffset};
 use crate::types::{ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
@@ -99,7 +98,7 @@ fn put_id(out: &mut Vec<u8>, id: StreamId) {
 }
 
 fn encode_id(id: StreamId) -> [u8; 16] {
-    (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
+    id.to_bits().to_be_bytes()
 }
 
 /// Encodes entries as a listpack.
@@ -195,8 +194,7 @@ pub(super) fn read_stream(
 }
 
 fn decode_id(bytes: [u8; 16]) -> StreamId {
-    let both = u128::from_be_bytes(bytes);
-    StreamId { ms: (both >> 64) as u64, seq: both as u64 }
+    StreamId::from_bits(u128::from_be_bytes(bytes))
 }
 
 fn id(reader: &mut RdbDecoder<'_, '_>) -> Option<StreamId> {
@@ -211,7 +209,6 @@ fn read_node(
     bytes: &[u8],
     charges: DecodeCharges<'_>,
 ) -> Option<StreamId> {
-    type Element<'a> = Cow<'a, [u8]>;
     let mut entries = listpack::ListpackReader::new(bytes)?;
     let DecodeCharges { budget, work } = charges;
     let mut next_element = || entries.next_entry()?.inspect(|_| work.visit(1));

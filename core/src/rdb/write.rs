@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::json::put_json;
 use super::stream::put_stream;
-use super::{listpack, rdb_type};
+use super::{NODE_PACKED, listpack, rdb_type};
 use crate::base::number::{parse_int, print_double};
 use crate::base::stamp::{NEVER, Now, UnixMillis};
 use crate::types::value::Value;
@@ -16,7 +16,6 @@ use crate::types::{Hash, HashRef, HashRepr, List, Set, SetRef, Zset};
 const NODE_BYTES_MAX: usize = 8192;
 /// The maximum overhead of a listpack entry.
 const ENTRY_OVERHEAD_BYTES: usize = 10;
-const NODE_PACKED: u64 = 2;
 
 pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
     match value {
@@ -122,7 +121,8 @@ fn put_zset(out: &mut Vec<u8>, zset: &Zset) {
     }
 }
 
-pub(super) fn put_length(out: &mut Vec<u8>, length: u64) {
+/// Appends a length in RDB encoding.
+pub fn put_length(out: &mut Vec<u8>, length: u64) {
     match length {
         0..0x40 => out.push(length as u8),
         0x40..0x4000 => out.extend([0x40 | (length >> 8) as u8, length as u8]),

@@ -3,7 +3,10 @@
 
 use alloc::borrow::Cow;
 
-use crate::base::number::{decode_signed_le, int_bytes};
+use super::Element;
+use super::read::read_int;
+use crate::base::bytes::read_array;
+use crate::base::number::int_bytes;
 
 const END: u8 = 0xFF;
 /// Precedes a four-byte length.
@@ -12,8 +15,6 @@ const LONG_LENGTH_PREFIX: u8 = 0xFE;
 const HEADER_BYTES: usize = 10;
 /// The sentinel stored in the header when the entry count does not fit in 16 bits.
 const COUNT_UNKNOWN: u16 = u16::MAX;
-
-type Element<'a> = Cow<'a, [u8]>;
 
 /// Calls `visit` for each entry of a ziplist. Returns `None` if the ziplist is malformed or `visit`
 /// returns `None`.
@@ -30,52 +31,38 @@ pub(super) fn for_each_entry<'a>(
     let (mut seen, mut previous) = (0, 0);
     while rest != [END] {
         let start = rest.len();
-        let (declared, tail) = read_length(rest)?;
-        if declared != previous {
+        if read_length(&mut rest)? != previous {
             return None;
         }
-        let (element, remaining) = entry(tail)?;
-        visit(element)?;
-        rest = remaining;
-        (seen, previous) = (seen + 1, start - remaining.len());
+        visit(read_entry(&mut rest)?)?;
+        (seen, previous) = (seen + 1, start - rest.len());
     }
     (count == COUNT_UNKNOWN || usize::from(count) == seen).then_some(())
 }
 
-fn read_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let (&first, rest) = bytes.split_first()?;
-    if first != LONG_LENGTH_PREFIX {
-        return (first < LONG_LENGTH_PREFIX).then_some((usize::from(first), rest));
+fn read_length(bytes: &mut &[u8]) -> Option<usize> {
+    match *bytes.split_off_first()? {
+        END => None,
+        LONG_LENGTH_PREFIX => Some(u32::from_le_bytes(read_array(bytes)?) as usize),
+        length => Some(usize::from(length)),
     }
-    let (size, rest) = rest.split_first_chunk()?;
-    Some((u32::from_le_bytes(*size) as usize, rest))
 }
 
-fn entry(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
-    let (&prefix, rest) = bytes.split_first()?;
-    let int = |bytes: usize| {
-        let (number, rest) = rest.split_at_checked(bytes)?;
-        Some((Cow::Owned(int_bytes(decode_signed_le(number))), rest))
-    };
-    let (length, rest) = match prefix {
-        0..0x40 => (usize::from(prefix), rest),
-        0x40..0x80 => {
-            let (&low, rest) = rest.split_first()?;
-            (usize::from(prefix & 0x3F) << 8 | usize::from(low), rest)
-        }
-        0x80 => {
-            let (length, rest) = rest.split_first_chunk()?;
-            (u32::from_be_bytes(*length) as usize, rest)
-        }
-        0xC0 => return int(2),
-        0xD0 => return int(4),
-        0xE0 => return int(8),
-        0xF0 => return int(3),
-        0xFE => return int(1),
-        0xF1..=0xFD => return Some((Cow::Owned(int_bytes(i64::from(prefix & 0x0F) - 1)), rest)),
+fn read_entry<'a>(bytes: &mut &'a [u8]) -> Option<Element<'a>> {
+    let prefix = *bytes.split_off_first()?;
+    let length = match prefix {
+        0..0x40 => usize::from(prefix),
+        0x40..0x80 => usize::from(prefix & 0x3F) << 8 | usize::from(*bytes.split_off_first()?),
+        0x80 => u32::from_be_bytes(read_array(bytes)?) as usize,
+        0xC0 => return read_int(bytes, 2),
+        0xD0 => return read_int(bytes, 4),
+        0xE0 => return read_int(bytes, 8),
+        0xF0 => return read_int(bytes, 3),
+        0xFE => return read_int(bytes, 1),
+        0xF1..=0xFD => return Some(Cow::Owned(int_bytes(i64::from(prefix & 0x0F) - 1))),
         _ => return None,
     };
-    rest.split_at_checked(length).map(|(text, rest)| (Cow::Borrowed(text), rest))
+    bytes.split_off(..length).map(Cow::Borrowed)
 }
 
 /// Calls `visit` for each field and value of a zipmap. Returns `None` if the zipmap is malformed or
@@ -87,13 +74,11 @@ pub(super) fn for_each_zipmap_pair<'a>(
     // Skip the first byte, which is an entry count or an overflow marker.
     let (_, mut rest) = bytes.split_first()?;
     while rest != [END] {
-        let (length, tail) = read_length(rest)?;
-        let (field, remaining) = tail.split_at_checked(length)?;
-        let (length, tail) = read_length(remaining)?;
-        let (&unused, remaining) = tail.split_first()?;
-        let (value, tail) = remaining.split_at_checked(length)?;
-        visit(field, value)?;
-        rest = tail.get(usize::from(unused)..)?;
+        let length = read_length(&mut rest)?;
+        let field = rest.split_off(..length)?;
+        let (length, unused) = (read_length(&mut rest)?, *rest.split_off_first()?);
+        visit(field, rest.split_off(..length)?)?;
+        rest = rest.get(usize::from(unused)..)?;
     }
     Some(())
 }

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::cache::ScriptSha;
 use super::source::{ScriptFlags, sha1_hex, split_shebang};
+use crate::base::bytes::{put_prefixed, read_prefixed};
 use crate::base::error::{ReplyError, Result};
 use crate::base::quoting::split_args;
 use crate::base::reply::Reply;
@@ -57,12 +58,12 @@ impl<'a> LibraryHeader<'a> {
         let engine = args.next().expect("the line begins with #!");
         let mut name = None;
         for arg in args {
-            let Some((head, value)) = arg.split_at_checked(5) else {
-                return Err(unknown_metadata(&arg));
+            let parts = arg.split_at_checked(5);
+            let Some((_, value)) = parts.filter(|(head, _)| head.eq_ignore_ascii_case(b"name="))
+            else {
+                let text = [&b"ERR Invalid metadata value given: "[..], &arg].concat();
+                return Err(ReplyError::new(text));
             };
-            if !head.eq_ignore_ascii_case(b"name=") {
-                return Err(unknown_metadata(&arg));
-            }
             if name.replace(value.to_vec()).is_some() {
                 return Err(DUPLICATE_NAME);
             }
@@ -80,10 +81,6 @@ impl<'a> LibraryHeader<'a> {
 
 /// Redis's error for an invalid library or function name.
 pub const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
-
-fn unknown_metadata(arg: &[u8]) -> ReplyError {
-    ReplyError::new([b"ERR Invalid metadata value given: ", arg].concat())
-}
 
 /// Returns whether `name` is a valid library or function name.
 fn is_valid_name(name: &str) -> bool {
@@ -113,12 +110,12 @@ impl Library {
     pub(crate) fn new(text: &[u8], functions: Vec<Function>) -> Result<Self> {
         let head = LibraryHeader::parse(text)?;
         let mut record = Vec::new();
-        put_bytes(&mut record, text);
+        put_prefixed(&mut record, text);
         for function in &functions {
             record.push(function.flags.bits());
-            put_bytes(&mut record, function.name.as_bytes());
+            put_prefixed(&mut record, function.name.as_bytes());
             record.push(u8::from(function.description.is_some()));
-            put_bytes(&mut record, function.description.as_deref().unwrap_or_default());
+            put_prefixed(&mut record, function.description.as_deref().unwrap_or_default());
         }
         let text_end = LENGTH_BYTES + text.len();
         let code_start = text_end - head.code.len();
@@ -145,17 +142,14 @@ impl Library {
     /// Decodes the output of `record`. Returns `None` if it is malformed.
     pub(crate) fn read(mut record: &[u8]) -> Option<Self> {
         let (rest, mut functions) = (&mut record, Vec::new());
-        let text = length_prefixed(rest)?;
-        while let Some((flags, tail)) = rest.split_first() {
-            *rest = tail;
+        let text = read_prefixed(rest)?;
+        while let Some(flags) = rest.split_off_first() {
             let flags = ScriptFlags::from_bits(*flags)?;
-            let name = core::str::from_utf8(length_prefixed(rest)?)
+            let name = core::str::from_utf8(read_prefixed(rest)?)
                 .ok()
                 .filter(|name| is_valid_name(name))?;
-            let (has_description, tail) = rest.split_first()?;
-            *rest = tail;
-            let description =
-                Some(length_prefixed(rest)?.to_vec()).filter(|_| *has_description == 1);
+            let has_description = rest.split_off_first()?;
+            let description = Some(read_prefixed(rest)?.to_vec()).filter(|_| *has_description == 1);
             functions.push(Function { name: name.into(), description, flags });
         }
         Self::new(text, functions).ok()
@@ -165,18 +159,6 @@ impl Library {
     pub(crate) fn bytes(&self) -> usize {
         self.record.len() + OVERHEAD_BYTES * (1 + self.functions.len())
     }
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-    out.extend_from_slice(bytes);
-}
-
-fn length_prefixed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
-    let (length_prefixed, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-    *bytes = rest;
-    Some(length_prefixed)
 }
 
 /// How existing libraries are treated when libraries are added.

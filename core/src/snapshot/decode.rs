@@ -43,9 +43,7 @@ struct SectionReader<'a>(&'a [u8]);
 
 impl<'a> SectionReader<'a> {
     fn read_bytes(&mut self, count: usize) -> Result<&'a [u8], SnapshotError> {
-        let (bytes, rest) = self.0.split_at_checked(count).ok_or(LENGTH_MISMATCH)?;
-        self.0 = rest;
-        Ok(bytes)
+        self.0.split_off(..count).ok_or(LENGTH_MISMATCH)
     }
 
     #[inline]
@@ -90,17 +88,13 @@ const LENGTH_MISMATCH: SnapshotError =
 
 /// An incremental snapshot decoder. The cost of each `feed` is proportional to its input, so a
 /// large state can be restored in steps.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SnapshotDecoder {
-    state: Replicated,
+    items: ItemSink,
     /// The bytes of an incomplete section.
     buffer: Vec<u8>,
     stage: DecodeStage,
     partial: Option<PartialItem>,
-    /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
-    dumped: Option<Vec<DumpedKey>>,
-    /// In dump mode, the pending jobs.
-    jobs: UnwrittenJobs,
 }
 
 /// A key from a snapshot, with its value in DUMP format.
@@ -147,9 +141,10 @@ impl DumpedKey {
 }
 
 /// The part of the snapshot that the decoder expects next.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum DecodeStage {
     /// The magic and version.
+    #[default]
     Header,
     /// The machine section, which must come first.
     MachineSection,
@@ -158,31 +153,24 @@ enum DecodeStage {
     End,
 }
 
-impl Default for SnapshotDecoder {
-    fn default() -> Self {
-        let (state, buffer) = (Replicated::default(), Vec::new());
-        let (stage, jobs) = (DecodeStage::Header, UnwrittenJobs::default());
-        Self { state, buffer, stage, partial: None, dumped: None, jobs }
-    }
-}
-
 impl SnapshotDecoder {
     /// Creates a decoder that returns keys through `dumped` instead of storing them, so only a
     /// small part of a large state is ever in memory. Keys that have expired by the snapshot's time
     /// are omitted, and pending jobs are put back into their queues.
     pub fn for_dump() -> Self {
-        Self { dumped: Some(Vec::new()), ..Self::default() }
+        let items = ItemSink { dumped: Some(Vec::new()), ..ItemSink::default() };
+        Self { items, ..Self::default() }
     }
 
     /// Returns the keys decoded since the last call.
     pub fn dumped(&mut self) -> Vec<DumpedKey> {
-        self.dumped.as_mut().map_or_else(Vec::new, core::mem::take)
+        self.items.dumped.as_mut().map_or_else(Vec::new, core::mem::take)
     }
 
     /// Returns the state decoded so far. Settings, users, libraries and definitions precede all
     /// keys. In dump mode, it has nothing else.
     pub const fn state(&self) -> &Replicated {
-        &self.state
+        &self.items.state
     }
 
     /// Returns the bytes held for an incomplete section, and for the part of a value that has been
@@ -210,7 +198,7 @@ impl SnapshotDecoder {
     /// The snapshot is truncated.
     pub fn finish(self) -> Result<State, SnapshotError> {
         if self.is_complete() {
-            Ok(State::from(self.state))
+            Ok(State::from(self.items.state))
         } else {
             Err(self.refine_error(SnapshotError::Truncated))
         }
@@ -219,7 +207,7 @@ impl SnapshotDecoder {
     /// Reports a decoding error as `UnsupportedLevel` if this release does not support the
     /// snapshot's semantics level.
     fn refine_error(&self, error: SnapshotError) -> SnapshotError {
-        let (level, known) = (self.state.level, SEMANTICS_LEVEL);
+        let (level, known) = (self.items.state.level, SEMANTICS_LEVEL);
         if level > known { SnapshotError::UnsupportedLevel { level, known } } else { error }
     }
 
@@ -264,12 +252,11 @@ impl SnapshotDecoder {
             return Err(OUT_OF_ORDER);
         }
         self.stage = DecodeStage::Sections;
-        let mut items =
-            ItemSink { state: &mut self.state, dumped: self.dumped.as_mut(), jobs: &mut self.jobs };
+        let items = &mut self.items;
         match kind {
-            Section::Slot => self.partial = slot_section(&mut items, &mut body)?,
+            Section::Slot => self.partial = slot_section(items, &mut body)?,
             Section::Continuation => {
-                self.partial = continuation_section(&mut items, self.partial.take(), body.0)?;
+                self.partial = continuation_section(items, self.partial.take(), body.0)?;
             }
             Section::End => {
                 let digest = body.number(16)?;
@@ -282,8 +269,8 @@ impl SnapshotDecoder {
                 items.dump_remaining_jobs();
                 self.stage = DecodeStage::End;
             }
-            Section::Row => row_section(&mut items, &mut body)?,
-            Section::Machine => restore_machine(items.state, decode(body.0)?)?,
+            Section::Row => row_section(items, &mut body)?,
+            Section::Machine => restore_machine(&mut items.state, decode(body.0)?)?,
             Section::Database => {
                 let DatabaseRecord { db, swapped_at, flushed_at } = decode(body.0)?;
                 items.state.keyspace.restore_database(database_number(db)?, swapped_at, flushed_at);
@@ -293,13 +280,20 @@ impl SnapshotDecoder {
                 items.state.tombstones =
                     Tombstones::from_snapshot(known_from, pairs(&latest)?.collect());
             }
-            Section::Settings => settings_section(items.state, &body)?,
-            Section::Users => users_section(items.state, &body)?,
-            Section::Library => library_section(items.state, &body)?,
+            Section::Settings => {
+                if !items.state.settings.read(body.0) {
+                    return Err(SnapshotError::Damaged("unknown setting id"));
+                }
+            }
+            Section::Users => {
+                let users = Users::read(body.0, &TABLE);
+                items.state.users = users.ok_or(SnapshotError::Damaged("invalid ACL rule"))?;
+            }
+            Section::Library => restore_library(&mut items.state, body.0)?,
             _ if items.dumped.is_some() => {} // a dump has none of the following
-            Section::Gateway => restore_gateway(items.state, body.0)?,
-            Section::Subscription => restore_subscription(items.state, &decode(body.0)?)?,
-            Section::Waiter => restore_waiter(items.state, decode(body.0)?)?,
+            Section::Gateway => restore_gateway(&mut items.state, body.0)?,
+            Section::Subscription => restore_subscription(&mut items.state, &decode(body.0)?)?,
+            Section::Waiter => restore_waiter(&mut items.state, decode(body.0)?)?,
             Section::LoadedScript | Section::EvaledScript => {
                 let (scripts, is_evaled) =
                     (&mut items.state.scripts, kind == Section::EvaledScript);
@@ -349,22 +343,8 @@ fn restore_machine(state: &mut Replicated, record: MachineRecord) -> Result<(), 
     Ok(())
 }
 
-fn settings_section(state: &mut Replicated, body: &SectionReader<'_>) -> Result<(), SnapshotError> {
-    if !state.settings.read(body.0) {
-        return Err(SnapshotError::Damaged("unknown setting id"));
-    }
-    Ok(())
-}
-
-fn users_section(state: &mut Replicated, body: &SectionReader<'_>) -> Result<(), SnapshotError> {
-    let users = Users::read(body.0, &TABLE).ok_or(SnapshotError::Damaged("invalid ACL rule"))?;
-    state.users = users;
-    Ok(())
-}
-
-fn library_section(state: &mut Replicated, body: &SectionReader<'_>) -> Result<(), SnapshotError> {
-    let library =
-        Library::read(body.0).ok_or(SnapshotError::Damaged("invalid function library"))?;
+fn restore_library(state: &mut Replicated, body: &[u8]) -> Result<(), SnapshotError> {
+    let library = Library::read(body).ok_or(SnapshotError::Damaged("invalid function library"))?;
     let name = library.name.clone();
     state.libraries.put(&name, Some(Arc::new(library)));
     Ok(())
@@ -406,10 +386,7 @@ fn restore_waiter(state: &mut Replicated, record: WaiterRecord) -> Result<(), Sn
     }
 }
 
-fn row_section(
-    items: &mut ItemSink<'_>,
-    body: &mut SectionReader<'_>,
-) -> Result<(), SnapshotError> {
+fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(), SnapshotError> {
     let table = TableId::ALL.get(body.number(1)? as usize).copied();
     let table = table.ok_or(SnapshotError::Damaged("unknown system table"))?;
     let (deadline, length) = (body.u64()?, body.number(4)? as usize);
@@ -456,13 +433,16 @@ fn restore_subscription(
 }
 
 /// The destination of decoded keys: the state, or the list of dumped keys.
-struct ItemSink<'a> {
-    state: &'a mut Replicated,
-    dumped: Option<&'a mut Vec<DumpedKey>>,
-    jobs: &'a mut UnwrittenJobs,
+#[derive(Debug, Default)]
+struct ItemSink {
+    state: Replicated,
+    /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
+    dumped: Option<Vec<DumpedKey>>,
+    /// In dump mode, the pending jobs.
+    jobs: UnwrittenJobs,
 }
 
-impl ItemSink<'_> {
+impl ItemSink {
     /// In dump mode, takes the pending jobs to add to a key that has not expired.
     fn take_jobs(
         &mut self,
@@ -549,7 +529,7 @@ struct PartialItem {
 impl PartialItem {
     /// Dumps the decoded part of a value that spans several sections. Returns false if the value is
     /// not dumped in parts.
-    fn dump_part(&mut self, items: &mut ItemSink<'_>) -> bool {
+    fn dump_part(&mut self, items: &mut ItemSink) -> bool {
         let expires_at = items.wall_time(self.record.expires_at);
         let Some(dumped) = &mut items.dumped else { return false };
         let (now, is_complete) = (items.state.last_stamp().now(), self.value.is_complete());
@@ -587,7 +567,7 @@ impl PartialItem {
     }
 
     /// Stores the item if its value is complete. Otherwise returns the item.
-    fn try_finish(mut self, items: &mut ItemSink<'_>) -> Result<Option<Self>, SnapshotError> {
+    fn try_finish(mut self, items: &mut ItemSink) -> Result<Option<Self>, SnapshotError> {
         let is_dumped = self.dump_part(items);
         if !self.value.is_complete() {
             return Ok(Some(self));
@@ -608,7 +588,7 @@ impl PartialItem {
 }
 
 fn slot_section(
-    items: &mut ItemSink<'_>,
+    items: &mut ItemSink,
     body: &mut SectionReader<'_>,
 ) -> Result<Option<PartialItem>, SnapshotError> {
     let db = body.number(2)? as usize;
@@ -671,7 +651,7 @@ fn slot_section(
 }
 
 fn continuation_section(
-    items: &mut ItemSink<'_>,
+    items: &mut ItemSink,
     partial: Option<PartialItem>,
     chunk: &[u8],
 ) -> Result<Option<PartialItem>, SnapshotError> {

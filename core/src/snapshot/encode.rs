@@ -13,6 +13,7 @@ use super::sections::{
     WaiterRecord,
 };
 use super::{CHUNK_BYTES, MAGIC, VERSION};
+use crate::base::bytes::put_prefixed;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::key_hash::SLOTS;
@@ -307,10 +308,9 @@ fn encode_preamble(state: &Replicated) -> Vec<u8> {
     if state.users().digest() != 0 {
         section(&mut out, Section::Users, |body| state.users().write(body));
     }
-    let mut values = state.tombstones.snapshot_values();
-    let known_from = values.next().expect("the first value is always present");
-    let deletions = DeletionsRecord { known_from, latest: values.collect() };
-    message_section(&mut out, Section::Deletions, &deletions);
+    let (known_from, latest) = state.tombstones.to_snapshot();
+    let latest = latest.iter().flat_map(|&(key_id, changed)| [key_id, changed]).collect();
+    message_section(&mut out, Section::Deletions, &DeletionsRecord { known_from, latest });
     let gateways = state.gateways.iter();
     for (node, gateway) in gateways.filter(|_| !is_injected(Canary::SnapshotLacksGateways)) {
         section(&mut out, Section::Gateway, |body| {
@@ -388,8 +388,7 @@ fn waiter_record(number: u64, waiter: &Waiter) -> WaiterRecord {
 fn put_row(body: &mut Vec<u8>, table: TableId, key: &[u8], row: &Row) {
     body.push(table as u8);
     put(body, &[row.deadline]);
-    body.extend_from_slice(&(key.len() as u32).to_le_bytes());
-    body.extend_from_slice(key);
+    put_prefixed(body, key);
     body.extend_from_slice(&row.value);
 }
 

@@ -68,13 +68,20 @@ impl ValueDecoder {
                 Ok(rest)
             }
             Self::Entries { value, remaining, secondary_count, partial, deferred } => {
-                let mut push = |entry: &[u8], is_secondary| match deferred {
-                    Some(deferred) => deferred.push(entry, is_secondary),
-                    None => value.decode_entry(entry, is_secondary),
-                };
                 let mut rest = chunk;
-                while *remaining > 0 && !rest.is_empty() {
-                    rest = feed_entry(&mut push, remaining, *secondary_count, partial, rest)?;
+                while *remaining > 0
+                    && let Some(entry) = next_entry(partial, &mut rest)?
+                {
+                    *remaining -= 1;
+                    let is_secondary = *remaining < *secondary_count;
+                    let is_valid = match deferred {
+                        Some(deferred) => deferred.push(entry, is_secondary),
+                        None => value.decode_entry(entry, is_secondary),
+                    };
+                    if !is_valid {
+                        return Err(INVALID_VALUE);
+                    }
+                    partial.clear();
                 }
                 Ok(rest)
             }
@@ -149,41 +156,30 @@ impl ValueDecoder {
     }
 }
 
-/// Consumes one entry, or the part of it that is in `chunk`.
-fn feed_entry<'b>(
-    push: &mut impl FnMut(&[u8], bool) -> bool,
-    remaining: &mut usize,
-    secondary_count: usize,
-    partial: &mut Vec<u8>,
-    chunk: &'b [u8],
-) -> Result<&'b [u8], SnapshotError> {
+/// Consumes one entry and returns it. If `chunk` ends first, adds its bytes to `partial` and
+/// returns `None`. The caller must clear `partial` after each entry.
+fn next_entry<'a, 'b: 'a>(
+    partial: &'a mut Vec<u8>,
+    chunk: &mut &'b [u8],
+) -> Result<Option<&'a [u8]>, SnapshotError> {
     if partial.is_empty()
         && let Some((length, rest)) = split_length(chunk)
         && let Some((entry, rest)) = rest.split_at_checked(length)
     {
-        *remaining -= 1;
-        return if push(entry, *remaining < secondary_count) {
-            Ok(rest)
-        } else {
-            Err(INVALID_VALUE)
-        };
+        *chunk = rest;
+        return Ok(Some(entry));
     }
     // The entry is split across chunks. Buffer its length first, then its contents.
-    let missing = match split_length(partial) {
-        Some((length, have)) => length - have.len(),
-        None if partial.len() < 5 => 1,
-        None => return Err(INVALID_VALUE),
-    };
-    let (consumed, rest) = chunk.split_at(missing.min(chunk.len()));
-    partial.extend_from_slice(consumed);
-    if let Some((length, entry)) = split_length(partial)
-        && entry.len() == length
-    {
-        *remaining -= 1;
-        if !push(entry, *remaining < secondary_count) {
-            return Err(INVALID_VALUE);
-        }
-        partial.clear();
+    while !chunk.is_empty() {
+        let missing = match split_length(partial) {
+            Some((length, have)) if have.len() == length => break,
+            Some((length, have)) => length - have.len(),
+            None if partial.len() < 5 => 1,
+            None => return Err(INVALID_VALUE),
+        };
+        let (consumed, rest) = chunk.split_at(missing.min(chunk.len()));
+        partial.extend_from_slice(consumed);
+        *chunk = rest;
     }
-    Ok(rest)
+    Ok(split_length(partial).and_then(|(length, have)| have.get(..length)))
 }

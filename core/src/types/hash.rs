@@ -108,11 +108,9 @@ impl<'a> HashRef<'a> {
             Self::Small(_) => {
                 self.iter().find(|(existing, _)| *existing == field).map(|(_, value)| value)
             }
-            Self::Large(sorted) => sorted.search(&key_prefix(field)).1,
+            Self::Large(sorted) => sorted.value_of(field),
             Self::WithTtl(ttl_hash, now) => {
-                let value = HashRef::Large(ttl_hash.fields()).get(field);
-                value
-                    .filter(|_| !ttl_hash.has_expired_fields(now) || ttl_hash.deadline(field) > now)
+                ttl_hash.fields().value_of(field).filter(|_| !ttl_hash.has_expired(field, now))
             }
         }
     }
@@ -151,7 +149,7 @@ impl<'a> HashRef<'a> {
             Self::Large(sorted) => sorted.scan(cursor, count, visit),
             Self::WithTtl(ttl_hash, now) => {
                 ttl_hash.fields().scan(cursor, count, &mut |field, value| {
-                    if !ttl_hash.has_expired_fields(now) || ttl_hash.deadline(field) > now {
+                    if !ttl_hash.has_expired(field, now) {
                         visit(field, value);
                     }
                 })

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::btree::free_queue::FreeQueue;
 use super::btree::{EntryVisitor, Iter, Tree};
-use super::sorted::{SortedTree, key_prefix, key_prefix_with_capacity, split_entry};
+use super::sorted::{SortedTree, key_prefix_with_capacity, split_entry};
 use super::{SMALL_HASH_FIELDS_MAX, is_small_element};
 use crate::base::stamp::NEVER;
 
@@ -151,13 +151,17 @@ impl TtlHash {
 
     /// Returns a field's deadline, or [`NEVER`].
     pub(super) fn deadline(&self, field: &[u8]) -> u64 {
-        deadline_of(self.deadlines.search(&key_prefix(field)).1)
+        deadline_of(self.deadlines.value_of(field))
+    }
+
+    /// Returns whether a stored field has expired by `now`.
+    pub(super) fn has_expired(&self, field: &[u8], now: u64) -> bool {
+        self.has_expired_fields(now) && self.deadline(field) <= now
     }
 
     /// Returns the fields that have not expired by `now`, with their values.
     pub(super) fn iter(&self, now: u64) -> UnexpiredFields<'_> {
-        let expiry_filter = self.has_expired_fields(now).then_some((self, now));
-        UnexpiredFields { fields: self.fields.iter(), expiry_filter }
+        UnexpiredFields { fields: self.fields.iter(), hash: self, now }
     }
 
     /// Sets a field's value and deadline. Returns true if the field is new or had expired.
@@ -172,11 +176,7 @@ impl TtlHash {
     /// Returns whether `field` exists and has not expired by `now`. `deadline` is the field's
     /// deadline. A field with a deadline always exists, so the lookup is skipped in that case.
     pub(super) fn is_live(&self, field: &[u8], deadline: u64, now: u64) -> bool {
-        if deadline == NEVER {
-            self.fields.find(&key_prefix(field)).is_some()
-        } else {
-            deadline > now
-        }
+        if deadline == NEVER { self.fields.value_of(field).is_some() } else { deadline > now }
     }
 
     /// Sets or clears a field's deadline if `condition` returns true for the current deadline.
@@ -286,7 +286,7 @@ impl TtlHash {
         }
         let Some((field, rest)) = split_entry(entry) else { return false };
         let Some((at, [])) = split_deadline(rest) else { return false };
-        let field_exists = self.fields.find(&key_prefix(field)).is_some();
+        let field_exists = self.fields.value_of(field).is_some();
         let fits = at != NEVER
             && field_exists
             && SortedTree::is_entry(entry, true)
@@ -308,19 +308,16 @@ impl TtlHash {
 #[derive(Clone, Debug)]
 pub(crate) struct UnexpiredFields<'a> {
     fields: Iter<'a>,
-    /// The hash and the current time, if there are expired fields to skip.
-    expiry_filter: Option<(&'a TtlHash, u64)>,
+    hash: &'a TtlHash,
+    now: u64,
 }
 
 impl<'a> Iterator for UnexpiredFields<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let expiry_filter = self.expiry_filter;
-        let is_live = |(field, _): &(&[u8], &[u8])| {
-            expiry_filter.is_none_or(|(hash, now)| hash.deadline(field) > now)
-        };
-        self.fields.by_ref().filter_map(split_entry).find(is_live)
+        let mut fields = self.fields.by_ref().filter_map(split_entry);
+        fields.find(|(field, _)| !self.hash.has_expired(field, self.now))
     }
 }
 

@@ -71,42 +71,11 @@ impl<'a> Iterator for ListIter<'a> {
 }
 
 /// Returns the digest term of an element at a position.
-pub(crate) fn element_term(position: i64, element: &[u8]) -> u128 {
+fn element_term(position: i64, element: &[u8]) -> u128 {
     xxh3_128_with_seed(element, position as u64)
 }
 
 impl LargeList {
-    pub(crate) const fn elements(&self) -> &Tree {
-        &self.elements
-    }
-
-    /// For use by the undo journal only. Changes made through this reference do not update the
-    /// digest.
-    pub(crate) const fn elements_mut(&mut self) -> &mut Tree {
-        &mut self.elements
-    }
-
-    pub(crate) fn into_elements(self) -> Tree {
-        self.elements
-    }
-
-    pub(crate) const fn first(&self) -> i64 {
-        self.first
-    }
-
-    pub(crate) const fn sum(&self) -> u128 {
-        self.sum
-    }
-
-    pub(crate) const fn is_quicklist(&self) -> bool {
-        self.is_quicklist
-    }
-
-    /// Creates an empty list. The snapshot loader fills it by calling `push`.
-    pub(crate) fn starting_at(first: i64, is_quicklist: bool) -> Self {
-        Self { first, is_quicklist, ..Self::default() }
-    }
-
     /// Appends an element.
     pub(crate) fn push(&mut self, element: &[u8]) {
         self.insert(self.elements.len(), element);
@@ -171,24 +140,15 @@ impl LargeList {
         self.sum = self.sum.wrapping_add(element_term(position, element));
     }
 
-    /// Removes all elements from `rank` onward.
-    fn truncate(&mut self, rank: usize) {
-        let (mut sum, mut position) = (self.sum, self.position(rank));
-        self.elements.remove_range(rank, usize::MAX, &mut |element| {
-            sum = sum.wrapping_sub(element_term(position, element));
+    /// Removes the elements `from..to`, without renumbering the others. Returns the position that
+    /// follows the removed elements.
+    fn remove_range(&mut self, from: usize, to: usize) -> i64 {
+        let mut position = self.position(from);
+        self.elements.remove_range(from, to, &mut |element| {
+            self.sum = self.sum.wrapping_sub(element_term(position, element));
             position = position.wrapping_add(1);
         });
-        self.sum = sum;
-    }
-
-    /// Removes all elements before `rank`.
-    fn drop_front(&mut self, rank: usize) {
-        let (mut sum, mut position) = (self.sum, self.first);
-        self.elements.remove_range(0, rank, &mut |element| {
-            sum = sum.wrapping_sub(element_term(position, element));
-            position = position.wrapping_add(1);
-        });
-        (self.sum, self.first) = (sum, position);
+        position
     }
 }
 
@@ -203,15 +163,6 @@ impl List {
         match self {
             Self::Small(packed) => packed.len(),
             Self::Large(large) => large.elements.len(),
-        }
-    }
-
-    /// Returns whether OBJECT ENCODING reports `listpack`.
-    #[cfg(test)]
-    pub(crate) fn is_listpack(&self) -> bool {
-        match self {
-            Self::Small(_) => true,
-            Self::Large(large) => !large.is_quicklist,
         }
     }
 
@@ -301,8 +252,8 @@ impl List {
                 packed.splice(0, from, []);
             }
             Self::Large(large) => {
-                large.truncate(to);
-                large.drop_front(from);
+                large.remove_range(to, usize::MAX);
+                large.first = large.remove_range(0, from);
             }
         }
         self.update_encoding();
@@ -369,7 +320,7 @@ impl Collection for List {
     fn tag(&self) -> u8 {
         match self {
             Self::Small(_) => tag::LIST_SMALL,
-            Self::Large(list) if list.is_quicklist() => tag::LIST_QUICKLIST,
+            Self::Large(list) if list.is_quicklist => tag::LIST_QUICKLIST,
             Self::Large(_) => tag::LIST_LARGE,
         }
     }
@@ -379,8 +330,8 @@ impl Collection for List {
         match self {
             Self::Small(packed) => Content::Bytes(packed.bytes()),
             Self::Large(list) => {
-                let (tree, first) = (list.elements(), Some(list.first()));
-                Content::Entries { tree, first, sum: list.sum(), second_tree: None }
+                let (tree, first) = (&list.elements, Some(list.first));
+                Content::Entries { tree, first, sum: list.sum, second_tree: None }
             }
         }
     }
@@ -388,18 +339,18 @@ impl Collection for List {
     #[inline]
     fn all_trees(&self) -> [Option<&Tree>; 3] {
         let Self::Large(list) = self else { return [None; 3] };
-        [Some(list.elements()), None, None]
+        [Some(&list.elements), None, None]
     }
 
     #[inline]
     fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
         let Self::Large(list) = self else { return [None, None, None] };
-        [Some(list.elements_mut()), None, None]
+        [Some(&mut list.elements), None, None]
     }
 
     fn free_later(self, queue: &mut FreeQueue) {
         if let Self::Large(list) = self {
-            queue.defer_free(list.into_elements());
+            queue.defer_free(list.elements);
         }
     }
 
@@ -408,7 +359,8 @@ impl Collection for List {
     }
 
     fn begin_decoding(tag: u8, first: i64) -> Self {
-        Self::Large(Box::new(LargeList::starting_at(first, tag == tag::LIST_QUICKLIST)))
+        let is_quicklist = tag == tag::LIST_QUICKLIST;
+        Self::Large(Box::new(LargeList { first, is_quicklist, ..LargeList::default() }))
     }
 
     fn decode_entry(&mut self, entry: &[u8], _: bool) -> bool {
@@ -421,7 +373,7 @@ impl Collection for List {
         let Self::Large(list) = self else {
             unreachable!("the content of a small list has no entries")
         };
-        element_term(list.first().wrapping_add(rank as i64), entry)
+        element_term(list.position(rank), entry)
     }
 }
 
@@ -491,11 +443,11 @@ mod tests {
     #[test]
     fn encodings_change_as_in_redis() {
         let mut list = List::default();
-        while list.is_listpack() {
+        while list.tag() != tag::LIST_QUICKLIST {
             list.push(ListEnd::Right, &[b'x'; 98]);
         }
         assert_eq!(list.len(), 82);
-        while !list.is_listpack() {
+        while list.tag() == tag::LIST_QUICKLIST {
             list.pop(ListEnd::Left);
         }
         assert_eq!(list.len(), 40);

@@ -39,7 +39,7 @@ pub(crate) use intset::{IntSet, IntSetRef};
 pub(crate) use list::{List, ListEnd};
 pub(crate) use packed::{Packed, put_length, split_length};
 pub(crate) use set::{Set, SetRef};
-pub(crate) use sorted::{SortedTree, term as entry_term};
+pub(crate) use sorted::{SortedTree, split_entry, term as entry_term};
 pub(crate) use stream::{
     Consumer, ConsumerGroup, DELIVERIES_MAX, NodeLimits, PendingEntry, Stream, StreamEntry,
     StreamId, StreamMetadata,

@@ -39,7 +39,7 @@ impl<'a> PackedIter<'a> {
     }
 
     /// Returns the size of the remaining entries.
-    pub(super) const fn bytes_left(&self) -> usize {
+    pub(crate) const fn bytes_left(&self) -> usize {
         self.0.len()
     }
 }
@@ -130,10 +130,8 @@ impl Packed {
     /// Validates and copies untrusted bytes. Returns the copy and its entry count, or `None` if the
     /// bytes are not a sequence of complete entries.
     pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
-        let (mut entries, mut count) = (PackedIter(bytes), 0);
-        while entries.next().is_some() {
-            count += 1;
-        }
+        let mut entries = PackedIter(bytes);
+        let count = entries.by_ref().count();
         entries.0.is_empty().then(|| (Self(bytes.into()), count))
     }
 

@@ -179,6 +179,12 @@ impl Set {
         }
     }
 
+    /// Returns the name that OBJECT ENCODING reports, for tests.
+    #[cfg(test)]
+    pub(super) fn encoding(&self) -> &'static str {
+        super::value::ValueRef::External(&self.clone().into()).encoding()
+    }
+
     /// Corrupts a large set, for tests.
     #[cfg(test)]
     pub(crate) fn corrupt(&mut self) {
@@ -373,14 +379,6 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    fn encoding(set: &Set) -> &'static str {
-        match set.as_ref() {
-            SetRef::Ints(_) => "intset",
-            SetRef::Small(_) => "listpack",
-            SetRef::Large(_) => "hashtable",
-        }
-    }
-
     #[test]
     fn changes_match_set_model() {
         let mut rng = Rng::seeded(8);
@@ -413,7 +411,7 @@ mod tests {
             assert!(
                 (0..set.len()).all(|rank| set.as_ref().nth(rank).as_ref() == members.get(rank))
             );
-            assert_eq!(encoding(&set), expected);
+            assert_eq!(set.encoding(), expected);
             if let SetRef::Large(sorted) = set.as_ref() {
                 sorted.check();
             }
@@ -431,7 +429,7 @@ mod tests {
             let mut set = Set::for_members(first, 1);
             set.add(first);
             set.reserve(members);
-            assert_eq!((encoding(&set), set.len()), (expected, 1));
+            assert_eq!((set.encoding(), set.len()), (expected, 1));
             assert!(set.as_ref().contains(first));
         }
     }
@@ -445,20 +443,20 @@ mod tests {
             (b"x", 129, "hashtable"),
             (b"01", 2, "listpack"),
         ] {
-            assert_eq!(encoding(&Set::for_members(first, count)), expected);
+            assert_eq!(Set::for_members(first, count).encoding(), expected);
         }
         let mut set = Set::for_members(b"1", 1);
         (0..512).for_each(|number| assert!(set.add(&int_bytes(number))));
-        assert_eq!(encoding(&set), "intset");
+        assert_eq!(set.encoding(), "intset");
         set.add(b"512");
-        assert_eq!(encoding(&set), "hashtable");
+        assert_eq!(set.encoding(), "hashtable");
         for (ints, length, expected) in
             [(127, 64, "listpack"), (128, 1, "hashtable"), (1, 65, "hashtable")]
         {
             let mut set = Set::for_members(b"1", 1);
             (0..ints).for_each(|number| assert!(set.add(&int_bytes(number))));
             set.add(&alloc::vec![b'x'; length]);
-            assert_eq!((encoding(&set), set.len()), (expected, ints as usize + 1));
+            assert_eq!((set.encoding(), set.len()), (expected, ints as usize + 1));
         }
     }
 }

@@ -135,14 +135,6 @@ mod tests {
     use crate::base::number::int_bytes;
     use crate::base::rng::Rng;
 
-    fn encoding(set: &Set) -> &'static str {
-        match set.as_ref() {
-            SetRef::Ints(_) => "intset",
-            SetRef::Small(_) => "listpack",
-            SetRef::Large(_) => "hashtable",
-        }
-    }
-
     fn refs<'a>(sets: &[&'a Set]) -> Vec<SetRef<'a>> {
         sets.iter().map(|set| set.as_ref()).collect()
     }
@@ -206,7 +198,7 @@ mod tests {
         let (few, many) = (set_of(numbers(0..10)), set_of(numbers(0..600)));
         let (some, more) = (set_of(non_integers(128)), set_of(non_integers(129)));
         assert_eq!(
-            [&few, &many, &some, &more].map(encoding),
+            [&few, &many, &some, &more].map(Set::encoding),
             ["intset", "hashtable", "listpack", "hashtable"]
         );
         for (sets, expected) in [
@@ -216,7 +208,7 @@ mod tests {
             (&[&some], "listpack"),
             (&[&more], "hashtable"),
         ] {
-            assert_eq!(encoding(&Set::union(&refs(sets), &Budget::unlimited())), expected);
+            assert_eq!(Set::union(&refs(sets), &Budget::unlimited()).encoding(), expected);
         }
         let both = set_of(non_integers(20).chain(numbers(0..20)));
         for (sets, expected) in [
@@ -227,7 +219,7 @@ mod tests {
             (&[&more], "hashtable"),
             (&[&more, &some], "listpack"),
         ] {
-            assert_eq!(encoding(&Set::intersection(&refs(sets), &Budget::unlimited())), expected);
+            assert_eq!(Set::intersection(&refs(sets), &Budget::unlimited()).encoding(), expected);
         }
         for (first, others, expected) in [
             (&many, &[&few][..], "hashtable"),
@@ -238,7 +230,7 @@ mod tests {
             (&both, &[&some], "intset"),
         ] {
             assert_eq!(
-                encoding(&Set::difference(first.as_ref(), &refs(others), &Budget::unlimited())),
+                Set::difference(first.as_ref(), &refs(others), &Budget::unlimited()).encoding(),
                 expected
             );
         }

@@ -43,7 +43,7 @@ pub(super) fn key_prefix_with_capacity(member: &[u8], extra: usize) -> Vec<u8> {
 }
 
 /// Splits an entry into its field or member and the bytes that follow.
-pub(super) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = split_length(entry.get(HASH_BYTES..)?)?;
     rest.split_at_checked(length)
 }
@@ -70,14 +70,9 @@ impl SortedTree {
         })
     }
 
-    /// Splits an entry into its field or member and the bytes that follow.
-    pub(crate) fn split(entry: &[u8]) -> Option<(&[u8], &[u8])> {
-        split_entry(entry)
-    }
-
     /// Returns the bytes that follow a field or member in its entry.
     pub(crate) fn value_of(&self, member: &[u8]) -> Option<&[u8]> {
-        self.find(&key_prefix(member)).map(|(_, rest)| rest)
+        self.search(&key_prefix(member)).1
     }
 
     pub(crate) const fn entries(&self) -> &Tree {

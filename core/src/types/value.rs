@@ -362,17 +362,12 @@ impl Value {
     /// Converts a string to the growable variant and returns its buffer.
     pub(crate) fn make_growable(&mut self) -> &mut Vec<u8> {
         let bytes = match self {
-            Self::Growing(_) => None,
-            Self::Exact(bytes) => Some(core::mem::take(bytes).into_vec()),
-            _ => Some(self.as_string().expect("only a string can grow").to_vec()),
+            Self::Growing(bytes) => return bytes,
+            Self::Exact(bytes) => core::mem::take(bytes).into_vec(),
+            _ => self.as_string().expect("only a string can grow").to_vec(),
         };
-        if let Some(bytes) = bytes {
-            *self = Self::Growing(Box::new(bytes));
-        }
-        match self {
-            Self::Growing(bytes) => bytes,
-            _ => unreachable!("the value was converted above"),
-        }
+        *self = Self::Growing(Box::new(bytes));
+        self.make_growable()
     }
 
     /// Sets the current time, which later changes use to decide whether a hash field has expired.

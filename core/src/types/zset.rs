@@ -152,41 +152,11 @@ fn has_valid_score(entry: &[u8]) -> bool {
 }
 
 impl LargeZset {
-    pub(crate) const fn order(&self) -> &SortedTree {
-        &self.order
-    }
-
-    pub(crate) const fn trees(&self) -> [&Tree; 2] {
-        [self.order.entries(), self.scores.entries()]
-    }
-
-    pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 2] {
-        [self.order.entries_mut(), self.scores.entries_mut()]
-    }
-
-    pub(crate) fn into_trees(self) -> [Tree; 2] {
-        [self.order.into_entries(), self.scores.into_entries()]
-    }
-
-    /// See [`Tree::release_front`].
-    pub(crate) fn release_front(&mut self, rank: usize, free_queue: &mut FreeQueue) {
-        self.order.release_front(rank, free_queue);
-    }
-
-    /// Frees the member index, which snapshots do not store.
-    pub(crate) fn drop_index(&mut self) {
-        self.scores = SortedTree::default();
-    }
-
     /// Returns whether the member index has the same length as `order` and holds the same score as
     /// `entry`.
-    pub(crate) fn index_agrees(&self, entry: &[u8]) -> bool {
+    fn index_agrees(&self, entry: &[u8]) -> bool {
         let Some((code, member)) = split_score(entry) else { return false };
-        self.scores.len() == self.order.len() && self.encoded_score(member) == Some(code)
-    }
-
-    fn encoded_score(&self, member: &[u8]) -> Option<&[u8]> {
-        self.scores.search(&key_prefix(member)).1
+        self.scores.len() == self.order.len() && self.scores.value_of(member) == Some(code)
     }
 
     fn insert(&mut self, entry: &[u8]) {
@@ -262,7 +232,7 @@ impl<'a> ZsetRef<'a> {
                 .filter_map(decode_entry_parts)
                 .find(|(existing, _)| *existing == member)
                 .map(|(_, score)| score),
-            Self::Large(large) => large.encoded_score(member).map(decode_score),
+            Self::Large(large) => large.scores.value_of(member).map(decode_score),
         }
     }
 
@@ -511,27 +481,26 @@ impl Collection for Zset {
     fn content(&self) -> Content<'_> {
         match self {
             Self::Small(packed) => Content::Bytes(packed.bytes()),
-            Self::Large(zset) => Content::from_sorted(zset.order()),
+            Self::Large(zset) => Content::from_sorted(&zset.order),
         }
     }
 
     #[inline]
     fn all_trees(&self) -> [Option<&Tree>; 3] {
         let Self::Large(zset) = self else { return [None; 3] };
-        let [order, scores] = zset.trees();
-        [Some(order), Some(scores), None]
+        [Some(zset.order.entries()), Some(zset.scores.entries()), None]
     }
 
     #[inline]
     fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
         let Self::Large(zset) = self else { return [None, None, None] };
-        let [order, scores] = zset.trees_mut();
-        [Some(order), Some(scores), None]
+        [Some(zset.order.entries_mut()), Some(zset.scores.entries_mut()), None]
     }
 
     fn free_later(self, queue: &mut FreeQueue) {
         if let Self::Large(zset) = self {
-            zset.into_trees().into_iter().for_each(|tree| queue.defer_free(tree));
+            queue.defer_free(zset.order.into_entries());
+            queue.defer_free(zset.scores.into_entries());
         }
     }
 
@@ -555,13 +524,13 @@ impl Collection for Zset {
 
     fn drop_indexes(&mut self) {
         if let Self::Large(zset) = self {
-            zset.drop_index();
+            zset.scores = SortedTree::default();
         }
     }
 
     fn drop_written(&mut self, count: usize, queue: &mut FreeQueue) {
         if let Self::Large(zset) = self {
-            zset.release_front(count, queue);
+            zset.order.release_front(count, queue);
         }
     }
 }

@@ -10,7 +10,7 @@ use steadfast_core::commands::TABLE;
 use steadfast_core::entry::aliases::RenamedCommands;
 use steadfast_core::entry::{
     Principal, UnblockMode, encode_bootstrap, encode_register, push_as, push_command,
-    push_transaction, push_unblock, push_with_password, raise_latest,
+    push_transaction, push_unblock, raise_latest,
 };
 use steadfast_core::machine::start_config::CONFIGURE;
 use steadfast_core::machine::{Outcome, Sink};
@@ -25,11 +25,8 @@ const NO_CHANNEL: &str = "-NOPERM No permissions to access a channel";
 
 fn as_user(user: &str, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut batch = Vec::new();
-    push_as(
-        &mut batch,
-        Principal { user: user.as_bytes(), renamed: RenamedCommands::default() },
-        encode,
-    );
+    let principal = Principal { user: user.as_bytes(), renamed: RenamedCommands::default() };
+    push_as(&mut batch, principal, None, encode);
     batch
 }
 
@@ -246,7 +243,7 @@ fn renamed_commands_are_renamed_in_scripts() {
     let mut eval = |body: &str| {
         let mut batch = Vec::new();
         let principal = Principal { user: b"default", renamed: RenamedCommands(&renamed) };
-        push_as(&mut batch, principal, |batch| {
+        push_as(&mut batch, principal, None, |batch| {
             push_command(batch, CLIENT, NO_LIMIT, 0, &[b"EVAL", body.as_bytes(), b"0"]);
         });
         let proposal = world.proposal(&batch);
@@ -266,7 +263,7 @@ fn apply_rejects_a_revoked_password() {
     let increment = |world: &mut World, password: &[u8]| {
         let (mut batch, principal) =
             (Vec::new(), Principal { user: b"bob", renamed: RenamedCommands::default() });
-        push_with_password(&mut batch, principal, &hash_password(password), |batch| {
+        push_as(&mut batch, principal, Some(&hash_password(password)), |batch| {
             push_command(batch, CLIENT, UnixMillis(0), 0, &[b"INCR", b"n"]);
         });
         raise_latest(&mut batch, NO_LIMIT).expect("the request is well formed");

@@ -236,7 +236,7 @@ fn replicas_agree_on_newer_commands_and_cursors() {
     let newer = FAMILIES
         .iter()
         .flat_map(|family| family.commands)
-        .filter(|it| !is_redis_comparable(it) && is_generated(it.name, ""));
+        .filter(|it| !is_redis_comparable(it) && is_generated(it.name));
     let failed: Vec<_> = newer.filter(|it| !total.succeeded.contains(it.name)).collect();
     assert!(failed.is_empty(), "these never succeeded: {failed:#?}");
     assert!(total.expired_fields > 50, "only {} fields expired", total.expired_fields);

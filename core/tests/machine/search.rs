@@ -44,7 +44,7 @@ fn write_as(world: &mut World, user: &str, line: &str) -> String {
     let (args, mut batch) = (command(line), Vec::new());
     let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let principal = Principal { user: user.as_bytes(), renamed: RenamedCommands::default() };
-    push_as(&mut batch, principal, |batch| push_command(batch, CLIENT, NO_LIMIT, 0, &argv));
+    push_as(&mut batch, principal, None, |batch| push_command(batch, CLIENT, NO_LIMIT, 0, &argv));
     let proposal = world.proposal(&batch);
     world.entry(&[proposal]).replies()[0].to_owned()
 }

@@ -85,11 +85,8 @@ impl TwoGateways {
         let mut batch = Vec::new();
         match sender.user {
             Some(user) => {
-                push_as(
-                    &mut batch,
-                    Principal { user: user.as_bytes(), ..Principal::INTERNAL },
-                    encode,
-                );
+                let principal = Principal { user: user.as_bytes(), ..Principal::INTERNAL };
+                push_as(&mut batch, principal, None, encode);
             }
             None => encode(&mut batch),
         }

@@ -41,12 +41,10 @@ fn encode_as(
     password: Option<&PasswordHash>,
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
-    match password {
-        Some(password) => {
-            entry::push_with_password(batch, config.script_caller(user), password, encode);
-        }
-        None if user.is_none() && config.renamed.is_empty() => encode(batch),
-        None => entry::push_as(batch, config.script_caller(user), encode),
+    if password.is_none() && user.is_none() && config.renamed.is_empty() {
+        encode(batch);
+    } else {
+        entry::push_as(batch, config.script_caller(user), password, encode);
     }
 }
 
@@ -147,7 +145,7 @@ impl Replica {
     ) -> u64 {
         let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
         let encode = |batch: &mut Vec<u8>| {
-            entry::push_as(batch, Principal::INTERNAL, |batch| {
+            entry::push_as(batch, Principal::INTERNAL, None, |batch| {
                 entry::push_command(batch, entry::INTERNAL_CLIENT, latest, db, &argv);
             });
         };

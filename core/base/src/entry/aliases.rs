@@ -22,10 +22,8 @@ impl<'a> RenamedCommands<'a> {
         let mut rest = self.0;
         core::iter::from_fn(move || {
             let mut read_name = || {
-                let (length, tail) = rest.split_first()?;
-                let (text, after_length) = tail.split_at_checked(usize::from(*length))?;
-                rest = after_length;
-                Some(text)
+                let length = usize::from(*rest.split_off_first()?);
+                rest.split_off(..length)
             };
             Some((read_name()?, read_name()?))
         })

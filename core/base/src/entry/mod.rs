@@ -46,9 +46,7 @@ use alloc::vec::Vec;
 
 pub use error::EntryError;
 pub use once::{OnceId, SETTLE_ONCE, push_once};
-pub use requests::{
-    command_name, push_transaction, push_transaction_from, push_with_password, raise_latest,
-};
+pub use requests::{command_name, push_transaction, push_transaction_from, raise_latest};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
 use aliases::RenamedCommands;
@@ -340,13 +338,22 @@ pub fn push_command(batch: &mut Vec<u8>, client: u64, latest: UnixMillis, db: u1
     });
 }
 
-/// Appends the request that `encode` writes, wrapped to run as `principal`.
-pub fn push_as(batch: &mut Vec<u8>, principal: Principal<'_>, encode: impl FnOnce(&mut Vec<u8>)) {
+/// Appends the request that `encode` writes, wrapped to run as `principal`. If `password` is given,
+/// the request runs only if that password is still valid for the user.
+pub fn push_as(
+    batch: &mut Vec<u8>,
+    principal: Principal<'_>,
+    password: Option<&[u8; 32]>,
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
     framed(batch, |batch| {
-        batch.push(4);
+        batch.push(if password.is_some() { 6 } else { 4 });
         for bytes in [principal.user, principal.renamed.0] {
             put_length(batch, bytes.len());
             batch.extend_from_slice(bytes);
+        }
+        if let Some(password) = password {
+            batch.extend_from_slice(password);
         }
         encode(batch);
     });

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 
 use super::once::ONCE_KIND;
-use super::{EntryError, EntryReader, Principal, WatchedKey, framed, put_call, put_length};
+use super::{EntryError, EntryReader, WatchedKey, framed, put_call, put_length};
 use crate::stamp::UnixMillis;
 
 /// Appends a transaction request with the preconditions `watched`. Each call is a
@@ -52,25 +52,6 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
             count += 1;
         }
         batch[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
-    });
-}
-
-/// Appends the request that `encode` writes, wrapped to run as `principal`. The request runs only
-/// if `password` is still valid for that user.
-pub fn push_with_password(
-    batch: &mut Vec<u8>,
-    principal: Principal<'_>,
-    password: &[u8; 32],
-    encode: impl FnOnce(&mut Vec<u8>),
-) {
-    framed(batch, |batch| {
-        batch.push(6);
-        for bytes in [principal.user, principal.renamed.0] {
-            put_length(batch, bytes.len());
-            batch.extend_from_slice(bytes);
-        }
-        batch.extend_from_slice(password);
-        encode(batch);
     });
 }
 

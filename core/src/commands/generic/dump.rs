@@ -4,7 +4,7 @@
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
-use crate::rdb::{self, PayloadError};
+use crate::rdb;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -70,8 +70,7 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Err(ReplyError::from_static("ERR Invalid TTL value, must be >= 0"));
     }
     let now = tx.now_with_offset();
-    let value = rdb::restore(payload, now.wall_offset, tx.view().budget(), tx.view().work())
-        .map_err(PayloadError::error)?;
+    let value = rdb::restore(payload, now.wall_offset, tx.view().budget(), tx.view().work())?;
     let expires_at = match (ttl, absolute) {
         (0, _) => None,
         (at, true) => Some(at),

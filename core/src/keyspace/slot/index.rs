@@ -13,6 +13,7 @@ use hashbrown::HashTable;
 
 use crate::base::key_hash::equal_bytes;
 use crate::base::prefetch::prefetch;
+use crate::keyspace::arena::moved;
 
 /// The maximum number of keys that a slot can hold without needing a hash table. The table is
 /// dropped when the slot shrinks to half this size.
@@ -223,13 +224,6 @@ pub(super) fn fit_capacity<T>(vector: &mut Vec<T>, length: usize) {
     if length > vector.capacity() {
         vector.reserve_exact(capacity_for::<T>(length) - vector.len());
     }
-}
-
-/// Moves the elements to a new vector of the same capacity. `vector` keeps its allocation.
-pub(super) fn moved<T>(vector: &mut Vec<T>) -> Vec<T> {
-    let mut moved = Vec::with_capacity(vector.capacity());
-    moved.append(vector);
-    moved
 }
 
 /// Shrinks a vector of a slot if much of it is unused. The number of keys in a slot fluctuates, so

@@ -22,9 +22,9 @@ pub(crate) use encoding::size_and_key;
 pub(crate) use removed::{Removal, Removals};
 
 use encoding::EncodedItem;
-use index::{SlotIndex, fit_capacity, moved, release_capacity};
+use index::{SlotIndex, fit_capacity, release_capacity};
 
-use super::arena::Arena;
+use super::arena::{Arena, moved};
 use crate::base::budget::grow;
 use crate::base::key_hash::hash_of;
 use crate::base::prefetch::{prefetch, prefetch_prefix};
@@ -124,7 +124,7 @@ impl SlotGroup {
 
     /// Returns a slot's external value with this number, which is empty if the number is unused.
     pub(super) fn external_mut(&mut self, slot: u16, number: u32) -> Option<&mut Value> {
-        self.slots[usize::from(slot as u8)].external.as_mut()?.values.get_mut(number as usize)
+        self.slots[usize::from(slot as u8)].external_mut(number)
     }
 
     /// Moves a slot's vectors and its share of the arena to new allocations, and adds the old ones
@@ -238,6 +238,10 @@ impl Slot {
 
     fn external(&self, number: u32) -> Option<&Value> {
         self.external.as_ref()?.values.get(number as usize)
+    }
+
+    fn external_mut(&mut self, number: u32) -> Option<&mut Value> {
+        self.external.as_mut()?.values.get_mut(number as usize)
     }
 
     /// Removes one external value from a discarded slot, so that it can be freed incrementally.
@@ -565,9 +569,7 @@ impl<'a> SlotMut<'a> {
         let mut string = match value.map(|inline| inline.bytes().to_vec()) {
             Ok(string) => string,
             Err(number) => {
-                let external =
-                    self.external.as_mut().and_then(|it| it.values.get_mut(number as usize));
-                let string = external.expect(UNREADABLE).make_growable();
+                let string = self.external_mut(number).expect(UNREADABLE).make_growable();
                 grow(string, length.saturating_sub(string.len()));
                 if length < string.len() {
                     string.truncate(length); // only when undoing an edit
@@ -627,11 +629,7 @@ impl<'a> SlotMut<'a> {
     /// Returns an item's value if it is stored outside the arena.
     pub(super) fn into_external(self, position: usize) -> Option<&'a mut Value> {
         let number = self.encoded(position).value.err()?;
-        self.group.slots[usize::from(self.number)]
-            .external
-            .as_mut()?
-            .values
-            .get_mut(number as usize)
+        self.group.slots[usize::from(self.number)].external_mut(number)
     }
 }
 

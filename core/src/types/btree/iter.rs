@@ -39,8 +39,7 @@ pub(crate) struct Iter<'a> {
 }
 
 impl<'a> Iter<'a> {
-    fn descend(&mut self, node: &'a Node, rank: usize) {
-        let (mut node, mut rank) = (node, rank);
+    fn descend(&mut self, mut node: &'a Node, mut rank: usize) {
         loop {
             match node {
                 Node::Leaf(leaf) => {
@@ -85,8 +84,7 @@ pub(crate) struct IterBack<'a> {
 
 impl<'a> IterBack<'a> {
     /// Positions the iterator before `rank` within `node`. `rank` must not be 0.
-    fn descend(&mut self, node: &'a Node, rank: usize) {
-        let (mut node, mut rank) = (node, rank);
+    fn descend(&mut self, mut node: &'a Node, mut rank: usize) {
         loop {
             match node {
                 Node::Leaf(leaf) => {

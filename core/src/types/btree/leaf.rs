@@ -61,8 +61,11 @@ impl Leaf {
 
     /// Returns a copy in a new allocation, unless the leaf is already shared.
     pub(super) fn deep_copy(&self) -> Self {
-        let is_shared = Rc::strong_count(&self.buffer) > 1;
-        if is_shared { self.clone() } else { Self { buffer: Rc::from(&*self.buffer), ..*self } }
+        if self.is_shared() {
+            self.clone()
+        } else {
+            Self { buffer: Rc::from(&*self.buffer), ..*self }
+        }
     }
 
     /// Returns a copy of the leaf that has no spare capacity.

@@ -100,11 +100,9 @@ fn read_element<'a>(bytes: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
     })
 }
 
-/// Returns whether `bytes` is a valid entry. `names` reports whether the shared name list with a
-/// given number exists.
-pub(super) fn is_entry(bytes: &[u8], names: impl Fn(u64) -> bool) -> bool {
-    let empty: &[u8] = &[];
-    let entry = StreamEntry::read(bytes, |number| names(number).then_some(empty));
+/// Returns whether `bytes` is a valid entry. Does not check that its shared name list exists.
+pub(super) fn is_entry(bytes: &[u8]) -> bool {
+    let entry = StreamEntry::read(bytes, |_| Some(&[]));
     let Some(StreamEntry { mut data, .. }) = entry else { return false };
     while !data.is_empty() {
         if read_element(&mut data).is_none() {

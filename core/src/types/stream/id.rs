@@ -24,12 +24,18 @@ impl StreamId {
         Some(Self { ms, seq: parts.next().map_or(Some(seq), number)? })
     }
 
+    /// Returns the ID as one number, with the time in the upper half.
+    pub(crate) fn to_bits(self) -> u128 {
+        u128::from(self.ms) << 64 | u128::from(self.seq)
+    }
+
+    pub(crate) const fn from_bits(bits: u128) -> Self {
+        Self { ms: (bits >> 64) as u64, seq: bits as u64 }
+    }
+
     /// Returns the next higher ID, if there is one.
     pub(crate) fn successor(self) -> Option<Self> {
-        match self.seq.checked_add(1) {
-            Some(seq) => Some(Self { seq, ..self }),
-            None => Some(Self { ms: self.ms.checked_add(1)?, seq: 0 }),
-        }
+        self.to_bits().checked_add(1).map(Self::from_bits)
     }
 
     /// Returns the ID for an entry that is added after this one at Unix time `wall_ms`, if there is
@@ -40,10 +46,7 @@ impl StreamId {
 
     /// Returns the next lower ID, if there is one.
     pub(crate) fn predecessor(self) -> Option<Self> {
-        match self.seq.checked_sub(1) {
-            Some(seq) => Some(Self { seq, ..self }),
-            None => Some(Self { ms: self.ms.checked_sub(1)?, seq: u64::MAX }),
-        }
+        self.to_bits().checked_sub(1).map(Self::from_bits)
     }
 
     pub(crate) fn to_text(self) -> Vec<u8> {

@@ -48,19 +48,6 @@ impl Stream {
         self.entries.entries()
     }
 
-    pub(crate) const fn trees_mut(&mut self) -> [&mut Tree; 2] {
-        [self.entries.entries_mut(), self.metadata.records_mut()]
-    }
-
-    pub(crate) fn into_trees(self) -> [Tree; 2] {
-        [self.entries.into_entries(), self.metadata.into_records()]
-    }
-
-    /// Returns the sum of the digest terms of both trees.
-    pub(crate) const fn sum(&self) -> u128 {
-        self.entries.sum().wrapping_add(self.metadata.sum())
-    }
-
     /// Appends an entry or a metadata record from a snapshot. Returns false if it is invalid or out
     /// of order.
     pub(crate) fn push(&mut self, bytes: &[u8], is_record: bool) -> bool {
@@ -68,7 +55,7 @@ impl Stream {
             return self.metadata.push(bytes);
         }
         // Shared field names cannot be checked yet, because the metadata is loaded later.
-        let fits = is_entry(bytes, |_| true) && self.entries.sorts_last(bytes);
+        let fits = is_entry(bytes) && self.entries.sorts_last(bytes);
         if fits {
             self.entries.append(bytes);
         }
@@ -232,7 +219,8 @@ impl Collection for Stream {
 
     #[inline]
     fn content(&self) -> Content<'_> {
-        Content::from_two_trees(self.entries(), self.metadata.records(), self.sum())
+        let sum = self.entries.sum().wrapping_add(self.metadata.sum());
+        Content::from_two_trees(self.entries(), self.metadata.records(), sum)
     }
 
     #[inline]
@@ -242,12 +230,12 @@ impl Collection for Stream {
 
     #[inline]
     fn all_trees_mut(&mut self) -> [Option<&mut Tree>; 3] {
-        let [entries, records] = self.trees_mut();
-        [Some(entries), Some(records), None]
+        [Some(self.entries.entries_mut()), Some(self.metadata.records_mut()), None]
     }
 
     fn free_later(self, queue: &mut FreeQueue) {
-        self.into_trees().into_iter().for_each(|tree| queue.defer_free(tree));
+        queue.defer_free(self.entries.into_entries());
+        queue.defer_free(self.metadata.into_records());
     }
 
     fn decode_bytes(_: u8, _: &[u8]) -> Option<Self> {

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use super::id::{StreamId, put_ordered, read_ordered};
 use super::{Stream, StreamMetadata};
+use crate::base::bytes::read_array;
 use crate::types::listpack_size::{EMPTY_BYTES, entry_bytes, int_entry_bytes};
 
 /// Redis's hard limit on the size of a node, regardless of configuration.
@@ -86,9 +87,7 @@ impl StreamNode {
     pub(super) fn decode(input: &mut &[u8]) -> Option<Self> {
         let (first, entries, bytes) =
             (StreamId::decode(input)?, read_ordered(input)?, read_ordered(input)?);
-        let (hash, rest) = input.split_first_chunk()?;
-        *input = rest;
-        Some(Self { first, entries, bytes, names_hash: u32::from_le_bytes(*hash) })
+        Some(Self { first, entries, bytes, names_hash: u32::from_le_bytes(read_array(input)?) })
     }
 }
 
