@@ -134,7 +134,8 @@ fn parse(text: &[u8]) -> Option<(f64, usize)> {
     Some((value, sign + length))
 }
 
-fn starts_with(text: &[u8], word: &[u8]) -> bool {
+/// Returns whether `text` starts with `word`, ignoring case.
+pub(crate) fn starts_with(text: &[u8], word: &[u8]) -> bool {
     text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 

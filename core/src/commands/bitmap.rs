@@ -171,7 +171,7 @@ fn bitcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         return Ok(Reply::Int(0));
     };
     view.work().add_bytes(((end - start) / 8) as usize);
-    Ok(Reply::Int(bitmap::count(&value, start, end) as i64))
+    Ok(Reply::Int(bitmap::count(value, start, end) as i64))
 }
 
 /// One operation of BITFIELD. It is a GET if `change` is `None`.
@@ -257,7 +257,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         ((offset + u64::from(encoding.width) - 1) / 8) as usize
     });
     let last = last.max();
-    let length = tx.view().string(key)?.map_or(0, |value| value.len());
+    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
     let grows = last.filter(|last| *last >= length);
     if let Some(last) = grows {
         if last as i64 * 8 >= BITS_MAX {
@@ -268,7 +268,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (mut replies, mut has_changed) = (Vec::new(), false);
     for BitfieldOp { encoding, offset, change } in operations {
         let value = tx.view().string(key)?.unwrap_or_default();
-        let old = encoding.read(&value, offset);
+        let old = encoding.read(value, offset);
         let (new, result) = match change {
             None => (None, Some(old)),
             Some((BitfieldWrite::Set(to), overflow)) => {
@@ -283,7 +283,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         replies.push(result.map_or(Reply::Nil, Reply::Int));
         let Some(new) = new else { continue };
         if new != old {
-            let (at, bytes) = encoding.encode_at(&value, offset, new);
+            let (at, bytes) = encoding.encode_at(value, offset, new);
             tx.overwrite(key, at, &bytes)?;
             if grows.is_some() && !has_changed {
                 tx.count_two_changes_as_one();
@@ -300,14 +300,12 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn bitfield_ro<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let operations = operations(&mut args)?;
-    let to_read = |operation: &BitfieldOp| match operation.change {
-        None => Ok((operation.encoding, operation.offset)),
-        Some(_) => Err(ReplyError::from_static("ERR BITFIELD_RO only supports the GET subcommand")),
-    };
-    let reads: Vec<_> = operations.iter().map(to_read).collect::<Result<_>>()?;
+    if operations.iter().any(|operation| operation.change.is_some()) {
+        return Err(ReplyError::from_static("ERR BITFIELD_RO only supports the GET subcommand"));
+    }
     let value = view.string(key)?.unwrap_or_default();
-    let read = |(encoding, offset): (BitfieldType, u64)| Reply::Int(encoding.read(&value, offset));
-    Ok(Reply::Array(reads.into_iter().map(read).collect()))
+    let read = |operation: &BitfieldOp| operation.encoding.read(value, operation.offset);
+    Ok(Reply::Array(operations.iter().map(read).map(Reply::Int).collect()))
 }
 
 fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -338,13 +336,13 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let shortest = values.iter().map(|value| value.len()).min().unwrap_or(0);
     let mut values = values.into_iter();
     let mut result = Vec::with_capacity(length);
-    result.extend_from_slice(&values.next().expect("the arity check guarantees a source key"));
+    result.extend_from_slice(values.next().expect("the arity check guarantees a source key"));
     result.resize(length, 0);
     if is_not {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
     }
     for value in values {
-        result.iter_mut().zip(&*value).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        result.iter_mut().zip(value).for_each(|(byte, other)| *byte = combine(*byte, *other));
     }
     // Shorter values are treated as zero-padded. Applying the padding once has the same effect as
     // applying it for each value.
@@ -375,7 +373,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     else {
         return Ok(Reply::Int(-1));
     };
-    let found = bitmap::find(&value, bit == 1, range.start, range.end);
+    let found = bitmap::find(value, bit == 1, range.start, range.end);
     view.work().add_bytes(((found.unwrap_or(range.end) - range.start) / 8) as usize);
     // Without an explicit end, the string is treated as padded with zeros.
     let past_end = (bit == 0 && end.is_none()).then_some(range.end);
@@ -385,7 +383,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 fn getbit<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, offset) = (args.bytes()?, parse_offset(args.bytes()?, 0)?);
     let value = view.string(key)?.unwrap_or_default();
-    Ok(Reply::flag(bitmap::is_set(&value, offset)))
+    Ok(Reply::flag(bitmap::is_set(value, offset)))
 }
 
 /// Parses the key, offset and bit of SETBIT.
@@ -400,7 +398,7 @@ fn parse_setbit(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
 
 fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
     let (key, offset, bit) = parse_setbit(args).ok()?;
-    already_has_bit(&view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
+    already_has_bit(view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
 }
 
 /// Returns true if `offset` is within `value` and the bit there already equals `bit`, so that
@@ -412,10 +410,10 @@ fn already_has_bit(value: &[u8], offset: u64, bit: bool) -> bool {
 fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bit) = parse_setbit(args)?;
     let value = tx.view().string(key)?.unwrap_or_default();
-    if already_has_bit(&value, offset, bit) {
+    if already_has_bit(value, offset, bit) {
         return Ok(Reply::flag(bit));
     }
-    let (at, was) = ((offset / 8) as usize, bitmap::is_set(&value, offset));
+    let (at, was) = ((offset / 8) as usize, bitmap::is_set(value, offset));
     let (old, mask) = (value.get(at).copied().unwrap_or(0), 0x80 >> (offset % 8));
     let new = if bit { old | mask } else { old & !mask };
     tx.overwrite(key, at, &[new])?;

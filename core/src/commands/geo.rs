@@ -257,21 +257,11 @@ fn geopos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn georadius(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    search_and_store(
-        tx,
-        args,
-        SearchVariant { is_radius: true, by_member: false, stores: true },
-        "georadiusstore",
-    )
+    search_and_store(tx, args, SearchVariant { is_radius: true, by_member: false, stores: true })
 }
 
 fn georadiusbymember(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    search_and_store(
-        tx,
-        args,
-        SearchVariant { is_radius: true, by_member: true, stores: true },
-        "georadiusstore",
-    )
+    search_and_store(tx, args, SearchVariant { is_radius: true, by_member: true, stores: true })
 }
 
 fn georadiusbymember_ro<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
@@ -287,12 +277,7 @@ fn geosearch<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn geosearchstore(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    search_and_store(
-        tx,
-        args,
-        SearchVariant { is_radius: false, by_member: false, stores: true },
-        "geosearchstore",
-    )
+    search_and_store(tx, args, SearchVariant { is_radius: false, by_member: false, stores: true })
 }
 
 /// Distinguishes the six search commands.
@@ -552,7 +537,6 @@ fn search_and_store(
     tx: &mut Txn<'_>,
     mut args: Args<'_>,
     variant: SearchVariant,
-    event: &str,
 ) -> Result<Reply<'static>> {
     let target = if variant.is_radius { None } else { Some(args.bytes()?) };
     let view = tx.view();
@@ -568,5 +552,6 @@ fn search_and_store(
     {
         result.set(found.member, if by_distance { found.distance } else { found.score });
     }
+    let event = if variant.is_radius { "georadiusstore" } else { "geosearchstore" };
     Ok(Reply::Int(tx.store(target, event, result) as i64))
 }

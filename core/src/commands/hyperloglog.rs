@@ -1,7 +1,6 @@
 //! HyperLogLog commands. `crate::types::hyperloglog` describes the string format. Test scripts:
 //! tests/scripts/hyperloglog.
 
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
@@ -98,9 +97,9 @@ impl From<CorruptHll> for ReplyError {
 }
 
 /// Returns the string at `key`, or an error if it is not a HyperLogLog.
-fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
+fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a [u8]>> {
     let Some(bytes) = view.string(key)? else { return Ok(None) };
-    if !sketch::is_valid(&bytes) {
+    if !sketch::is_valid(bytes) {
         return Err(ReplyError::from_static(
             "WRONGTYPE Key is not a valid HyperLogLog string value.",
         ));
@@ -116,8 +115,8 @@ fn merge_keys(view: &View<'_>, keys: &[&[u8]], registers: &mut Registers) -> Res
     let mut is_dense = false;
     for key in keys {
         if let Some(bytes) = get_hll(view, key)? {
-            is_dense |= sketch::is_dense(&bytes);
-            sketch::merge(registers, &bytes)?;
+            is_dense |= sketch::is_dense(bytes);
+            sketch::merge(registers, bytes)?;
         }
     }
     // includes one extra pass, for the caller to read the result
@@ -146,7 +145,7 @@ fn charge_update(tx: &Txn<'_>, bytes: &[u8]) {
 fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
     let old = get_hll(&tx.view(), key)?;
-    if let Some(old) = old.as_deref().filter(|old| sketch::is_dense(old)) {
+    if let Some(old) = old.filter(|old| sketch::is_dense(old)) {
         // Patch in place: a dense value is large, and an element changes at most two bytes.
         let Some((start, patch)) = sketch::dense_patch(old, elements) else {
             return Ok(Reply::flag(false));
@@ -155,12 +154,12 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.notify(EventClass::String, "pfadd", key);
         return Ok(Reply::flag(true));
     }
-    if old.as_ref().is_some_and(|old| old.len() > SPARSE_BYTES_VALID_MAX) {
-        return Err(CORRUPTED); // otherwise every added element could shift the whole oversized string
+    if old.is_some_and(|old| old.len() > SPARSE_BYTES_VALID_MAX) {
+        // otherwise every added element could shift the whole oversized string
+        return Err(CORRUPTED);
     }
-    let old = old.map(Cow::into_owned);
     let mut is_changed = old.is_none();
-    let mut bytes = old.unwrap_or_else(sketch::empty);
+    let mut bytes = old.map_or_else(sketch::empty, <[u8]>::to_vec);
     for element in elements {
         charge_update(tx, &bytes);
         is_changed |= sketch::add(&mut bytes, element, tx.settings().hll_sparse_bytes_max())?;
@@ -174,7 +173,7 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn pfadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
     let old = get_hll(view, args.next_arg()?).ok()?.filter(|old| sketch::is_dense(old))?;
-    let is_unchanged = |element: &&[u8]| sketch::changed_range(&old, element).is_none();
+    let is_unchanged = |element: &&[u8]| sketch::changed_range(old, element).is_none();
     args.rest().iter().all(is_unchanged).then(|| Reply::flag(false))
 }
 
@@ -183,7 +182,7 @@ fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     if let [key] = keys {
         // charged even if the estimate is cached, because the cache is not replicated
         view.work().add_bytes(2 * sketch::EMPTY_REGISTERS.len());
-        let count = get_hll(view, key)?.map(|bytes| view.estimate(key, &bytes)).transpose()?;
+        let count = get_hll(view, key)?.map(|bytes| view.estimate(key, bytes)).transpose()?;
         return Ok(Reply::Int(count.unwrap_or(0) as i64));
     }
     let mut registers = sketch::EMPTY_REGISTERS;
@@ -196,7 +195,7 @@ fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let Some(bytes) = get_hll(&tx.view(), key)? else {
         return Err(ReplyError::from_static("ERR The specified key does not exist"));
     };
-    let (mut bytes, was_dense) = (copy_for_update(tx, &bytes)?, sketch::is_dense(&bytes));
+    let (mut bytes, was_dense) = (copy_for_update(tx, bytes)?, sketch::is_dense(bytes));
     let is = |name: &str| subcommand.eq_ignore_ascii_case(name.as_bytes());
     if is("ENCODING") {
         return Ok(Reply::status(if was_dense { "dense" } else { "sparse" }));
@@ -235,7 +234,7 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut registers = sketch::EMPTY_REGISTERS;
     let is_dense = merge_keys(&tx.view(), keys, &mut registers)?;
     let mut bytes = get_hll(&tx.view(), key)?
-        .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, &old))?;
+        .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, old))?;
     if is_dense {
         sketch::make_dense(&mut bytes)?;
     }

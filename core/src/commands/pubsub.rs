@@ -1,6 +1,5 @@
 //! Pub/Sub commands. Test scripts: tests/scripts/pubsub.
 
-use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -13,9 +12,7 @@ use crate::spec::{
     wrong_subcommand,
 };
 use crate::state::pubsub::{SUBSCRIPTION_MEMORY_BYTES, SubscriptionKind};
-use crate::txn::{Handler, ReadHandler, Txn, View};
-
-type SubscriptionHandler = fn(&mut Txn<'_>, Args<'_>) -> Result<Reply<'static>>;
+use crate::txn::{Handler, ReadHandler, Txn, View, WriteHandler};
 
 /// The positions of shard channel names. Cluster clients use them to route the command to the
 /// slot's owner.
@@ -27,7 +24,7 @@ const fn subscription_spec(
     min_args: usize,
     keys: Keys,
     action: Flags,
-    run: SubscriptionHandler,
+    run: WriteHandler,
     (summary, syntax, since): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<Handler> {
     let flags = flags!(PUB_SUB | NO_SCRIPT).union(action);
@@ -319,13 +316,12 @@ fn unsubscribe_generic(
     kind: SubscriptionKind,
     reply_name: &'static str,
 ) -> Reply<'static> {
-    let (named, current);
+    let current;
     let names: Vec<&[u8]> = if args.has_more() {
-        named = args.rest();
-        named.to_vec()
+        args.rest().to_vec()
     } else {
         current = tx.subscriptions(kind);
-        current.iter().map(|name: &Arc<[u8]>| &**name).collect()
+        current.iter().map(|name| &**name).collect()
     };
     if names.is_empty() {
         return confirmation(tx, kind, reply_name, None);

@@ -3,6 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use super::options::count::{at_least, pop_count, signed_count};
 use super::options::no_op::nothing_to_pop;
 use super::options::random;
 use super::options::reply_limit::{
@@ -12,7 +13,6 @@ use super::options::scan::{self, ScanOptions, ScanTarget};
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::cost::FREE_PASSES;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::spec::args::Args;
@@ -391,9 +391,7 @@ fn spop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let is_counted = args.has_more();
     let count = args.next_arg().unwrap_or(b"1");
     args.end()?;
-    let count = parse_int(count).and_then(|count| usize::try_from(count).ok());
-    let count =
-        count.ok_or(ReplyError::from_static("ERR value is out of range, must be positive"))?;
+    let count = pop_count(count)?;
     let mut rng = Rng::seeded(tx.view().seed());
     let budget = tx.budget();
     tx.expect_edits(count);
@@ -410,7 +408,7 @@ fn srandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let mut counted = args;
     args.next_arg();
     args.end()?;
-    let count = if counted.has_more() { Some(random::count(&mut counted)?) } else { None };
+    let count = if counted.has_more() { Some(signed_count(&mut counted)?) } else { None };
     let set = view.get::<Set>(key)?;
     let choose = |count| match set {
         Some(set) => {
@@ -479,22 +477,17 @@ fn parse_keys_and_limit<'a>(
     args: &mut Args<'a>,
     ignored_option: &str,
 ) -> Result<(&'a [&'a [u8]], usize)> {
-    let count = args.bytes()?;
-    let (count, rest) = (parse_int(count).filter(|count| *count > 0), args.rest());
-    let count = count.ok_or(ReplyError::from_static("ERR numkeys should be greater than 0"))?;
-    let (keys, options) =
-        usize::try_from(count).ok().and_then(|count| rest.split_at_checked(count)).ok_or(
-            ReplyError::from_static("ERR Number of keys can't be greater than number of args"),
-        )?;
-    let (mut options, mut limit) = (options.iter(), 0);
-    while let Some(option) = options.next() {
-        if !ignored_option.is_empty() && option.eq_ignore_ascii_case(ignored_option.as_bytes()) {
-            continue;
+    let count = at_least(1, args.bytes()?, "ERR numkeys should be greater than 0")?;
+    let keys = args.next_n(count).ok_or(ReplyError::from_static(
+        "ERR Number of keys can't be greater than number of args",
+    ))?;
+    let mut limit = 0;
+    while args.has_more() {
+        if args.consume("LIMIT") {
+            limit = at_least(0, args.bytes()?, "ERR LIMIT can't be negative")?;
+        } else if ignored_option.is_empty() || !args.consume(ignored_option) {
+            return Err(ReplyError::SYNTAX);
         }
-        let value = options.next().filter(|_| option.eq_ignore_ascii_case(b"LIMIT"));
-        let value = parse_int(value.ok_or(ReplyError::SYNTAX)?);
-        let value = value.and_then(|limit| usize::try_from(limit).ok());
-        limit = value.ok_or(ReplyError::from_static("ERR LIMIT can't be negative"))?;
     }
     Ok((keys, if limit == 0 { usize::MAX } else { limit }))
 }

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::admission::{REQUEST_TOO_LARGE, only_deletes};
 use super::eviction::evict_for_request;
 use super::reports::{deliver, report_touched};
+use super::request::calls_of;
 use super::{Executor, Outcome, RequestContext, RequestStatus};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -87,7 +88,7 @@ impl Executor<'_> {
         };
         match &batch {
             Cow::Owned(joined) => {
-                self.run_batch(&entry::decode_whole_batch(joined)?, proposal, is_local)
+                self.run_batch(&entry::decode_whole_batch(joined)?, proposal, is_local);
             }
             Cow::Borrowed(_) => self.run_batch(requests, proposal, is_local),
         }
@@ -220,7 +221,7 @@ fn likely_key<'e>(request: &Request<'e>) -> Option<(usize, &'e [u8])> {
     Some((usize::from(call.db), call.likely_key()?))
 }
 
-/// Accounts for a request that [`Sink::should_skip`] has excluded. Each skipped write still
+/// Accounts for a request that [`super::Sink::should_skip`] has excluded. Each skipped write still
 /// consumes its revision, because later `WATCH` preconditions and `FENCED` commands in the log
 /// refer to revisions.
 #[cold]
@@ -230,12 +231,5 @@ fn skip_request(state: &mut State, request: &Request<'_>) {
         call.argv_into(&mut argv);
         resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
     };
-    let writes = match &request.body {
-        RequestBody::Command(call) => u64::from(is_write(call)),
-        RequestBody::Transaction(transaction) => {
-            transaction.calls().filter(is_write).count() as u64
-        }
-        RequestBody::Unblock { .. } => 0,
-    };
-    state.skip_revisions(writes);
+    state.skip_revisions(calls_of(&request.body).filter(is_write).count() as u64);
 }

@@ -4,7 +4,8 @@
 //! made their key ready, once that whole request (which may be a transaction or script) has
 //! finished. Serving one waiter can make another key ready (BLMOVE). As in Redis 7.2 and later, a
 //! waiter is served by running its command again, so a command with several keys uses the first
-//! non-empty key. Once serving has taken as much work as one command may, the next entry continues it.
+//! non-empty key. Once serving has taken as much work as one command may, the next entry continues
+//! it.
 //!
 //! A waiter is also removed when log time reaches its deadline, when CLIENT UNBLOCK targets it,
 //! when its connection closes, or when its gateway restarts or the gateway's session expires.

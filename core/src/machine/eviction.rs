@@ -4,7 +4,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::reports::{deliver, gather_deliveries, report_touched};
+use super::reports::{gather_deliveries, report_changes};
+use super::request::{calls_of, reject_if_any};
 use super::{Sink, StateMachine};
 use crate::base::budget::NAME_COPIES;
 use crate::base::cost::EXCESS_MAX;
@@ -16,7 +17,7 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::UnixMillis;
 use crate::commands::resolve;
-use crate::entry::{Call, RequestBody};
+use crate::entry::RequestBody;
 use crate::keyspace::Location;
 use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::Flags;
@@ -85,15 +86,6 @@ impl StateMachine {
 /// Returns the total size of a request's arguments.
 pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
     calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
-}
-
-fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {
-    let (single, several) = match body {
-        RequestBody::Command(call) => (Some(*call), None),
-        RequestBody::Transaction(transaction) => (None, Some(transaction.calls())),
-        RequestBody::Unblock { .. } => (None, None),
-    };
-    single.into_iter().chain(several.into_iter().flatten())
 }
 
 /// Removes a key and counts it as evicted.
@@ -218,9 +210,7 @@ fn evict_bytes(
         // Measured before the commit, which may append the event to a feed.
         freed += before - state.charged_bytes();
         state.commit();
-        report_touched(state, None, sink);
-        gather_deliveries(state, sink);
-        deliver(state, sink);
+        report_changes(state, sink);
     }
     freed
 }
@@ -250,18 +240,10 @@ pub(super) fn check_memory_limit(state: &State, body: &RequestBody<'_>) -> Optio
     if !state.is_full() {
         return None;
     }
-    let may_grow = |call: &Call<'_>| {
+    reject_if_any(body, ReplyError::OUT_OF_MEMORY, |call| {
         // Memory for the full argument list has not been charged yet, and the first few
         // arguments are enough to identify the command.
         let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
         resolve(&argv).is_ok_and(|spec| spec.flags.contains(Flags::DENY_OOM))
-    };
-    match body {
-        RequestBody::Command(call) => may_grow(call).then_some(ReplyError::OUT_OF_MEMORY),
-        RequestBody::Transaction(transaction) => {
-            let may_grow = transaction.calls().any(|call| may_grow(&call));
-            may_grow.then(|| ReplyError::OUT_OF_MEMORY.to_exec_abort())
-        }
-        RequestBody::Unblock { .. } => None,
-    }
+    })
 }

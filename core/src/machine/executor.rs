@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::blocking::{cancel_waiters, time_out_waiters, wake_waiters};
 use super::jobs::return_jobs_of;
-use super::reports::{deliver, gather_deliveries, report_touched, report_users};
+use super::reports::{report_changes, report_users};
 use super::{Executor, Sink};
 use crate::acl::Users;
 use crate::base::canary::{Canary, is_injected};
@@ -14,7 +14,6 @@ use crate::entry::{EntryError, Op, Request};
 use crate::state::State;
 use crate::state::departures::Departures;
 use crate::state::expire::expire_due;
-use crate::state::pubsub::has_published;
 use crate::state::tables::suspended_clients::resume_scripts_of_node;
 
 impl Executor<'_> {
@@ -74,11 +73,7 @@ fn expire_keys(state: &mut State, stamp: Stamp, sink: &mut dyn Sink) {
     if state.mark() > 0 {
         state.commit(); // notifications and feed entries
     }
-    report_touched(state, None, sink);
-    if has_published(state) || state.request.has_reports() {
-        gather_deliveries(state, sink);
-        deliver(state, sink);
-    }
+    report_changes(state, sink);
 }
 
 /// Initializes the cluster's id, settings and users. Only the first bootstrap with a non-zero

@@ -11,7 +11,7 @@ use crate::types::value::KEY_OVERHEAD_BYTES;
 pub struct MemoryStats {
     /// Keys in all databases.
     pub keys: u64,
-    /// The part of [`StateMachine::used_bytes`] that is neither key names nor values.
+    /// The part of [`crate::state::Replicated::used_bytes`] that is neither key names nor values.
     pub overhead_bytes: u64,
     /// Cached scripts, including those in the node-local cache.
     pub scripts: u64,
@@ -94,13 +94,14 @@ impl StateMachine {
         self.state.local.monitor_scripts(enabled);
     }
 
-    /// Sets whether [`Sink::keys_touched`] reports the keys that requests read and change.
+    /// Sets whether [`super::Sink::keys_touched`] reports the keys that requests read and change.
     /// Restoring a snapshot resets this flag.
     pub const fn set_key_tracking(&mut self, enabled: bool) {
         self.state.local.tracking.set_enabled(enabled);
     }
 
-    /// Sets whether [`Sink::message_published`] is called. Restoring a snapshot resets this flag.
+    /// Sets whether [`super::Sink::message_published`] is called. Restoring a snapshot resets this
+    /// flag.
     pub const fn set_message_observation(&mut self, enabled: bool) {
         self.state.local.messages.set_enabled(enabled);
     }

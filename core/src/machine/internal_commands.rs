@@ -111,7 +111,7 @@ impl Deferred {
     /// Runs the deferred effects of a committed request from `source`.
     #[cold]
     pub(super) fn run(&mut self, state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
-        let Deferred { unblocked, announced, capacity, start_config, disconnected, purges } =
+        let Self { unblocked, announced, capacity, start_config, disconnected, purges } =
             core::mem::take(self);
         if purges {
             purge_replies(state);
@@ -145,47 +145,39 @@ impl Executor<'_> {
         caller: AclCaller<'_>,
         argv: &[&[u8]],
     ) -> Result<Option<Reply<'static>>, AbortReason> {
-        if let [b"CLIENT", b"UNBLOCK", client, mode] = argv {
-            let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
-            let unblock_mode =
-                if *mode == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
-            return Ok(client.map(|client| {
-                self.deferred.unblock_client(self.state, caller, source, client, unblock_mode)
-            }));
-        }
-        if let [EVICT, pairs @ ..] = argv {
-            return Ok(Some(evict(self.state, db, pairs, self.sink)));
-        }
-        if let [MAKE_ROOM, bytes] = argv {
-            return Ok(Some(apply_make_room(self.state, bytes, self.sink)));
-        }
-        if let [RESUME_SCRIPTS, clients @ ..] = argv {
-            return Ok(Some(self.resume_scripts(source.node, clients)));
-        }
-        if let [REMOVED, node] = argv {
-            return Ok(Some(clear_capacity(self.state, node)));
-        }
-        if let [b"FENCEFLOOR", token] = argv {
-            self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
-            return Ok(Some(Reply::Ok));
-        }
-        if let [USED, pairs @ ..] = argv {
-            return Ok(Some(merge_read_reports(self.state, db, pairs)));
-        }
-        if let [CONFIGURE, arguments @ ..] = argv {
-            self.deferred.start_config = parse_start_config(self.state, arguments).map(Box::new);
-            let is_valid = self.deferred.start_config.is_some();
-            return Ok(Some(if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }));
-        }
-        if let [b"RAFT", b"PURGE"] = argv {
-            self.deferred.purges = true;
-            return Ok(Some(Reply::Ok));
-        }
-        if let [b"CLIENT", b"KILL", user] = argv {
-            self.deferred.disconnected.push(user.to_vec());
-            return Ok(Some(Reply::Ok));
-        }
-        self.change_configuration(source, caller, argv)
+        Ok(Some(match argv {
+            [b"CLIENT", b"UNBLOCK", client, mode] => {
+                let client = parse_int(client).and_then(|client| u64::try_from(client).ok());
+                let Some(client) = client else { return Ok(None) };
+                let mode =
+                    if *mode == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
+                self.deferred.unblock_client(self.state, caller, source, client, mode)
+            }
+            [EVICT, pairs @ ..] => evict(self.state, db, pairs, self.sink),
+            [MAKE_ROOM, bytes] => apply_make_room(self.state, bytes, self.sink),
+            [RESUME_SCRIPTS, clients @ ..] => self.resume_scripts(source.node, clients),
+            [REMOVED, node] => clear_capacity(self.state, node),
+            [b"FENCEFLOOR", token] => {
+                self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));
+                Reply::Ok
+            }
+            [USED, pairs @ ..] => merge_read_reports(self.state, db, pairs),
+            [CONFIGURE, arguments @ ..] => {
+                self.deferred.start_config =
+                    parse_start_config(self.state, arguments).map(Box::new);
+                let is_valid = self.deferred.start_config.is_some();
+                if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }
+            }
+            [b"RAFT", b"PURGE"] => {
+                self.deferred.purges = true;
+                Reply::Ok
+            }
+            [b"CLIENT", b"KILL", user] => {
+                self.deferred.disconnected.push(user.to_vec());
+                Reply::Ok
+            }
+            _ => return self.change_configuration(source, caller, argv),
+        }))
     }
 
     /// Runs a change to the ACL users or the settings. Returns `None` for any other command.

@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::reports::{deliver, gather_deliveries, report_touched};
+use super::reports::report_changes;
 use super::{Executor, Sink};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
@@ -85,7 +85,5 @@ pub(super) fn return_and_report(state: &mut State, row_key: &[u8], sink: &mut dy
         None => {}
     }
     state.commit();
-    report_touched(state, None, sink);
-    gather_deliveries(state, sink);
-    deliver(state, sink);
+    report_changes(state, sink);
 }

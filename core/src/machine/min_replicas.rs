@@ -6,32 +6,22 @@
 
 use alloc::vec::Vec;
 
+use super::request::reject_if_any;
 use crate::base::error::ReplyError;
 use crate::commands::resolve;
-use crate::entry::{Call, INTERNAL_CLIENT, Request, RequestBody};
+use crate::entry::{INTERNAL_CLIENT, Request, RequestBody};
 use crate::spec::CommandSpec;
 use crate::state::State;
-
-const TRANSACTION_ABORTED: ReplyError = ReplyError::from_static(
-    "EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.",
-);
 
 /// This many leading arguments are enough to identify any command and satisfy its arity.
 const LEADING_ARGUMENTS: usize = 16;
 
 #[cold]
 fn reject_if_write(body: &RequestBody<'_>) -> Option<ReplyError> {
-    let writes = |call: Call<'_>| {
+    reject_if_any(body, ReplyError::NO_REPLICAS, |call| {
         let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
         resolve(&argv).is_ok_and(CommandSpec::writes_data)
-    };
-    match body {
-        RequestBody::Command(call) => writes(*call).then_some(ReplyError::NO_REPLICAS),
-        RequestBody::Transaction(transaction) => {
-            transaction.calls().any(writes).then_some(TRANSACTION_ABORTED)
-        }
-        RequestBody::Unblock { .. } => None,
-    }
+    })
 }
 
 /// Returns an error if the request writes and there are too few replicas. Also records whether

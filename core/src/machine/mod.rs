@@ -375,7 +375,7 @@ impl StateMachine {
     /// An injected bug: expires keys by the caller's local clock.
     #[cfg(feature = "canaries")]
     pub fn expire_by_local_clock(&mut self, now: UnixMillis) {
-        expire_due(&mut self.state, now.0);
+        crate::state::expire::expire_due(&mut self.state, now.0);
     }
 }
 

@@ -2,8 +2,8 @@
 //! the client sends it. This is the scheme of section 6.3 of Ongaro's thesis, "Consensus: Bridging
 //! Theory and Practice", with one outstanding request per session.
 //!
-//! Errors and no-ops are recorded like any other reply. Otherwise a delayed first attempt could take
-//! effect after the client has been told that its retry had none.
+//! Errors and no-ops are recorded like any other reply. Otherwise a delayed first attempt could
+//! take effect after the client has been told that its retry had none.
 
 use alloc::vec::Vec;
 
@@ -74,8 +74,8 @@ impl StateMachine {
         })
     }
 
-    /// Returns the error for a retry by `user`, or by `default` if that is `None`, if the request has
-    /// run and its reply was erased.
+    /// Returns the error for a retry by `user`, or by `default` if that is `None`, if the request
+    /// has run and its reply was erased.
     pub fn erased_once_reply(&self, user: Option<&[u8]>, id: OnceId<'_>) -> Option<ReplyError> {
         let last = last_request(&self.state, &session_key(user.unwrap_or(DEFAULT), id.session))?;
         (last.number == id.number && last.result == RequestResult::ReplyErased)

@@ -52,6 +52,14 @@ pub(super) fn report_touched(state: &mut State, client: Option<u64>, sink: &mut 
     }
 }
 
+/// Reports the keys and delivers the messages of a change that no client has made.
+#[inline]
+pub(super) fn report_changes(state: &mut State, sink: &mut dyn Sink) {
+    report_touched(state, None, sink);
+    gather_deliveries(state, sink);
+    deliver(state, sink);
+}
+
 /// Reports an executed command to `sink`, if given, and clears the script report.
 pub(super) fn report_command(
     state: &mut State,

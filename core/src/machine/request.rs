@@ -63,8 +63,8 @@ impl Executor<'_> {
         reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
     }
 
-    /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts forbids
-    /// it. Returns no reply if the request blocks.
+    /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts
+    /// forbids it. Returns no reply if the request blocks.
     #[inline]
     fn run_request<'e>(
         &mut self,
@@ -239,7 +239,7 @@ impl Executor<'_> {
         };
         // A recorded read runs like a read in a script: on all replicas, with the same result.
         let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;
-        if !context.is_local && is_read && !self.state.notifies_misses() {
+        if !context.is_local && is_read && !self.state.settings().notifies_misses() {
             // the client is on another node, and a read changes nothing
             return Ok(Blocking::Done(Reply::Nil));
         }
@@ -404,4 +404,27 @@ pub(super) fn execute(
     }
     gather_deliveries(state, sink);
     Ok(outcome.expect("the sandbox runs the closure exactly once"))
+}
+
+/// Returns the commands of a request.
+pub(super) fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {
+    let (single, several) = match body {
+        RequestBody::Command(call) => (Some(*call), None),
+        RequestBody::Transaction(transaction) => (None, Some(transaction.calls())),
+        RequestBody::Unblock { .. } => (None, None),
+    };
+    single.into_iter().chain(several.into_iter().flatten())
+}
+
+/// Returns `error` if any command of a request is rejected. A transaction is rejected as a whole.
+#[cold]
+pub(super) fn reject_if_any(
+    body: &RequestBody<'_>,
+    error: ReplyError,
+    is_rejected: impl FnMut(Call<'_>) -> bool,
+) -> Option<ReplyError> {
+    let is_transaction = matches!(body, RequestBody::Transaction(_));
+    calls_of(body)
+        .any(is_rejected)
+        .then(|| if is_transaction { error.to_exec_abort() } else { error })
 }

@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use super::request::reject_if_any;
 use super::script_reads::{ScriptRead, execute_local_script};
 use super::{Executor, Sink, StateMachine};
 use crate::base::canary::{Canary, is_injected};
@@ -11,7 +12,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::commands::TABLE;
-use crate::entry::{Call, INTERNAL_CLIENT, Principal, Request, RequestBody};
+use crate::entry::{Call, INTERNAL_CLIENT, Principal, Request};
 use crate::spec::{Flags, Keys};
 use crate::state::State;
 use crate::state::tables::TableId;
@@ -51,14 +52,7 @@ pub(super) fn uses_lua(call: &Call<'_>, principal: Option<Principal<'_>>) -> boo
 /// request has no script. A transaction is rejected as a whole, so that the client can repeat it.
 #[cold]
 pub(super) fn reject_scripts(request: &Request<'_>) -> Option<ReplyError> {
-    let is_script = |call: Call<'_>| uses_lua(&call, request.principal);
-    match request.body {
-        RequestBody::Command(call) => is_script(call).then_some(SCRIPT_NOT_RUN),
-        RequestBody::Transaction(transaction) => {
-            transaction.calls().any(is_script).then(|| SCRIPT_NOT_RUN.to_exec_abort())
-        }
-        RequestBody::Unblock { .. } => None,
-    }
+    reject_if_any(&request.body, SCRIPT_NOT_RUN, |call| uses_lua(&call, request.principal))
 }
 
 impl Executor<'_> {

@@ -101,6 +101,11 @@ impl<'a> Args<'a> {
         is_match
     }
 
+    /// Consumes the next argument if it is one of the names, ignoring case, and returns its value.
+    pub(crate) fn consume_one_of<T: Copy>(&mut self, choices: &[(&str, T)]) -> Option<T> {
+        choices.iter().find(|(name, _)| self.consume(name)).map(|(_, value)| *value)
+    }
+
     /// Consumes the next `count` arguments, or returns `None` if fewer remain.
     pub fn next_n(&mut self, count: usize) -> Option<&'a [&'a [u8]]> {
         let args = self.argv.get(self.next..)?.get(..count)?;

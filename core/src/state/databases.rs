@@ -38,7 +38,8 @@ pub(crate) fn swap_databases(state: &mut State, one: usize, other: usize) {
     }
     state.swap_keys(one, other);
     for db in [one, other] {
-        signal_all(state, db, &state.waiters.keys_of_db(db));
+        let awaited: Vec<_> = state.waiters.keys_in(db).cloned().collect();
+        signal_all(state, db, &awaited);
         feed_marker(state, Some(db), "swapdb");
     }
 }

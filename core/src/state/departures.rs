@@ -2,8 +2,8 @@
 //!
 //! An entry can free a lock or add an element before the position at which it records that a
 //! waiter's client is gone. Its departures are therefore collected before anything is applied, and
-//! their waiters are skipped throughout the entry. The waiters are removed at the recorded position,
-//! so a `ONCE` retry that comes earlier can still take one over.
+//! their waiters are skipped throughout the entry. The waiters are removed at the recorded
+//! position, so a `ONCE` retry that comes earlier can still take one over.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

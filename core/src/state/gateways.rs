@@ -29,7 +29,7 @@ pub(crate) const PART_COPIES: u64 = 2;
 const CAPACITY_TOLERANCE_DIVISOR: u64 = 32;
 
 /// A gateway's incarnation and its last applied proposal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GatewayState {
     /// The highest incarnation that has registered.
     pub incarnation: u64,
@@ -58,7 +58,7 @@ pub(crate) enum DropReason {
 }
 
 /// A gateway and its partially received batch.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Gateway {
     pub(crate) state: GatewayState,
     /// The client address that the gateway last announced.
@@ -80,21 +80,6 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn new(state: GatewayState, announced: String) -> Self {
-        let (start_record, joined) = (Vec::new(), Vec::new());
-        Self {
-            state,
-            announced,
-            capacity_bytes: 0,
-            is_too_small: false,
-            start_record,
-            joined,
-            is_deleting: false,
-            dropped: None,
-            unreachable_since: None,
-        }
-    }
-
     /// Returns the batch that this proposal completes, or an empty batch if more parts follow.
     /// `fits` is true if there is enough memory for the proposal.
     ///
@@ -211,8 +196,8 @@ impl Gateways {
         if incarnation <= self.get(node).map_or(0, |gateway| gateway.state.incarnation) {
             return false;
         }
-        let mut gateway =
-            Gateway::new(GatewayState { incarnation, last_applied: 0 }, announced.into());
+        let state = GatewayState { incarnation, last_applied: 0 };
+        let mut gateway = Gateway { state, announced: announced.into(), ..Gateway::default() };
         if let Some(old) = self.all.remove(&node) {
             (gateway.capacity_bytes, gateway.start_record) = (old.capacity_bytes, old.start_record);
             gateway.is_too_small = old.is_too_small;

@@ -38,12 +38,6 @@ impl Replicated {
         self.level
     }
 
-    /// Returns whether `keymiss` notifications are enabled (`m` in `notify-keyspace-events`). Only
-    /// reads that go through the log produce them.
-    pub const fn notifies_misses(&self) -> bool {
-        self.settings().notifies_misses()
-    }
-
     /// Returns the revision of a key's last change, or `None` if the key is not stored. A key is
     /// stored after its deadline until an entry deletes it.
     pub fn stored_revision(&self, db: usize, key: &[u8]) -> Option<u64> {
@@ -122,7 +116,7 @@ impl Replicated {
     /// Returns up to `count` keys that have blocked requests or pending jobs, in ascending order.
     /// Such a key need not exist.
     pub fn awaited_keys(&self, db: usize, count: usize) -> Vec<&[u8]> {
-        let mut keys: BTreeSet<&[u8]> = self.waiters.keys_in(db).take(count).collect();
+        let mut keys: BTreeSet<_> = self.waiters.keys_in(db).take(count).map(|it| &**it).collect();
         for job in pending_jobs(self).filter(|job| job.db == db) {
             keys.insert(job.key);
             if keys.len() > count {

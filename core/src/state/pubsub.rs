@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use super::State;
 use super::local::observed_messages::ObservedMessage;
@@ -64,14 +65,9 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// The lower bound for range queries over a node's clients.
-    const fn first_of(node: u64) -> Self {
-        Self { node, client: 0 }
-    }
-
-    /// The upper bound for range queries over a node's clients.
-    const fn last_of(node: u64) -> Self {
-        Self { node, client: u64::MAX }
+    /// The range of all clients of a node.
+    const fn all_of(node: u64) -> RangeInclusive<Self> {
+        Self { node, client: 0 }..=Self { node, client: u64::MAX }
     }
 }
 
@@ -278,7 +274,7 @@ impl Subscriptions {
     }
 
     /// Removes a subscription. Returns `None` if it does not exist.
-    fn remove(
+    pub(crate) fn remove(
         &mut self,
         kind: SubscriptionKind,
         name: &[u8],
@@ -308,9 +304,8 @@ impl Subscriptions {
 
     /// Removes all subscriptions of a node's clients, and returns those clients.
     pub(super) fn remove_node(&mut self, node: u64) -> Vec<Subscriber> {
-        let range = Subscriber::first_of(node)..=Subscriber::last_of(node);
-        let removed: Vec<Subscriber> =
-            self.clients.range(range).map(|(subscriber, _)| *subscriber).collect();
+        let clients = self.clients.range(Subscriber::all_of(node));
+        let removed: Vec<Subscriber> = clients.map(|(subscriber, _)| *subscriber).collect();
         for subscriber in &removed {
             for kind in SubscriptionKind::ALL {
                 for name in self.names_of(kind, *subscriber) {
@@ -336,7 +331,8 @@ impl Subscriptions {
         assert!(inverse.is_some(), "subscription changes are undone in reverse order");
     }
 
-    /// Returns the subscribers of `channel` itself, and then each matching pattern with its subscribers.
+    /// Returns the subscribers of `channel` itself, and then each matching pattern with its
+    /// subscribers.
     pub(crate) fn routes<'a>(
         &'a self,
         is_shard: bool,
@@ -440,8 +436,7 @@ fn delivery(
     published: &Arc<PublishedMessage>,
     pattern: Option<&Arc<[u8]>>,
 ) -> Option<Delivery> {
-    let range = Subscriber::first_of(node)..=Subscriber::last_of(node);
-    let clients: Vec<u64> = all.range(range).map(|subscriber| subscriber.client).collect();
+    let clients: Vec<u64> = all.range(Subscriber::all_of(node)).map(|it| it.client).collect();
     let (published, pattern) = (Arc::clone(published), pattern.cloned());
     (!clients.is_empty()).then_some(Delivery::Subscribed { node, clients, published, pattern })
 }
@@ -481,7 +476,7 @@ pub(crate) fn subscribed(
 /// The subscribers of an unreachable node get their messages if the node returns. They are not
 /// counted, because a publisher may wait for an answer from each subscriber.
 fn count_reachable(state: &State, all: &BTreeSet<Subscriber>) -> usize {
-    let on_node = |node| all.range(Subscriber::first_of(node)..=Subscriber::last_of(node));
+    let on_node = |node| all.range(Subscriber::all_of(node));
     let unreachable = state.gateways.unreachable().flat_map(on_node).count();
     state.work().visit(unreachable);
     all.len() - unreachable
@@ -498,26 +493,6 @@ fn count_receivers(state: &State, is_shard: bool, channel: &[u8]) -> (usize, usi
         }
     }
     (total, reachable)
-}
-
-/// Adds a subscription. Returns false if it already exists.
-pub(crate) fn subscribe(
-    state: &mut State,
-    kind: SubscriptionKind,
-    name: &[u8],
-    subscriber: Subscriber,
-) -> bool {
-    state.change_subscriptions(|subscriptions| subscriptions.add(kind, name, subscriber))
-}
-
-/// Removes a subscription. Returns false if it does not exist.
-pub(crate) fn unsubscribe(
-    state: &mut State,
-    kind: SubscriptionKind,
-    name: &[u8],
-    subscriber: Subscriber,
-) -> bool {
-    state.change_subscriptions(|subscriptions| subscriptions.remove(kind, name, subscriber))
 }
 
 /// Queues a message, and returns the number of its reachable receivers. A client counts once

@@ -171,8 +171,9 @@ impl Settings {
         EventClasses::from_bits_retain(self.values[0])
     }
 
-    /// Returns whether key-miss notifications are enabled, in which case reads go through the log.
-    pub(crate) const fn notifies_misses(&self) -> bool {
+    /// Returns whether `keymiss` notifications are enabled (`m` in `notify-keyspace-events`). Only
+    /// reads that go through the log produce them.
+    pub const fn notifies_misses(&self) -> bool {
         self.events().has(EventClass::Missed)
     }
 

@@ -162,8 +162,8 @@ pub(super) struct UndoList {
     list: Vec<Undo>,
     removals: Removals,
     /// The inverses of changes to search indexes, each with its position among all inverses and the
-    /// name of its index. A linked list has no spare capacity, so an element takes less memory than the
-    /// removal of its document releases.
+    /// name of its index. A linked list has no spare capacity, so an element takes less memory than
+    /// the removal of its document releases.
     #[allow(clippy::linkedlist)]
     documents: LinkedList<(usize, Rc<[u8]>, DocumentUndo)>,
     /// The number of inverses, counting each deleted key as one.

@@ -15,7 +15,8 @@ use crate::spec::AwaitedKeys;
 const WAITER_BYTES: usize = 512;
 const ARGUMENT_BYTES: usize = 48;
 const KEY_BYTES: usize = 352;
-/// The number of copies of each key: one that the waiter shares with the indexes, and two for lookups.
+/// The number of copies of each key: one that the waiter shares with the indexes, and two for
+/// lookups.
 const KEY_COPIES: usize = 3;
 
 /// Identifies where a request came from. `position` is the request's index in its batch, and
@@ -312,8 +313,8 @@ impl Waiters {
         waiters_on(&self.wake_on_delete, db, key, from).next()
     }
 
-    /// Returns the waiters numbered `from` or higher that wait for the deletion of `key`, in arrival
-    /// order.
+    /// Returns the waiters numbered `from` or higher that wait for the deletion of `key`, in
+    /// arrival order.
     pub(crate) fn awaiting_absence(
         &self,
         db: usize,
@@ -339,16 +340,10 @@ impl Waiters {
         entries.map(|(_, key, _)| Arc::clone(key)).collect()
     }
 
-    /// Returns the keys of a database that have waiters.
-    pub(crate) fn keys_of_db(&self, db: usize) -> Vec<Arc<[u8]>> {
-        let entries = self.by_key.range((db, Arc::default())..(db + 1, Arc::default()));
-        entries.map(|((_, key), _)| Arc::clone(key)).collect()
-    }
-
     /// Iterates over the keys of a database that have waiters, in ascending order.
-    pub(crate) fn keys_in(&self, db: usize) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn keys_in(&self, db: usize) -> impl Iterator<Item = &Arc<[u8]>> {
         let entries = self.by_key.range((db, Arc::default())..(db + 1, Arc::default()));
-        entries.map(|((_, key), _)| &**key)
+        entries.map(|((_, key), _)| key)
     }
 
     /// Returns the number of waiters on a key.

@@ -40,7 +40,7 @@ pub enum Handler {
         /// Serves any other call from applied state.
         read: ReadHandler,
     },
-    /// Goes through the log, unless it is a no-op in the applied state (`machine/no_op.rs`).
+    /// Goes through the log, unless it is a no-op in the applied state (`machine/reads.rs`).
     WriteUnlessNoOp {
         /// Returns the reply if the call is a no-op.
         no_op: NoOpHandler,

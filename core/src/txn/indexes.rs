@@ -30,8 +30,8 @@ impl<'a> View<'a> {
         &self.state.indexes
     }
 
-    /// Checks that an index reflects all keys. If it will after more entries, a read outside the log
-    /// is retried after the next one, and its client does not see the error.
+    /// Checks that an index reflects all keys. If it will after more entries, a read outside the
+    /// log is retried after the next one, and its client does not see the error.
     ///
     /// # Errors
     /// The backfill is incomplete, or expired hash fields have not been deleted yet.
@@ -58,8 +58,8 @@ impl<'a> View<'a> {
         deadline > self.now.0
     }
 
-    /// Returns the keys to which the client has `access` when it runs `request`, or `None` if it has
-    /// that access to all keys that `schema` covers.
+    /// Returns the keys to which the client has `access` when it runs `request`, or `None` if it
+    /// has that access to all keys that `schema` covers.
     pub(crate) fn key_permissions(
         &self,
         request: &AclRequest<'_>,

@@ -29,7 +29,6 @@ pub use handler::{
 };
 pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
 
-use alloc::borrow::Cow;
 use alloc::sync::Arc;
 
 use charges::ArgumentCharges;
@@ -76,8 +75,6 @@ pub struct KeyInfo {
     pub type_name: TypeName,
     /// When it expires.
     pub expires_at: Option<UnixMillis>,
-    /// The revision of the last change, including TTL changes. WATCH uses it.
-    pub modified_revision: u64,
     /// The revision at which the value was last created or overwritten.
     pub fencing_token: u64,
 }
@@ -240,9 +237,9 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// WRONGTYPE if the key holds another type.
-    pub fn string(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
+    pub fn string(&self, key: &[u8]) -> Result<Option<&'a [u8]>> {
         let Some(value) = self.value(key) else { return Ok(None) };
-        value.as_string().map(|bytes| Some(Cow::Borrowed(bytes))).ok_or(ReplyError::WRONG_TYPE)
+        value.as_string().map(Some).ok_or(ReplyError::WRONG_TYPE)
     }
 
     /// Returns the collection of type `T` at `key`.
@@ -259,7 +256,6 @@ impl<'a> View<'a> {
             type_name: item.record.value.type_name(),
             expires_at: (item.record.expires_at != NEVER)
                 .then_some(UnixMillis(item.record.expires_at)),
-            modified_revision: item.record.modified_revision,
             fencing_token: item.record.fencing_token,
         })
     }
@@ -672,21 +668,23 @@ impl<'a> Txn<'a> {
     pub fn set_expiry(&mut self, key: &[u8], expires_at: Option<UnixMillis>) -> bool {
         let Some((location, _)) = self.live(key) else { return false };
         let event = match expires_at {
-            Some(at) if at <= self.now => "del",
-            Some(_) => "expire",
-            None => "persist",
-        };
-        match expires_at {
-            Some(at) if at <= self.now => self.state.remove(location),
+            Some(at) if at <= self.now => {
+                self.state.remove(location);
+                "del"
+            }
             Some(at) => {
                 let old = self.state.keyspace.item(location).record.expires_at;
                 let latest = if is_injected(Canary::DeadlineOnlySooner) { old } else { NEVER };
                 let late = is_injected(Canary::ScriptDeadlineLate) && self.script.calls > 0;
                 let at = at.0 + u64::from(late);
                 self.state.set_deadline(location, at.min(latest).min(NEVER - 1));
+                "expire"
             }
-            None => self.state.set_deadline(location, NEVER),
-        }
+            None => {
+                self.state.set_deadline(location, NEVER);
+                "persist"
+            }
+        };
         self.notify(EventClass::Generic, event, key);
         true
     }

@@ -6,17 +6,17 @@ use alloc::vec::Vec;
 use super::Txn;
 use crate::base::error::Result;
 use crate::state::notify::check_matching_work;
-use crate::state::pubsub::{SubscriptionCounts, SubscriptionKind, publish, subscribe, unsubscribe};
+use crate::state::pubsub::{SubscriptionCounts, SubscriptionKind, publish};
 
 impl Txn<'_> {
     /// Subscribes the calling client. Returns false if it was already subscribed.
     pub fn subscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
-        subscribe(self.state, kind, name, self.caller)
+        self.state.change_subscriptions(|all| all.add(kind, name, self.caller))
     }
 
     /// Unsubscribes the calling client. Returns false if it was not subscribed.
     pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
-        unsubscribe(self.state, kind, name, self.caller)
+        self.state.change_subscriptions(|all| all.remove(kind, name, self.caller))
     }
 
     /// Returns the calling client's subscriptions of one kind, sorted by name.

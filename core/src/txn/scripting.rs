@@ -146,7 +146,8 @@ impl Txn<'_> {
         let reply = match outcome {
             Ok(reply) => Ok(reply),
             Err(ScriptFailure::Error(error)) => {
-                // A command's own work limit can end an endless script before the script's limit does.
+                // A command's own work limit can end an endless script before the script's limit
+                // does.
                 if instructions >= EXCESS_INSTRUCTIONS_MAX {
                     self.report_exhausted_budget();
                 }
@@ -157,7 +158,8 @@ impl Txn<'_> {
                     self.report_exhausted_budget();
                 }
                 if !is_injected(Canary::ScriptNotRolledBack) {
-                    self.roll_back_script();
+                    self.state.roll_back_to(self.script.start);
+                    self.script.calls = 0;
                 }
                 Err(error)
             }
@@ -258,13 +260,6 @@ impl ScriptHost for Txn<'_> {
 }
 
 impl<'a> Txn<'a> {
-    /// Rolls back the script's writes.
-    fn roll_back_script(&mut self) {
-        self.state.roll_back_to(self.script.start);
-        self.db = self.script.db;
-        self.script.calls = 0;
-    }
-
     /// Runs the inner command of FENCED. Any command that is allowed in a transaction is accepted,
     /// except FENCED itself and pub/sub commands.
     pub(crate) fn run_fenced(&mut self, argv: &[&[u8]]) -> Result<Reply<'static>> {

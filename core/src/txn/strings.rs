@@ -79,7 +79,7 @@ impl Txn<'_> {
     /// # Errors
     /// The key holds another type (WRONGTYPE), or the budget is exceeded.
     pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {
-        let length = self.view().string(key)?.map_or(0, |value| value.len());
+        let length = self.view().string(key)?.map_or(0, <[u8]>::len);
         self.overwrite(key, length, tail)
     }
 

@@ -70,7 +70,7 @@ fn only_read_only_scripts_run_as_reads() {
     // A key miss causes a notification, which may only be published through the log.
     world.query("CONFIG SET notify-keyspace-events Em");
     world.query("SUBSCRIBE __keyevent@0__:keymiss");
-    assert!(world.machine.notifies_misses());
+    assert!(world.machine.settings().notifies_misses());
     assert_eq!(read(&mut world, "EVAL_RO", "return redis.call('GET', 'missing')"), "Nil");
     assert!(world.run(0, &[split_args("SET other 1")]).messages.is_empty());
 }

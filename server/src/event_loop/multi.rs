@@ -151,7 +151,7 @@ impl EventLoop {
         };
         let needs_log = call.once.is_some()
             || call.is_tracked
-            || machine.notifies_misses()
+            || machine.settings().notifies_misses()
             || !self.replica.status().sole_voter()
             || self.replica.readable_index().is_none()
             || !client.replies.borrow().is_empty();

@@ -61,7 +61,7 @@ impl EventLoop {
     /// Whether reads go through the log, so that they can publish `keymiss` events. Reads bypass
     /// the log while it is not accepting writes.
     pub(super) fn logs_reads(&self, consistency: Consistency) -> bool {
-        self.machine().notifies_misses()
+        self.machine().settings().notifies_misses()
             && consistency == Consistency::Linearizable
             && !self.replica.is_unavailable()
             && !self.replica.status().disk_full()

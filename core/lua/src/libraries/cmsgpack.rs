@@ -245,36 +245,24 @@ impl<'a> Unpacker<'a> {
     fn value(&mut self) -> Result<Value<'a>> {
         let mut open: Vec<OpenContainer<'a>> = Vec::new();
         loop {
-            let mut value = match self.element()? {
-                MsgpackItem::Value(value) => value,
+            let mut complete = match self.element()? {
+                MsgpackItem::Value(value) => Some(value),
                 MsgpackItem::Array(remaining) => {
-                    open.push(OpenContainer::Array {
-                        table: self.lua.table(0),
-                        next: 1,
-                        remaining,
-                    });
+                    let table = self.lua.table(0);
+                    open.push(OpenContainer::Array { table, next: 1, remaining });
                     check_depth(open.len(), "array")?;
-                    match pop_if_complete(&mut open) {
-                        Some(value) => value,
-                        None => continue,
-                    }
+                    pop_if_complete(&mut open)
                 }
                 MsgpackItem::Map(remaining) => {
-                    open.push(OpenContainer::Map {
-                        table: self.lua.table(0),
-                        key: None,
-                        remaining,
-                    });
+                    let table = self.lua.table(0);
+                    open.push(OpenContainer::Map { table, key: None, remaining });
                     check_depth(open.len(), "hash")?;
-                    match pop_if_complete(&mut open) {
-                        Some(value) => value,
-                        None => continue,
-                    }
+                    pop_if_complete(&mut open)
                 }
             };
             // Store the value in the innermost table, then store each completed table in its
             // parent.
-            loop {
+            while let Some(value) = complete {
                 match open.last_mut() {
                     None => return Ok(value),
                     Some(OpenContainer::Array { table, next, remaining }) => {
@@ -290,10 +278,7 @@ impl<'a> Unpacker<'a> {
                         }
                     },
                 }
-                match pop_if_complete(&mut open) {
-                    Some(table) => value = table,
-                    None => break,
-                }
+                complete = pop_if_complete(&mut open);
             }
         }
     }

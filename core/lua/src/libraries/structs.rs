@@ -116,21 +116,16 @@ impl<'a> FormatReader<'a> {
 
 fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let text = arguments.string(1)?;
-    let (mut format, mut out, mut arg_index) = (
-        FormatReader::new(text, arguments.lua.meter()),
-        MeteredBuffer::new(arguments.lua.meter()),
-        1,
-    );
+    let meter = arguments.lua.meter();
+    let (mut format, mut out) = (FormatReader::new(text, meter), MeteredBuffer::new(meter));
+    let number_at = |index| missing_as_nil(arguments, index, arguments.number(index));
+    let mut arg_index = 1;
     while let Some(FormatItem { option, size, padding }) = format.next_item(out.len())? {
         out.extend(&[0; ALIGNMENT_MAX as usize * 4][..padding.min(32)]);
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 arg_index += 1;
-                let bytes = integer_bytes(missing_as_nil(
-                    arguments,
-                    arg_index,
-                    arguments.number(arg_index),
-                )?);
+                let bytes = integer_bytes(number_at(arg_index)?);
                 let mut bytes: Vec<u8> = bytes.into_iter().chain([0; 24]).take(size).collect();
                 if format.is_big_endian {
                     bytes.reverse();
@@ -140,15 +135,14 @@ fn pack(arguments: Arguments<'_>) -> Result<Results<'_>> {
             b'x' => out.push(0),
             b'f' => {
                 arg_index += 1;
-                let number = missing_as_nil(arguments, arg_index, arguments.number(arg_index))?;
+                let number = number_at(arg_index)?;
                 let number =
                     if number.is_nan() { f32::from_bits(0x7FC0_0000) } else { number as f32 };
                 out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'd' => {
                 arg_index += 1;
-                let number =
-                    canonical(missing_as_nil(arguments, arg_index, arguments.number(arg_index))?);
+                let number = canonical(number_at(arg_index)?);
                 out.extend(&format.ordered(number.to_bits().to_le_bytes()));
             }
             b'c' | b's' => {

@@ -4,6 +4,7 @@ pub(super) mod ttl;
 
 use alloc::vec::Vec;
 
+use super::options::count::signed_count;
 use super::options::random;
 use super::options::scan::{self, ScanOptions, ScanTarget};
 use crate::base::budget::REPLY_BYTES;
@@ -309,11 +310,8 @@ fn hmset(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 fn hrandfield<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
-    let count = if args.has_more() { Some(random::count(&mut args)?) } else { None };
-    let with_values = args.has_more();
-    if with_values && !args.consume("WITHVALUES") {
-        return Err(ReplyError::SYNTAX);
-    }
+    let count = if args.has_more() { Some(signed_count(&mut args)?) } else { None };
+    let with_values = args.consume("WITHVALUES");
     args.end()?;
     if with_values && count.is_some_and(|count| count.unsigned_abs() > i64::MAX as u64 / 2) {
         return Err(ReplyError::from_static("ERR value is out of range"));

@@ -8,6 +8,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::commands::options::count::at_least;
 use crate::commands::options::expiry::{ExpiryOption, deadline_or_past, invalid_expire_time};
 use crate::commands::options::reply_limit::check_repetition;
 use crate::spec::args::Args;
@@ -242,9 +243,8 @@ fn hpersist(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         };
         let codes: Vec<i64> = fields.iter().map(persist).collect();
         let has_changed = codes.contains(&1);
-        (codes, has_changed)
+        (codes_reply(codes.into_iter()), has_changed)
     })
-    .map(|found| codes_reply(found.into_iter()))
 }
 
 fn hpexpire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
@@ -312,8 +312,7 @@ impl ExpireCondition {
             ("GT", Self::IfExtends),
             ("LT", Self::IfShortens),
         ];
-        let found = all.into_iter().find(|(name, _)| args.consume(name));
-        found.map_or(Self::Always, |(_, condition)| condition)
+        args.consume_one_of(&all).unwrap_or(Self::Always)
     }
 
     const fn allows(self, old: u64, new: u64) -> bool {
@@ -382,9 +381,8 @@ fn expire(
         };
         let codes: Vec<i64> = fields.iter().map(expire).collect();
         let has_changed = codes.iter().any(|code| *code > 0);
-        (codes, has_changed)
+        (codes_reply(codes.into_iter()), has_changed)
     })
-    .map(|found| codes_reply(found.into_iter()))
 }
 
 /// Converts the argument of an expiry option to a deadline in log time. The deadline may be in the
@@ -405,10 +403,9 @@ fn fields<'a>(args: &mut Args<'a>, count_error: &'static str) -> Result<&'a [&'a
         let text = "ERR Mandatory argument FIELDS is missing or not at the right position";
         return Err(ReplyError::from_static(text));
     }
-    let count = parse_int(args.bytes()?).filter(|count| *count > 0);
-    let count = count.ok_or_else(|| ReplyError::from_static(count_error))?;
+    let count = at_least(1, args.bytes()?, count_error)?;
     let fields = args.rest();
-    if fields.len() as i64 != count {
+    if fields.len() != count {
         let text = "ERR The `numfields` parameter must match the number of arguments";
         return Err(ReplyError::from_static(text));
     }
@@ -547,8 +544,9 @@ fn get_and_modify(
             has_changed |= change(hash, field);
             Some(value)
         };
-        let values = fields.iter().map(take).map(owned_or_nil).collect();
-        (Reply::Array(values), has_changed)
+        let values =
+            fields.iter().map(take).map(|value| value.map_or(Reply::Nil, Reply::bulk_owned));
+        (Reply::Array(values.collect()), has_changed)
     })
 }
 
@@ -556,8 +554,4 @@ fn get_and_modify(
 fn reserve_deadlines(tx: &mut Txn<'_>, fields: &[&[u8]]) -> Result<()> {
     tx.expect_edits(2 * fields.len());
     tx.view().budget().reserve_each(2, fields.iter().map(|field| field.len() + ELEMENT_BYTES).sum())
-}
-
-fn owned_or_nil(value: Option<Vec<u8>>) -> Reply<'static> {
-    value.map_or(Reply::Nil, Reply::bulk_owned)
 }

@@ -2,8 +2,8 @@
 //! RedisJSON 2.8. Tests: tests/scripts/json.
 //!
 //! For a path that starts with `$`, a command replies with an array that has one result per match,
-//! or nil for a match of the wrong type. For a legacy path, it replies with one result, and fails if
-//! there is none. A read uses the first match, and a write reports the last.
+//! or nil for a match of the wrong type. For a legacy path, it replies with one result, and fails
+//! if there is none. A read uses the first match, and a write reports the last.
 
 mod arrays;
 mod read;

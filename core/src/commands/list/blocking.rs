@@ -1,11 +1,12 @@
 //! Blocking list commands. Each behaves like its non-blocking variant if an element is available.
 //! Otherwise its handler returns the deadline to wait until. Test scripts: tests/scripts/list.
 
-use super::{ListMultiPop, move_one, parse_end, pop_one};
+use super::{ENDS, move_one, multi_pop, parse_end, pop_one};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_double;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
+use crate::commands::options::count::MultiPop;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, AwaitedKeys, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -109,9 +110,9 @@ fn blmove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
 }
 
 fn blmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
-    let (timeout, pop) = (args.bytes()?, ListMultiPop::parse(&mut args)?);
+    let (timeout, pop) = (args.bytes()?, MultiPop::parse(args, &ENDS)?);
     let until = deadline(tx, timeout)?;
-    done_or_wait(pop.run(tx)?, until)
+    done_or_wait(multi_pop(tx, &pop)?, until)
 }
 
 fn blpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Blocking> {

@@ -9,12 +9,11 @@ pub(super) mod multi_move;
 pub(super) mod queue;
 
 use alloc::vec::Vec;
-use core::ops::Range;
 
+use super::options::count::{MultiPop, at_least, pop_count, rank_range, signed_count};
 use super::options::no_op::{nothing_to_move, nothing_to_pop};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{
@@ -300,9 +299,8 @@ fn lmove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(move_one(tx, from, from_end, to, to_end)?.map_or(Reply::Nil, Reply::bulk_owned))
 }
 
-fn lmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let request = ListMultiPop::parse(&mut args)?;
-    Ok(request.run(tx)?.unwrap_or(Reply::NilArray))
+fn lmpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
+    Ok(multi_pop(tx, &MultiPop::parse(args, &ENDS)?)?.unwrap_or(Reply::NilArray))
 }
 
 fn lpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
@@ -352,7 +350,7 @@ fn lrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn lrem(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (key, count, element) = (args.bytes()?, parse_negatable(&mut args)?, args.bytes()?);
+    let (key, count, element) = (args.bytes()?, signed_count(&mut args)?, args.bytes()?);
     let Some(list) = tx.get::<List>(key)? else { return Ok(Reply::Int(0)) };
     let max_removed = match count.unsigned_abs() {
         0 => usize::MAX,
@@ -434,29 +432,11 @@ fn rpushx(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
 
 // ---- argument parsing ----
 
+const ENDS: [(&str, ListEnd); 2] = [("LEFT", ListEnd::Left), ("RIGHT", ListEnd::Right)];
+
 /// Parses LEFT or RIGHT.
 pub(super) fn parse_end(args: &mut Args<'_>) -> Result<ListEnd> {
-    if args.consume("LEFT") {
-        Ok(ListEnd::Left)
-    } else if args.consume("RIGHT") {
-        Ok(ListEnd::Right)
-    } else {
-        Err(ReplyError::SYNTAX)
-    }
-}
-
-/// Parses an integer that is at least `min`. Fails with `error` if it is smaller or not an integer.
-fn parse_at_least(args: &mut Args<'_>, min: i64, error: &'static str) -> Result<i64> {
-    let number = parse_int(args.bytes()?).filter(|number| *number >= min);
-    number.ok_or_else(|| ReplyError::from_static(error))
-}
-
-/// Parses any integer except `i64::MIN`, which cannot be negated.
-fn parse_negatable(args: &mut Args<'_>) -> Result<i64> {
-    let out_of_range = ReplyError::from_static(
-        "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-    );
-    Some(args.int()?).filter(|number| *number != i64::MIN).ok_or(out_of_range)
+    args.consume_one_of(&ENDS).ok_or(ReplyError::SYNTAX)
 }
 
 /// Converts an index to a rank. A negative index counts from the end. Returns `None` if it is out
@@ -464,14 +444,6 @@ fn parse_negatable(args: &mut Args<'_>) -> Result<i64> {
 fn rank_of(index: i64, length: usize) -> Option<usize> {
     let rank = if index < 0 { index + length as i64 } else { index };
     usize::try_from(rank).ok().filter(|rank| *rank < length)
-}
-
-/// Converts inclusive indexes to a range of ranks, clamped to the list.
-fn rank_range(start: i64, stop: i64, length: usize) -> Range<usize> {
-    let from_end = |index: i64| if index < 0 { index + length as i64 } else { index };
-    let start = usize::try_from(from_end(start).max(0)).unwrap_or(usize::MAX);
-    let end = usize::try_from(from_end(stop).saturating_add(1)).unwrap_or(0).min(length);
-    if start < end { start..end } else { 0..0 }
 }
 
 /// The options of LPOS.
@@ -489,13 +461,10 @@ impl LposOptions {
     fn parse(args: &mut Args<'_>) -> Result<Self> {
         let mut matches = Self { rank: 1, count: None, max_len: usize::MAX };
         // 0 means no limit.
-        let limit = |number: i64| match number {
-            0 => usize::MAX,
-            number => usize::try_from(number).unwrap_or(usize::MAX),
-        };
+        let limit = |number| if number == 0 { usize::MAX } else { number };
         while args.has_more() {
             if args.consume("RANK") {
-                matches.rank = parse_negatable(args)?;
+                matches.rank = signed_count(args)?;
                 if matches.rank == 0 {
                     return Err(ReplyError::from_static(
                         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
@@ -504,9 +473,10 @@ impl LposOptions {
                 }
             } else if args.consume("COUNT") {
                 matches.count =
-                    Some(limit(parse_at_least(args, 0, "ERR COUNT can't be negative")?));
+                    Some(limit(at_least(0, args.bytes()?, "ERR COUNT can't be negative")?));
             } else if args.consume("MAXLEN") {
-                matches.max_len = limit(parse_at_least(args, 0, "ERR MAXLEN can't be negative")?);
+                matches.max_len =
+                    limit(at_least(0, args.bytes()?, "ERR MAXLEN can't be negative")?);
             } else {
                 return Err(ReplyError::SYNTAX);
             }
@@ -515,53 +485,14 @@ impl LposOptions {
     }
 }
 
-/// The parsed arguments of LMPOP or BLMPOP.
-pub(super) struct ListMultiPop<'a> {
-    pub(crate) keys: &'a [&'a [u8]],
-    pub(super) end: ListEnd,
-    pub(crate) count: usize,
-}
-
-impl<'a> ListMultiPop<'a> {
-    /// Parses `numkeys` and all arguments after it.
-    pub(crate) fn parse(args: &mut Args<'a>) -> Result<Self> {
-        let keys = parse_at_least(args, 1, "ERR numkeys should be greater than 0")?;
-        let rest = args.rest();
-        let keys = usize::try_from(keys).ok().and_then(|keys| rest.split_at_checked(keys));
-        let (keys, options) = keys.ok_or(ReplyError::SYNTAX)?;
-        let (end, options) = match options.split_first() {
-            Some((arg, options)) if arg.eq_ignore_ascii_case(b"LEFT") => (ListEnd::Left, options),
-            Some((direction, options)) if direction.eq_ignore_ascii_case(b"RIGHT") => {
-                (ListEnd::Right, options)
-            }
-            _ => return Err(ReplyError::SYNTAX),
-        };
-        let count = match options {
-            [] => 1,
-            [arg, count, more @ ..] if arg.eq_ignore_ascii_case(b"COUNT") => {
-                let error = ReplyError::from_static("ERR count should be greater than 0");
-                let count = parse_int(count).filter(|count| *count > 0).ok_or(error)?;
-                if !more.is_empty() {
-                    return Err(ReplyError::SYNTAX);
-                }
-                usize::try_from(count).unwrap_or(usize::MAX)
-            }
-            _ => return Err(ReplyError::SYNTAX),
-        };
-        Ok(Self { keys, end, count })
-    }
-
-    /// Pops from the first non-empty list, and returns its key and the elements.
-    pub(super) fn run(&self, tx: &mut Txn<'_>) -> Result<Option<Reply<'static>>> {
-        for key in self.keys {
-            if let Some(elements) = pop_many(tx, key, self.end, self.count)? {
-                return Ok(Some(Reply::Array(
-                    [Reply::bulk_owned(*key), bulk_array(elements)].into(),
-                )));
-            }
+/// Pops from the first non-empty list, and returns its key and the elements.
+fn multi_pop(tx: &mut Txn<'_>, pop: &MultiPop<'_, ListEnd>) -> Result<Option<Reply<'static>>> {
+    for key in pop.keys {
+        if let Some(elements) = pop_many(tx, key, pop.end, pop.count)? {
+            return Ok(Some(Reply::Array([Reply::bulk_owned(*key), bulk_array(elements)].into())));
         }
-        Ok(None)
     }
+    Ok(None)
 }
 
 pub(super) fn bulk_array(elements: Vec<Vec<u8>>) -> Reply<'static> {
@@ -576,8 +507,7 @@ fn pop(tx: &mut Txn<'_>, mut args: Args<'_>, end: ListEnd, name: &str) -> Result
     if args.argv().len() > 3 {
         return Err(wrong_arity(name));
     }
-    let count = parse_at_least(&mut args, 0, "ERR value is out of range, must be positive")?;
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let count = pop_count(args.bytes()?)?;
     Ok(pop_many(tx, key, end, count)?.map_or(Reply::NilArray, bulk_array))
 }
 

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use super::blocking::{deadline, done_or_wait};
 use super::{bulk_array, parse_end, pop_event, pop_many, push_event};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
+use crate::commands::options::count::at_least;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, AwaitedKeys, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -102,9 +102,7 @@ impl MoveCount {
         if !is_exact && !is(selector, "COUNT") {
             return Err(ReplyError::SYNTAX);
         }
-        let count = parse_int(count).filter(|count| *count > 0);
-        let count = count.ok_or(ReplyError::from_static("ERR count should be greater than 0"))?;
-        let max = usize::try_from(count).unwrap_or(usize::MAX);
+        let max = at_least(1, count, "ERR count should be greater than 0")?;
         let one_by_one = is(order, "OBO");
         if !one_by_one && !is(order, "BULK") {
             return Err(ReplyError::SYNTAX);

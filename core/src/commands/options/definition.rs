@@ -1,4 +1,4 @@
-//! Checks and replies that the definitions of queue rules and feeds share.
+//! Checks for the definitions of queue rules and feeds, and replies that describe such objects.
 
 use alloc::format;
 use alloc::vec::Vec;

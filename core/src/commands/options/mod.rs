@@ -1,5 +1,6 @@
 //! Options and logic that several command groups share.
 
+pub(super) mod count;
 pub(super) mod definition;
 pub(super) mod expiry;
 pub(super) mod no_op;

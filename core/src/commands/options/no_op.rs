@@ -1,4 +1,4 @@
-//! No-op checks that several commands share. See `machine/no_op.rs`.
+//! No-op checks that several commands share. See `StateMachine::no_op_reply`.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,5 @@
-//! Random sampling of a collection's elements, for HRANDFIELD, SRANDMEMBER and SPOP. The result
-//! depends only on the seed.
+//! Random sampling of a collection's elements, for HRANDFIELD, SRANDMEMBER, SPOP and ZRANDMEMBER.
+//! The result depends only on the seed.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -7,28 +7,16 @@ use alloc::vec::Vec;
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::error::{ReplyError, Result};
 use crate::base::rng::Rng;
-use crate::spec::args::Args;
 
 /// The maximum number of elements that one command may sample with repetition. Redis has no limit
 /// and can run out of memory.
-const REPEATED_MAX: u64 = 1 << 20;
+pub(in crate::commands) const REPEATED_MAX: u64 = 1 << 20;
 /// A full scan is faster than individual lookups when more than `1 / FULL_SCAN_RATIO` of the
 /// elements are requested.
 const FULL_SCAN_RATIO: usize = 8;
 /// Bytes reserved for each chosen element: its rank, its slot in the result, and two reply
 /// elements.
 pub(in crate::commands) const CHOSEN_BYTES: usize = 4 * REPLY_BYTES;
-
-/// Parses the count argument. A negative count allows repetition.
-pub(in crate::commands) fn count(args: &mut Args<'_>) -> Result<i64> {
-    let count = args.int()?;
-    if count == i64::MIN {
-        return Err(ReplyError::from_static(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        ));
-    }
-    Ok(count)
-}
 
 /// Returns `count` distinct ranks below `length`, sampled uniformly with Floyd's algorithm
 /// (Bentley, "A sample of brilliance", 1987).
@@ -44,7 +32,7 @@ pub(in crate::commands) fn ranks(rng: &mut Rng, count: usize, length: usize) -> 
 }
 
 /// Returns a random rank below `length`, which must not be 0.
-pub(super) fn rank(rng: &mut Rng, length: usize) -> usize {
+pub(in crate::commands) fn rank(rng: &mut Rng, length: usize) -> usize {
     rng.below(length as u64) as usize
 }
 

@@ -1,13 +1,14 @@
 //! The FUNCTION and FCALL commands. Tests: tests/scripts/functions.
 
-use alloc::vec::Vec;
+use alloc::vec;
 
-use super::kill;
+use super::{kill, split_keys_and_args};
 use crate::base::cost::Work;
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
+use crate::commands::options::definition::fields;
 use crate::rdb::libraries as payloads;
 use crate::script::ScriptFlags;
 use crate::script::functions::{ConflictPolicy, Function, Library};
@@ -162,19 +163,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 
 fn call(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'static>> {
     let (name, count) = (args.bytes()?, args.bytes()?);
-    let rest = args.rest();
     if tx.libraries().function(name).is_none() {
         // takes precedence over other errors
         return Err(ReplyError::from_static("ERR Function not found"));
     }
     let count =
         parse_int(count).ok_or(ReplyError::from_static("ERR Bad number of keys provided"))?;
-    let count = usize::try_from(count)
-        .map_err(|_| ReplyError::from_static("ERR Number of keys can't be negative"))?;
-    let keys_and_args = rest.split_at_checked(count).ok_or(ReplyError::from_static(
-        "ERR Number of keys can't be greater than number of args",
-    ))?;
-    tx.call_function(name, keys_and_args, read_only)
+    tx.call_function(name, split_keys_and_args(count, args.rest())?, read_only)
 }
 
 fn is_no_writes(view: &View<'_>, name: &[u8]) -> bool {
@@ -274,30 +269,24 @@ fn list<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     Ok(Reply::Array(all.map(|library| describe(library, with_code)).collect()))
 }
 
-fn field<'a>(name: &'static str, value: Reply<'a>) -> (Reply<'a>, Reply<'a>) {
-    (Reply::Bulk(name.as_bytes().into()), value)
-}
-
 fn describe(library: &Library, with_code: bool) -> Reply<'_> {
-    let functions = library.functions.iter().map(describe_function).collect();
-    let mut fields = Vec::from([
-        field("library_name", Reply::Bulk(library.name.as_bytes().into())),
-        field("engine", Reply::Bulk(b"LUA".into())),
-        field("functions", Reply::Array(functions)),
-    ]);
+    let mut info = vec![
+        ("library_name", Reply::bulk(library.name.as_bytes())),
+        ("engine", Reply::bulk(b"LUA")),
+        ("functions", Reply::Array(library.functions.iter().map(describe_function).collect())),
+    ];
     if with_code {
-        fields.push(field("library_code", Reply::Bulk(library.text().into())));
+        info.push(("library_code", Reply::bulk(library.text())));
     }
-    Reply::Map(fields)
+    fields(info)
 }
 
 fn describe_function(function: &Function) -> Reply<'_> {
-    let description = function.description.as_deref();
-    Reply::Map(Vec::from([
-        field("name", Reply::Bulk(function.name.as_bytes().into())),
-        field("description", description.map_or(Reply::Nil, |text| Reply::Bulk(text.into()))),
-        field("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
-    ]))
+    fields(vec![
+        ("name", Reply::bulk(function.name.as_bytes())),
+        ("description", function.description.as_deref().map_or(Reply::Nil, Reply::bulk)),
+        ("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
+    ])
 }
 
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

@@ -161,11 +161,8 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
 
 type ArgSlice<'a> = &'a [&'a [u8]];
 
-/// Parses `numkeys` and splits the remaining arguments of EVAL or EVALSHA into keys and script
-/// arguments.
-fn split_keys_and_args<'a>(args: &mut Args<'a>) -> Result<(ArgSlice<'a>, ArgSlice<'a>)> {
-    let count = args.int()?;
-    let rest = args.rest();
+/// Splits the arguments after `numkeys` into `count` keys and the arguments of the script.
+fn split_keys_and_args(count: i64, rest: ArgSlice<'_>) -> Result<(ArgSlice<'_>, ArgSlice<'_>)> {
     let count = usize::try_from(count)
         .map_err(|_| ReplyError::from_static("ERR Number of keys can't be negative"))?;
     rest.split_at_checked(count)
@@ -174,7 +171,7 @@ fn split_keys_and_args<'a>(args: &mut Args<'a>) -> Result<(ArgSlice<'a>, ArgSlic
 
 fn run(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<Reply<'static>> {
     let body = args.bytes()?;
-    let (keys, rest) = split_keys_and_args(&mut args)?;
+    let (keys, rest) = split_keys_and_args(args.int()?, args.rest())?;
     let sha = sha1_hex(body);
     // If the cache is full, the script still runs, but EVALSHA will not find it.
     tx.cache_script(sha, body, true).or_else(|error| match error {
@@ -193,7 +190,7 @@ fn run_cached(tx: &mut Txn<'_>, mut args: Args<'_>, read_only: bool) -> Result<R
     if sha.len() != size_of::<ScriptSha>() {
         return Err(unknown()); // takes precedence over other errors
     }
-    let (keys, rest) = split_keys_and_args(&mut args)?;
+    let (keys, rest) = split_keys_and_args(args.int()?, args.rest())?;
     let (sha, body) = tx.cached_script(sha, read_only).ok_or_else(unknown)?;
     tx.run_script((&sha, &body), (keys, rest), read_only)
 }

@@ -31,13 +31,8 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 fn usage<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     args.bytes()?; // USAGE
     let key = args.bytes()?;
-    while let Some(option) = args.next_arg() {
-        if !option.eq_ignore_ascii_case(b"SAMPLES") {
-            return Err(ReplyError::SYNTAX);
-        }
-        let samples = args.next_arg().ok_or(ReplyError::SYNTAX)?;
-        let samples = crate::base::number::parse_int(samples).ok_or(ReplyError::NOT_AN_INTEGER)?;
-        if samples < 0 {
+    while args.has_more() {
+        if !args.consume("SAMPLES") || args.int()? < 0 {
             return Err(ReplyError::SYNTAX);
         }
     }

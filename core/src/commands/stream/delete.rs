@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use super::{PENDING_EDITS, parse_ids};
 use crate::base::cost::{self, FREE_PASSES, SEARCH};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
+use crate::commands::options::count::at_least;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup as Families, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -71,7 +71,7 @@ impl RefPolicy {
     pub(super) fn parse(args: &mut Args<'_>) -> Option<Self> {
         let all =
             [("KEEPREF", Self::Keep), ("DELREF", Self::Delete), ("ACKED", Self::RequireAcked)];
-        all.into_iter().find(|(keyword, _)| args.consume(keyword)).map(|(_, ref_policy)| ref_policy)
+        args.consume_one_of(&all)
     }
 
     /// Returns the consumer groups that must be checked when deleting `entries` entries, and
@@ -127,16 +127,10 @@ fn parse_delete_args(mut args: Args<'_>) -> Result<(RefPolicy, Vec<StreamId>)> {
     let (mut ref_policy, mut parsed_ids) = (None, None);
     while args.has_more() {
         if parsed_ids.is_none() && args.consume("IDS") {
-            let count = parse_int(args.bytes()?).and_then(|count| usize::try_from(count).ok());
-            let count = count.filter(|count| *count > 0);
-            let count = count
-                .ok_or(ReplyError::from_static("ERR Number of IDs must be a positive integer"))?;
-            if args.remaining() < count {
-                let text = "ERR The `numids` parameter must match the number of arguments";
-                return Err(ReplyError::from_static(text));
-            }
-            let id_args: Vec<&[u8]> = (0..count).filter_map(|_| args.next_arg()).collect();
-            parsed_ids = Some(parse_ids(&id_args)?);
+            let count = at_least(1, args.bytes()?, "ERR Number of IDs must be a positive integer")?;
+            let text = "ERR The `numids` parameter must match the number of arguments";
+            let id_args = args.next_n(count).ok_or_else(|| ReplyError::from_static(text))?;
+            parsed_ids = Some(parse_ids(id_args)?);
         } else if ref_policy.is_none()
             && let Some(found) = RefPolicy::parse(&mut args)
         {

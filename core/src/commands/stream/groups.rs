@@ -1,11 +1,12 @@
 //! Consumer group commands. A group distributes a stream's entries among its consumers, and tracks
 //! each delivered entry as pending until it is acknowledged. Test scripts: tests/scripts/stream.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use super::{
-    ENTRY_BYTES, PENDING_EDITS, entry_reply, id_reply, no_group, parse_id, parse_ids,
-    parse_range_end, parse_range_start,
+    ENTRY_BYTES, PENDING_EDITS, entry_reply, id_reply, parse_id, parse_ids, parse_range_end,
+    parse_range_start, stream_and_group,
 };
 use crate::base::budget::{Budget, REPLY_BYTES};
 use crate::base::error::{ReplyError, Result};
@@ -308,11 +309,9 @@ fn xautoclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             return Err(ReplyError::SYNTAX);
         }
     }
-    let stream = tx.get::<Stream>(key)?;
-    let group = stream.and_then(|stream| stream.metadata.group(name));
-    let group = group.ok_or_else(|| no_group(key, name, ""))?;
+    let (stream, group) = stream_and_group(&tx.view(), key, name)?;
     let now = tx.now().0;
-    let pending = stream.map_or(0, |stream| stream.metadata.pending_count(&group));
+    let pending = stream.metadata.pending_count(&group);
     tx.expect_edits(PENDING_EDITS * count.min(pending));
     let budget = tx.budget();
     let claim = Claim { only_ids, ..Claim::new(group, consumer, min_idle, now, &budget) };
@@ -363,9 +362,7 @@ fn claim_from(
 
 fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name, consumer) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let stream = tx.get::<Stream>(key)?;
-    let group = stream.and_then(|stream| stream.metadata.group(name));
-    let group = group.ok_or_else(|| no_group(key, name, ""))?;
+    let (stream, group) = stream_and_group(&tx.view(), key, name)?;
     let min_idle = parse_min_idle(args.bytes()?, "XCLAIM")?;
     let now = tx.now().0;
     let budget = tx.budget();
@@ -378,8 +375,7 @@ fn xclaim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         let mut ids = ids.clone();
         ids.sort_unstable();
         let bytes = |equal: &[StreamId]| {
-            let entry = stream.and_then(|stream| stream.get(equal[0]));
-            let fields = entry.into_iter().flat_map(StreamEntry::fields);
+            let fields = stream.get(equal[0]).into_iter().flat_map(StreamEntry::fields);
             let fields = fields.inspect(|_| tx.view().work().visit(1));
             let bytes = fields.map(|(name, value)| REPLY_BYTES + name.len() + value.len());
             (equal.len() * bytes.sum::<usize>()) as u64
@@ -411,43 +407,36 @@ impl Claim<'_> {
     /// Parses the options after the IDs and returns the LASTID value. If the group's last delivered
     /// ID is lower than that value, it is advanced to match.
     fn parse_options(&mut self, rest: &[&[u8]], now: Now) -> Result<StreamId> {
+        let number = |value: &[u8], option: &str| {
+            let error =
+                || ReplyError::new(format!("ERR Invalid {option} option argument for XCLAIM"));
+            parse_int(value).ok_or_else(error)
+        };
         let (mut remaining, mut last) = (rest.iter().copied(), StreamId::MIN);
         while let Some(arg) = remaining.next() {
             let is = |option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
-            let mut number = |text: &'static str| {
-                let value = remaining.next();
-                value
-                    .map(|value| parse_int(value).ok_or_else(|| ReplyError::from_static(text)))
-                    .transpose()
-            };
-            let known = if is("FORCE") {
+            if is("FORCE") {
                 self.is_forced = true;
-                Some(())
             } else if is("JUSTID") {
                 self.only_ids = true;
-                Some(())
-            } else if is("IDLE") {
-                let idle = number("ERR Invalid IDLE option argument for XCLAIM")?;
-                idle.map(|idle| {
-                    self.delivered_at =
-                        Self::clamp_delivery_time((now.wall_ms() as i64).saturating_sub(idle), now);
-                })
-            } else if is("TIME") {
-                let delivered_at = number("ERR Invalid TIME option argument for XCLAIM")?;
-                delivered_at.map(|delivered_at| {
-                    self.delivered_at = Self::clamp_delivery_time(delivered_at, now);
-                })
-            } else if is("RETRYCOUNT") {
-                let count = number("ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
-                count.map(|count| self.deliveries = u64::try_from(count).ok())
-            } else if is("LASTID") {
-                remaining.next().map(|value| parse_id(value).map(|id| last = id)).transpose()?
             } else {
-                None
-            };
-            if known.is_none() {
-                let text = [b"ERR Unrecognized XCLAIM option '", arg, b"'"].concat();
-                return Err(ReplyError::new(text));
+                match remaining.next() {
+                    Some(idle) if is("IDLE") => {
+                        let at = (now.wall_ms() as i64).saturating_sub(number(idle, "IDLE")?);
+                        self.delivered_at = Self::clamp_delivery_time(at, now);
+                    }
+                    Some(at) if is("TIME") => {
+                        self.delivered_at = Self::clamp_delivery_time(number(at, "TIME")?, now);
+                    }
+                    Some(count) if is("RETRYCOUNT") => {
+                        self.deliveries = u64::try_from(number(count, "RETRYCOUNT")?).ok();
+                    }
+                    Some(id) if is("LASTID") => last = parse_id(id)?,
+                    _ => {
+                        let text = [b"ERR Unrecognized XCLAIM option '", arg, b"'"].concat();
+                        return Err(ReplyError::new(text));
+                    }
+                }
             }
         }
         Ok(last)
@@ -600,9 +589,7 @@ fn xgroup_setid(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> 
 fn xpending<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
     let range = PendingRange::parse(args.rest())?;
-    let stream = view.get::<Stream>(key)?;
-    let found = stream.and_then(|stream| stream.metadata.group(name).map(|group| (stream, group)));
-    let (stream, group) = found.ok_or_else(|| no_group(key, name, ""))?;
+    let (stream, group) = stream_and_group(view, key, name)?;
     Ok(match range {
         Some(range) => range.read(view, stream, &group),
         None => summary(view, stream, &group),
@@ -652,15 +639,8 @@ impl<'a> PendingRange<'a> {
             }
             _ => (0, rest),
         };
-        let (from, to, count, consumer) = match range_args {
-            [from, to, count] => (from, to, count, None),
-            [from, to, count, consumer, ..] =>
-            // Redis ignores any further arguments.
-            {
-                (from, to, count, Some(*consumer))
-            }
-            _ => return Err(ReplyError::SYNTAX),
-        };
+        let [from, to, count, more @ ..] = range_args else { return Err(ReplyError::SYNTAX) };
+        let consumer = more.first().copied(); // Redis ignores any further arguments
         let count = parse_int(count).ok_or(ReplyError::NOT_AN_INTEGER)?;
         let count = usize::try_from(count).unwrap_or(0);
         Ok(Some(Self {

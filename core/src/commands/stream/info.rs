@@ -1,6 +1,7 @@
 //! The XINFO subcommands, which describe a stream, its groups and their consumers. Test scripts:
 //! tests/scripts/stream.
 
+use alloc::vec;
 use alloc::vec::Vec;
 
 use super::groups::unknown_group;
@@ -9,6 +10,7 @@ use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
+use crate::commands::options::definition::fields;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup as Families, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -88,12 +90,6 @@ const HELP: [&str; 9] = [
     "    Show this list of subcommands.",
 ];
 
-type InfoFields<'a> = Vec<(Reply<'a>, Reply<'a>)>;
-
-fn fields<'a, const N: usize>(fields: [(&'static str, Reply<'a>); N]) -> InfoFields<'a> {
-    fields.into_iter().map(|(name, value)| (Reply::bulk(name.as_bytes()), value)).collect()
-}
-
 fn int(number: u64) -> Reply<'static> {
     Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
 }
@@ -116,12 +112,12 @@ fn consumers<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let describe = |(name, consumer): (&'a [u8], Consumer)| {
         view.work().search(1);
         let inactive = consumer.active_at.map(|active| now.saturating_sub(active));
-        Reply::Map(fields([
+        fields(vec![
             ("name", Reply::bulk(name)),
             ("pending", Reply::Int(metadata.owned_count(&consumer) as i64)),
             ("idle", int(now.saturating_sub(consumer.seen_at))),
             ("inactive", inactive.map_or(Reply::Int(-1), int)),
-        ]))
+        ])
     };
     Ok(Reply::Array(
         metadata
@@ -136,14 +132,14 @@ fn groups<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let stream = require_stream(view, &mut args)?;
     let describe = |(name, group): (Vec<u8>, ConsumerGroup)| {
         view.work().search(1);
-        Reply::Map(fields([
+        fields(vec![
             ("name", Reply::bulk_owned(name)),
             ("consumers", Reply::Int(stream.metadata.consumer_count(&group) as i64)),
             ("pending", Reply::Int(stream.metadata.pending_count(&group) as i64)),
             ("last-delivered-id", id_reply(group.last_delivered)),
             ("entries-read", int_or_nil(group.entries_read)),
             ("lag", stream.lag(&group).map_or(Reply::Nil, Reply::Int)),
-        ]))
+        ])
     };
     Ok(Reply::Array(groups_within_budget(view, stream).map(describe).collect()))
 }
@@ -181,7 +177,7 @@ fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     };
     let (header, first) = (stream.header(), stream.first());
     let nodes = stream.node_count() as i64;
-    let mut info = fields([
+    let mut info = vec![
         ("length", Reply::Int(stream.len() as i64)),
         ("radix-tree-keys", Reply::Int(nodes)),
         ("radix-tree-nodes", Reply::Int(nodes + 1)),
@@ -189,28 +185,23 @@ fn stream<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         ("max-deleted-entry-id", id_reply(header.max_deleted_id)),
         ("entries-added", int(header.entries_added)),
         ("recorded-first-entry-id", id_reply(first.map_or(StreamId::MIN, |entry| entry.id))),
-    ]);
-    info.extend(match full {
-        None => fields([
+    ];
+    let budget = view.budget();
+    if let Some(count) = full {
+        let count = if count == 0 { usize::MAX } else { count };
+        let entries = entry_replies(stream.range(StreamId::MIN, StreamId::MAX).take(count), budget);
+        let groups = groups_within_budget(view, stream);
+        let groups = groups.map(|(name, group)| full_group(view, stream, name, &group, count));
+        info.push(("entries", Reply::Array(entries)));
+        info.push(("groups", Reply::Array(groups.collect())));
+    } else {
+        info.extend([
             ("groups", Reply::Int(stream.metadata.group_count() as i64)),
-            ("first-entry", first.map_or(Reply::Nil, |entry| entry_reply(entry, view.budget()))),
-            (
-                "last-entry",
-                stream.last().map_or(Reply::Nil, |entry| entry_reply(entry, view.budget())),
-            ),
-        ]),
-        Some(count) => {
-            let count = if count == 0 { usize::MAX } else { count };
-            let entries = entry_replies(
-                stream.range(StreamId::MIN, StreamId::MAX).take(count),
-                view.budget(),
-            );
-            let groups = groups_within_budget(view, stream);
-            let groups = groups.map(|(name, group)| full_group(view, stream, name, &group, count));
-            fields([("entries", Reply::Array(entries)), ("groups", Reply::Array(groups.collect()))])
-        }
-    });
-    Ok(Reply::Map(info))
+            ("first-entry", first.map_or(Reply::Nil, |entry| entry_reply(entry, budget))),
+            ("last-entry", stream.last().map_or(Reply::Nil, |entry| entry_reply(entry, budget))),
+        ]);
+    }
+    Ok(fields(info))
 }
 
 /// Describes a group with its pending entries and consumers.
@@ -238,32 +229,28 @@ fn full_group<'a>(
             .take_while(|_| view.budget().try_reserve(ENTRY_BYTES));
         let owned = owned.filter_map(|id| metadata.pending(group, id));
         let owned = owned.map(|pending| Reply::Array(delivery(view, &pending).into()));
-        Reply::Map(fields([
+        fields(vec![
             ("name", Reply::bulk(name)),
             ("seen-time", unix_time(view, consumer.seen_at)),
             ("active-time", consumer.active_at.map_or(Reply::Int(-1), |at| unix_time(view, at))),
             ("pel-count", Reply::Int(metadata.owned_count(&consumer) as i64)),
             ("pending", Reply::Array(owned.collect())),
-        ]))
+        ])
     });
-    let mut info = fields([
+    let mut info = vec![
         ("name", Reply::bulk_owned(name)),
         ("last-delivered-id", id_reply(group.last_delivered)),
         ("entries-read", int_or_nil(group.entries_read)),
         ("lag", stream.lag(group).map_or(Reply::Nil, Reply::Int)),
         ("pel-count", Reply::Int(metadata.pending_count(group) as i64)),
-    ]);
+    ];
     // Omit this field if it is 0, for compatibility with Redis 7.4, which has no released entries
     // and no such field.
     let released = Some(metadata.released_count(group)).filter(|count| *count > 0);
-    info.extend(
-        released.into_iter().flat_map(|count| fields([("nacked-count", int(count as u64))])),
-    );
-    info.extend(fields([
-        ("pending", Reply::Array(pending.collect())),
-        ("consumers", Reply::Array(consumers.collect())),
-    ]));
-    Reply::Map(info)
+    info.extend(released.map(|count| ("nacked-count", int(count as u64))));
+    info.push(("pending", Reply::Array(pending.collect())));
+    info.push(("consumers", Reply::Array(consumers.collect())));
+    fields(info)
 }
 
 fn delivery(view: &View<'_>, pending: &PendingEntry) -> [Reply<'static>; 3] {

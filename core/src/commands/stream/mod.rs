@@ -24,7 +24,7 @@ use crate::spec::{
 };
 use crate::state::notify::EventClass;
 use crate::txn::{Handler, Txn, View};
-use crate::types::{Stream, StreamEntry, StreamId};
+use crate::types::{ConsumerGroup, Stream, StreamEntry, StreamId};
 
 pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Stream,
@@ -128,6 +128,17 @@ const INVALID_ID: ReplyError =
 fn no_group(key: &[u8], group: &[u8], suffix: &str) -> ReplyError {
     let text = [b"NOGROUP No such key '", key, b"' or consumer group '", group, b"'"].concat();
     ReplyError::new([&text, suffix.as_bytes()].concat())
+}
+
+/// Returns the stream at `key` and its group `name`, or an error if either does not exist.
+fn stream_and_group<'a>(
+    view: &View<'a>,
+    key: &[u8],
+    name: &[u8],
+) -> Result<(&'a Stream, ConsumerGroup)> {
+    let stream = view.get::<Stream>(key)?;
+    let group = stream.and_then(|stream| stream.metadata.group(name));
+    stream.zip(group).ok_or_else(|| no_group(key, name, ""))
 }
 
 /// Parses an ID. The sequence number defaults to 0.

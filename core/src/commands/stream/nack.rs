@@ -2,7 +2,7 @@
 //! entry stays pending without an owner and can be claimed immediately. Test scripts:
 //! tests/scripts/stream.
 
-use super::{no_group, parse_ids};
+use super::{parse_ids, stream_and_group};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
@@ -11,7 +11,7 @@ use crate::spec::{
     Arity, CommandFamily, CommandGroup as Families, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 use crate::txn::{Handler, Txn};
-use crate::types::{DELIVERIES_MAX, Stream};
+use crate::types::DELIVERIES_MAX;
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: Families::Stream,
@@ -49,8 +49,7 @@ enum NackMode {
 impl NackMode {
     fn parse(args: &mut Args<'_>) -> Result<Self> {
         let all = [("SILENT", Self::Silent), ("FAIL", Self::Fail), ("FATAL", Self::Fatal)];
-        let found =
-            all.into_iter().find(|(keyword, _)| args.consume(keyword)).map(|(_, mode)| mode);
+        let found = args.consume_one_of(&all);
         found.ok_or(ReplyError::from_static("ERR mode must be SILENT, FAIL, or FATAL"))
     }
 
@@ -106,9 +105,7 @@ impl<'a> NackArgs<'a> {
 
 fn xnack(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, name) = (args.bytes()?, args.bytes()?);
-    let stream = tx.get::<Stream>(key)?;
-    let group = stream.and_then(|stream| stream.metadata.group(name));
-    let group = group.ok_or_else(|| no_group(key, name, ""))?;
+    let (_, group) = stream_and_group(&tx.view(), key, name)?;
     let request = NackArgs::parse(&mut args)?;
     let ids = parse_ids(request.ids)?;
     tx.view().work().search(SEARCHES_PER_RELEASE * ids.len());

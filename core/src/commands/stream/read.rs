@@ -1,6 +1,7 @@
 //! XREAD and XREADGROUP, which read new stream entries and can block until some arrive. XREADGROUP
 //! also records which consumer received each entry. Test scripts: tests/scripts/stream.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use super::{
@@ -23,7 +24,7 @@ use crate::spec::{
 use crate::state::notify::EventClass;
 use crate::txn::{Blocking, EmptyReply, Handler, Txn, View, Wait};
 use crate::types::value::TypeName;
-use crate::types::{Consumer, ConsumerGroup, Stream, StreamId};
+use crate::types::{Consumer, ConsumerGroup, Stream, StreamEntry, StreamId};
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: Families::Stream,
@@ -100,6 +101,13 @@ impl<'a> StreamReadArgs<'a> {
             claim: None,
             streams: &[],
         };
+        let require_group_command = |option: &str| {
+            is_for_group.then_some(()).ok_or_else(|| {
+                ReplyError::new(format!(
+                    "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+                ))
+            })
+        };
         while request.streams.is_empty() {
             let has_more = args.remaining() > 1;
             if has_more && args.consume("BLOCK") {
@@ -117,25 +125,13 @@ impl<'a> StreamReadArgs<'a> {
                     }));
                 }
             } else if args.remaining() > 2 && args.consume("GROUP") {
-                if !is_for_group {
-                    return Err(ReplyError::from_static(
-                        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.",
-                    ));
-                }
+                require_group_command("GROUP")?;
                 request.group = Some((args.bytes()?, args.bytes()?));
             } else if args.consume("NOACK") {
-                if !is_for_group {
-                    return Err(ReplyError::from_static(
-                        "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.",
-                    ));
-                }
+                require_group_command("NOACK")?;
                 request.no_ack = true;
             } else if has_more && args.consume("CLAIM") {
-                if !is_for_group {
-                    return Err(ReplyError::from_static(
-                        "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
-                    ));
-                }
+                require_group_command("CLAIM")?;
                 request.claim = Some(min_idle(args.bytes()?)?);
             } else {
                 return Err(ReplyError::SYNTAX);
@@ -382,12 +378,11 @@ impl GroupReader<'_> {
         let ids: Vec<StreamId> = ids.take_while(|_| self.budget.try_reserve(ENTRY_BYTES)).collect();
         let scanned = ids.len();
         let redelivered = ids.into_iter().map(|id| {
-            let Some(entry) = stream
-                .get(id)
-                .map(|entry| self.budget.to_owned_reply(entry_reply(entry, self.budget)))
-            else {
-                return Reply::Array([id_reply(id), Reply::NilArray].into()); // the entry was deleted
+            let Some(entry) = stream.get(id) else {
+                // the entry was deleted
+                return Reply::Array([id_reply(id), Reply::NilArray].into());
             };
+            let entry = self.budget.to_owned_reply(entry_reply(entry, self.budget));
             let deliveries =
                 stream.metadata.pending(group, id).map_or(0, |pending| pending.deliveries);
             stream.metadata.deliver(consumer, id, self.now, deliveries.saturating_add(1));
@@ -413,14 +408,9 @@ impl GroupReader<'_> {
         };
         let mut scanned = 0;
         let idle = stream.metadata.delivered_from(group, 0).take_while(|(at, _)| *at <= latest);
-        let candidates = idle.inspect(|_| scanned += 1).filter_map(|(at, id)| {
-            let entry = stream.get(id)?;
-            Some((
-                at,
-                id,
-                entry_parts(entry, self.budget).map(|part| self.budget.to_owned_reply(part)),
-            ))
-        });
+        let idle = idle.inspect(|_| scanned += 1);
+        let candidates =
+            idle.filter_map(|(at, id)| Some((at, id, self.owned_parts(stream.get(id)?))));
         let selected: Vec<_> = candidates
             .take(self.request.count)
             .take_while(|_| self.budget.try_reserve(ENTRY_BYTES))
@@ -450,10 +440,7 @@ impl GroupReader<'_> {
         // Each entry becomes pending, which grows the stream metadata.
         let entries = entries.take(self.request.count.saturating_sub(count));
         let entries = entries.take_while(|_| self.budget.try_reserve(ENTRY_BYTES)).map(|entry| {
-            let (id, parts) = (
-                entry.id,
-                entry_parts(entry, self.budget).map(|part| self.budget.to_owned_reply(part)),
-            );
+            let (id, parts) = (entry.id, self.owned_parts(entry));
             let is_claiming = self.claim.is_some();
             (id, if is_claiming { with_delivery(parts, 0, 0) } else { Reply::Array(parts.into()) })
         });
@@ -470,6 +457,11 @@ impl GroupReader<'_> {
             ids.iter().for_each(|id| stream.metadata.deliver(consumer, *id, self.now, 1));
         }
         entries
+    }
+
+    /// Returns copies of an entry's ID and fields.
+    fn owned_parts(&self, entry: StreamEntry<'_>) -> [Reply<'static>; 2] {
+        entry_parts(entry, self.budget).map(|part| self.budget.to_owned_reply(part))
     }
 
     /// Returns when the next pending entry will become claimable, unless it is acknowledged or

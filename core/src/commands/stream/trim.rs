@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use super::delete::{DeleteOutcome, RefPolicy};
 use super::{StreamId, parse_id};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::spec::args::Args;
 use crate::txn::View;
 use crate::types::{ConsumerGroup, NodeLimits, Stream};
@@ -78,27 +77,17 @@ impl TrimOptions {
         args: &mut Args<'_>,
         node_limits: NodeLimits,
     ) -> Result<(Self, Option<RequestedId>)> {
-        let mut options = Self::default();
-        while args.has_more() {
+        let (mut options, mut id) = (Self::default(), None);
+        while id.is_none() && args.has_more() {
             if args.consume("*") {
-                return options
-                    .validate(node_limits)
-                    .map(|options| (options, Some(RequestedId::Auto)));
-            }
-            if options.parse_trim_option(args)? {
-                continue;
-            }
-            if args.consume("NOMKSTREAM") {
+                id = Some(RequestedId::Auto);
+            } else if args.consume("NOMKSTREAM") {
                 options.only_existing = true;
-                continue;
+            } else if !options.parse_trim_option(args)? && !options.parse_ref_policy(args) {
+                id = Some(RequestedId::parse(args.bytes()?)?);
             }
-            if options.parse_ref_policy(args) {
-                continue;
-            }
-            let requested_id = RequestedId::parse(args.bytes()?)?;
-            return options.validate(node_limits).map(|options| (options, Some(requested_id)));
         }
-        options.validate(node_limits).map(|options| (options, None))
+        Ok((options.validate(node_limits)?, id))
     }
 
     pub(super) fn parse_xtrim(args: &mut Args<'_>, node_limits: NodeLimits) -> Result<Self> {
@@ -154,9 +143,8 @@ impl TrimOptions {
         }
         let has_limit = args.consume("LIMIT");
         if has_limit {
-            let limit = parse_int(args.bytes()?).ok_or(ReplyError::NOT_AN_INTEGER)?;
             let negative = ReplyError::from_static("ERR The LIMIT argument must be >= 0.");
-            self.limit = Some(usize::try_from(limit).map_err(|_| negative)?);
+            self.limit = Some(usize::try_from(args.int()?).map_err(|_| negative)?);
         }
         Ok(has_limit)
     }

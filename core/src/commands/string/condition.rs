@@ -95,7 +95,7 @@ impl<'a> Condition<'a> {
         let Some(value) = view.string(key)? else { return Ok(!self.equal) };
         view.work().add_bytes(value.len());
         let is_equal = if self.by_digest {
-            let digest = digest_of(&value);
+            let digest = digest_of(value);
             if self.operand.len() != digest.len() {
                 return Err(ReplyError::from_static(
                     "ERR must be exactly 16 hexadecimal characters",
@@ -103,7 +103,7 @@ impl<'a> Condition<'a> {
             }
             digest.as_bytes().eq_ignore_ascii_case(self.operand)
         } else {
-            *value == *self.operand
+            value == self.operand
         };
         Ok(is_equal == self.equal)
     }
@@ -145,5 +145,5 @@ fn delifeq(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn digest<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.string(args.bytes()?)? else { return Ok(Reply::Nil) };
     view.work().add_bytes(value.len());
-    Ok(Reply::bulk_owned(digest_of(&value)))
+    Ok(Reply::bulk_owned(digest_of(value)))
 }

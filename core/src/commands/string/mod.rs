@@ -11,9 +11,10 @@ use core::ops::Range;
 
 use condition::Condition;
 
+use super::options::count::at_least;
 use super::options::expiry::{ExpiryArg, ExpiryOption, deadline};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::{int_bytes, parse_int};
+use crate::base::number::{Extended, int_bytes, parse_int};
 use crate::base::reply::Reply;
 use crate::base::stamp::Now;
 use crate::spec::args::Args;
@@ -315,7 +316,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
 
 fn append(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, tail) = (args.bytes()?, args.bytes()?);
-    let length = tx.view().string(key)?.map_or(0, |value| value.len());
+    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
     check_length(length.saturating_add(tail.len()))?;
     let length = tx.append(key, tail)?;
     tx.notify(EventClass::String, "append", key);
@@ -333,7 +334,7 @@ fn decrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn get<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(view.string(args.bytes()?)?.map_or(Reply::Nil, Reply::Bulk))
+    Ok(view.string(args.bytes()?)?.map_or(Reply::Nil, Reply::bulk))
 }
 
 fn getdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -350,7 +351,7 @@ fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         expiry_arg.parse_next(&mut args, "PERSIST")?;
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
-    let old = tx.view().budget().to_owned_reply(Reply::Bulk(old));
+    let old = tx.view().budget().to_owned_reply(Reply::bulk(old));
     match expiry_arg.expiry(tx.now_with_offset(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
         Expiry::Clear if tx.view().key_info(key).is_some_and(|info| info.expires_at.is_some()) => {
@@ -371,10 +372,7 @@ fn getrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let from_end = |at: i64| if at < 0 { (length.saturating_add(at)).max(0) } else { at };
     let index = |at: i64| usize::try_from(at).unwrap_or(usize::MAX);
     let range = index(from_end(start))..index(from_end(end).min(length - 1) + 1);
-    Ok(match value {
-        alloc::borrow::Cow::Borrowed(bytes) => Reply::bulk(bytes.get(range).unwrap_or_default()),
-        alloc::borrow::Cow::Owned(bytes) => Reply::bulk_owned(bytes.get(range).unwrap_or_default()),
-    })
+    Ok(Reply::bulk(value.get(range).unwrap_or_default()))
 }
 
 fn getset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -397,11 +395,9 @@ fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let work = tx.view().work();
     work.add_float_math(args.argv().iter().skip(2).copied());
-    let old = match tx.view().string(key)?.inspect(|value| work.add_float_math([&**value])) {
-        Some(value) => {
-            crate::base::number::Extended::parse(&value).ok_or(ReplyError::NOT_A_FLOAT)?
-        }
-        None => crate::base::number::Extended::ZERO,
+    let old = match tx.view().string(key)?.inspect(|value| work.add_float_math([*value])) {
+        Some(value) => Extended::parse(value).ok_or(ReplyError::NOT_A_FLOAT)?,
+        None => Extended::ZERO,
     };
     let by = args.extended()?;
     let infinite = ReplyError::from_static("ERR increment would produce NaN or Infinity");
@@ -443,7 +439,7 @@ fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     ))?;
     view.work().add_bytes(2 * bytes); // the table is written once and read once
     view.budget().reserve(bytes)?;
-    let table = LcsTable::new(&one, &other);
+    let table = LcsTable::new(one, other);
     let length = Reply::Int(i64::from(table.length()));
     if len_only {
         return Ok(length);
@@ -470,7 +466,7 @@ fn mget<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let keys = args.rest();
     let values = keys.iter().enumerate().map(|(position, key)| {
         view.prefetch_ahead(keys, position, |key| key);
-        view.string(key).ok().flatten().map_or(Reply::Nil, Reply::Bulk)
+        view.string(key).ok().flatten().map_or(Reply::Nil, Reply::bulk)
     });
     Ok(Reply::Array(values.collect()))
 }
@@ -485,16 +481,9 @@ fn mset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn msetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let count = parse_int(args.bytes()?).and_then(|count| usize::try_from(count).ok());
-    let count = count.filter(|count| *count > 0);
-    let count = count.ok_or(ReplyError::from_static("ERR invalid numkeys value"))?;
-    if count > args.remaining() / 2 {
-        return Err(ReplyError::from_static("ERR wrong number of key-value pairs"));
-    }
-    let mut pairs = Vec::with_capacity(count);
-    for _ in 0..count {
-        pairs.push((args.bytes()?, args.bytes()?));
-    }
+    let count = at_least(1, args.bytes()?, "ERR invalid numkeys value")?;
+    let missing = ReplyError::from_static("ERR wrong number of key-value pairs");
+    let (pairs, _) = args.next_n(count.saturating_mul(2)).ok_or(missing)?.as_chunks::<2>();
     let (mut nx, mut xx, mut expiry_arg) = (false, false, ExpiryArg::Unspecified);
     while args.has_more() {
         if !xx && args.consume("NX") {
@@ -506,10 +495,10 @@ fn msetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }
     }
     let expiry = expiry_arg.expiry(tx.now_with_offset(), "msetex", Expiry::Keep, Expiry::Clear)?;
-    if (nx || xx) && pairs.iter().any(|(key, _)| tx.view().key_info(key).is_some() == nx) {
+    if (nx || xx) && pairs.iter().any(|[key, _]| tx.view().key_info(key).is_some() == nx) {
         return Ok(Reply::Int(0));
     }
-    for (key, value) in pairs {
+    for [key, value] in pairs {
         set_value_or_lock(tx, (key, value), expiry, nx);
     }
     Ok(Reply::Int(1))
@@ -621,7 +610,7 @@ fn setrange(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bytes) = (args.bytes()?, args.int()?, args.bytes()?);
     let offset = usize::try_from(offset)
         .map_err(|_| ReplyError::from_static("ERR offset is out of range"))?;
-    let length = tx.view().string(key)?.map_or(0, |value| value.len());
+    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
     if bytes.is_empty() {
         return Ok(Reply::Int(length as i64));
     }
@@ -637,10 +626,8 @@ fn strlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 /// Returns the string at `key` as an owned reply, or nil if the key does not exist.
 fn old_value(tx: &Txn<'_>, key: &[u8]) -> Result<Reply<'static>> {
-    Ok(tx
-        .view()
-        .string(key)?
-        .map_or(Reply::Nil, |value| tx.view().budget().to_owned_reply(Reply::Bulk(value))))
+    let view = tx.view();
+    Ok(view.string(key)?.map_or(Reply::Nil, |old| view.budget().to_owned_reply(Reply::bulk(old))))
 }
 
 pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
@@ -675,7 +662,7 @@ pub(super) fn notify_write(tx: &mut Txn<'_>, event: &'static str, key: &[u8], ex
 
 fn increment_by(tx: &mut Txn<'_>, key: &[u8], by: i64) -> Result<Reply<'static>> {
     let old = match tx.view().string(key)? {
-        Some(value) => parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?,
+        Some(value) => parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?,
         None => 0,
     };
     let overflow = ReplyError::from_static("ERR increment or decrement would overflow");

@@ -1,9 +1,10 @@
 //! Blocking sorted set commands. Test scripts: tests/scripts/sortedset.
 
-use super::pop::{ZsetEnd, ZsetMultiPop, first_existing_key, pop, reply_with_key};
+use super::pop::{ENDS, ZsetEnd, first_existing_key, pop, reply_with_key};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::list::blocking::deadline;
+use crate::commands::options::count::MultiPop;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, AwaitedKeys, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -61,8 +62,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 };
 
 fn bzmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
-    let (timeout, ZsetMultiPop { keys, end, count }) =
-        (args.bytes()?, ZsetMultiPop::parse(&mut args)?);
+    let (timeout, MultiPop { keys, end, count }) = (args.bytes()?, MultiPop::parse(args, &ENDS)?);
     let until = deadline(tx, timeout)?;
     let Some(key) = first_existing_key(&tx.view(), keys)? else { return Ok(Blocking::wait(until)) };
     Ok(Blocking::Done(reply_with_key(key, pop(tx, key, end, count)?)))

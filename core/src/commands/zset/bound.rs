@@ -5,6 +5,7 @@ use core::ops;
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_double_loosely, parse_int};
+use crate::commands::options::count::rank_range;
 use crate::types::ZsetRef;
 
 /// The type of a range's bounds.
@@ -108,9 +109,7 @@ impl<'a> ZsetRange<'a> {
         let length = zset.len();
         let ranks = match self {
             Self::Indexes { start, stop } => {
-                let resolve = |index: i64| if index < 0 { length as i64 + index } else { index };
-                let from = resolve(*start).max(0).min(length as i64) as usize;
-                let to = resolve(*stop).saturating_add(1).clamp(0, length as i64) as usize;
+                let ops::Range { start: from, end: to } = rank_range(*start, *stop, length);
                 if is_reverse { length - to..length - from } else { from..to }
             }
             Self::Scores { min, max } => {

@@ -8,11 +8,13 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
+use super::range::members_reply;
 use crate::base::budget::Budget;
 use crate::base::cost::{FREE_PASSES, Work};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::{parse_double, parse_int};
+use crate::base::number::parse_double;
 use crate::base::reply::Reply;
+use crate::commands::options::count::at_least;
 use crate::commands::options::reply_limit::{
     COLLECTION_WORK_PER_BYTE, check_difference, check_repeated_keys,
 };
@@ -83,20 +85,9 @@ impl Aggregate {
         match self {
             Self::Sum if (one + other).is_nan() => 0.0,
             Self::Sum => one + other,
-            Self::Min => {
-                if other < one {
-                    other
-                } else {
-                    one
-                }
-            }
-            Self::Max => {
-                if other > one {
-                    other
-                } else {
-                    one
-                }
-            }
+            Self::Min if other < one => other,
+            Self::Max if other > one => other,
+            Self::Min | Self::Max => one,
         }
     }
 }
@@ -218,9 +209,7 @@ impl<'a> CombineQuery<'a> {
                     rest
                 }
                 (b"LIMIT", [limit, rest @ ..]) if counts => {
-                    let limit = parse_int(limit).filter(|limit| *limit >= 0);
-                    let error = ReplyError::from_static("ERR LIMIT can't be negative");
-                    self.limit = usize::try_from(limit.ok_or(error)?).unwrap_or(usize::MAX);
+                    self.limit = at_least(0, limit, "ERR LIMIT can't be negative")?;
                     rest
                 }
                 _ => return Err(ReplyError::SYNTAX),
@@ -347,13 +336,7 @@ fn reply_with_members<'a>(
     operation: SetOperation,
 ) -> Result<Reply<'a>> {
     let query = CombineQuery::parse(view, &mut args, operation, CombineOutput::Reply)?;
-    let members = query.run(operation).into_iter();
-    Ok(if query.with_scores {
-        let pair = |(member, score)| (Reply::Bulk(member), Reply::Double(score));
-        Reply::Pairs(members.map(pair).collect())
-    } else {
-        Reply::Array(members.map(|(member, _)| Reply::Bulk(member)).collect())
-    })
+    Ok(members_reply(query.run(operation), query.with_scores))
 }
 
 fn store(

@@ -3,19 +3,18 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use super::range::members_reply;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::{parse_int, print_double};
+use crate::base::number::print_double;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::options::random::CHOSEN_BYTES;
+use crate::commands::options::count::signed_count;
+use crate::commands::options::random::{self, CHOSEN_BYTES, REPEATED_MAX};
 use crate::commands::options::scan::{self, ScanOptions, ScanTarget};
 use crate::spec::args::Args;
 use crate::txn::View;
 use crate::types::{Zset, ZsetRef};
 
-/// The maximum number of members that ZRANDMEMBER returns for a negative count, which allows
-/// repeats. Redis has no such limit and can run out of memory.
-const REPEATED_MAX: u64 = 1 << 20;
 /// If the set is at least this many times larger than the sample, members are picked by random rank
 /// instead of by scanning the set.
 const SPARSE_SAMPLE_RATIO: usize = 3;
@@ -23,17 +22,12 @@ const SPARSE_SAMPLE_RATIO: usize = 3;
 pub(super) fn zrandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let key = args.bytes()?;
     let mut rng = Rng::seeded(view.seed());
-    let Some(arg) = args.next_arg() else {
+    if !args.has_more() {
         let sampled =
-            view.get::<Zset>(key)?.and_then(|zset| zset.nth(random_rank(&mut rng, zset.len())));
+            view.get::<Zset>(key)?.and_then(|zset| zset.nth(random::rank(&mut rng, zset.len())));
         return Ok(sampled.map_or(Reply::Nil, |(member, _)| Reply::bulk(member)));
-    };
-    let count = parse_int(arg).ok_or(ReplyError::NOT_AN_INTEGER)?;
-    if count == i64::MIN {
-        return Err(ReplyError::from_static(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        ));
     }
+    let count = signed_count(&mut args)?;
     let with_scores = args.consume("WITHSCORES");
     args.end()?;
     let out_of_range = ReplyError::from_static("ERR value is out of range");
@@ -46,13 +40,7 @@ pub(super) fn zrandmember<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Rep
     }
     let max = if count < 0 { REPEATED_MAX } else { zset.len() as u64 };
     view.budget().reserve_each(count.unsigned_abs().min(max) as usize, CHOSEN_BYTES)?;
-    let sampled = sample(zset, count, &mut rng);
-    Ok(if with_scores {
-        let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));
-        Reply::Pairs(sampled.into_iter().map(pair).collect())
-    } else {
-        Reply::Array(sampled.into_iter().map(|(member, _)| Reply::bulk(member)).collect())
-    })
+    Ok(members_reply(sample(zset, count, &mut rng), with_scores))
 }
 
 pub(super) fn zscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
@@ -73,16 +61,12 @@ pub(super) fn zscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>
     Ok(scan::reply(next, found))
 }
 
-fn random_rank(rng: &mut Rng, bound: usize) -> usize {
-    rng.below(bound as u64) as usize
-}
-
 /// Samples `count` distinct members, or `-count` members with repeats if `count` is negative.
 fn sample<'a>(zset: ZsetRef<'a>, count: i64, rng: &mut Rng) -> Vec<(&'a [u8], f64)> {
     let length = zset.len();
     let needed = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
-        return (0..needed).filter_map(|_| zset.nth(random_rank(rng, length))).collect();
+        return (0..needed).filter_map(|_| zset.nth(random::rank(rng, length))).collect();
     }
     if needed >= length {
         return zset.iter_back_from(length).collect();
@@ -90,7 +74,7 @@ fn sample<'a>(zset: ZsetRef<'a>, count: i64, rng: &mut Rng) -> Vec<(&'a [u8], f6
     if needed <= length / SPARSE_SAMPLE_RATIO {
         let (mut seen, mut sampled) = (BTreeSet::new(), Vec::with_capacity(needed));
         while sampled.len() < needed {
-            let rank = random_rank(rng, length);
+            let rank = random::rank(rng, length);
             if seen.insert(rank) {
                 sampled.extend(zset.nth(rank));
             }
@@ -101,7 +85,7 @@ fn sample<'a>(zset: ZsetRef<'a>, count: i64, rng: &mut Rng) -> Vec<(&'a [u8], f6
     // remaining.
     let mut still_needed = needed;
     let chosen = zset.iter_from(0).enumerate().filter(|(rank, _)| {
-        let is_chosen = random_rank(rng, length - rank) < still_needed;
+        let is_chosen = random::rank(rng, length - rank) < still_needed;
         still_needed -= usize::from(is_chosen);
         is_chosen
     });

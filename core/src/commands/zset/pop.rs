@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
+use crate::commands::options::count::{MultiPop, pop_count};
 use crate::spec::args::Args;
 use crate::txn::{Txn, View};
 use crate::types::Zset;
@@ -16,6 +16,8 @@ pub(in crate::commands) enum ZsetEnd {
     Lowest,
     Highest,
 }
+
+pub(super) const ENDS: [(&str, ZsetEnd); 2] = [("MIN", ZsetEnd::Lowest), ("MAX", ZsetEnd::Highest)];
 
 /// Members with their scores, in pop order.
 pub(in crate::commands) type PoppedMembers = Vec<(Vec<u8>, f64)>;
@@ -82,46 +84,8 @@ pub(in crate::commands) fn reply_with_key(key: &[u8], popped: PoppedMembers) -> 
     Reply::Array([Reply::bulk_owned(key), members].into())
 }
 
-/// The parsed arguments of ZMPOP or BZMPOP.
-pub(in crate::commands) struct ZsetMultiPop<'a> {
-    pub(in crate::commands) keys: &'a [&'a [u8]],
-    pub(in crate::commands) end: ZsetEnd,
-    pub(in crate::commands) count: usize,
-}
-
-impl<'a> ZsetMultiPop<'a> {
-    /// Parses `numkeys key [key ...] <MIN | MAX> [COUNT count]` and rejects any further arguments.
-    pub(in crate::commands) fn parse(args: &mut Args<'a>) -> Result<Self> {
-        let positive = |arg: &[u8], error: ReplyError| {
-            let number = parse_int(arg).filter(|number| *number > 0);
-            let number = number.and_then(|number| usize::try_from(number).ok());
-            number.ok_or(error)
-        };
-        let count = positive(
-            args.bytes()?,
-            ReplyError::from_static("ERR numkeys should be greater than 0"),
-        )?;
-        let (keys, options) = args.rest().split_at_checked(count).ok_or(ReplyError::SYNTAX)?;
-        let (end, after_end) = match options {
-            [arg, rest @ ..] if arg.eq_ignore_ascii_case(b"MIN") => (ZsetEnd::Lowest, rest),
-            [direction, rest @ ..] if direction.eq_ignore_ascii_case(b"MAX") => {
-                (ZsetEnd::Highest, rest)
-            }
-            _ => return Err(ReplyError::SYNTAX),
-        };
-        let (count, rest) = match after_end {
-            [arg, count, rest @ ..] if arg.eq_ignore_ascii_case(b"COUNT") => (
-                positive(count, ReplyError::from_static("ERR count should be greater than 0"))?,
-                rest,
-            ),
-            _ => (1, after_end),
-        };
-        if rest.is_empty() { Ok(Self { keys, end, count }) } else { Err(ReplyError::SYNTAX) }
-    }
-}
-
-pub(super) fn zmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let ZsetMultiPop { keys, end, count } = ZsetMultiPop::parse(&mut args)?;
+pub(super) fn zmpop(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
+    let MultiPop { keys, end, count } = MultiPop::parse(args, &ENDS)?;
     let Some(key) = first_existing_key(&tx.view(), keys)? else { return Ok(Reply::NilArray) };
     Ok(reply_with_key(key, pop(tx, key, end, count)?))
 }
@@ -138,11 +102,7 @@ fn zpop(tx: &mut Txn<'_>, mut args: Args<'_>, end: ZsetEnd) -> Result<Reply<'sta
     let key = args.bytes()?;
     let count = match args.rest() {
         [] => None,
-        [arg] => {
-            let count = parse_int(arg).filter(|count| *count >= 0);
-            let error = ReplyError::from_static("ERR value is out of range, must be positive");
-            Some(usize::try_from(count.ok_or(error)?).unwrap_or(usize::MAX))
-        }
+        [arg] => Some(pop_count(arg)?),
         _ => return Err(ReplyError::SYNTAX),
     };
     let popped = pop(tx, key, end, count.unwrap_or(1))?.into_iter();

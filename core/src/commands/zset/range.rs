@@ -1,5 +1,7 @@
 //! Commands that count, return, store or remove a range of a sorted set.
 
+use alloc::borrow::Cow;
+
 use super::bound::{RangeBy, ZsetRange};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::error::{ReplyError, Result};
@@ -169,12 +171,20 @@ fn reply_with_range<'a>(
     let Some(zset) = view.get::<Zset>(key)? else { return Ok(Reply::Array([].into())) };
     let bytes = if query.with_scores { 2 * REPLY_BYTES } else { REPLY_BYTES };
     let selected = query.select(zset).take_while(|_| view.budget().try_reserve(bytes));
-    Ok(if query.with_scores {
-        let pair = |(member, score)| (Reply::bulk(member), Reply::Double(score));
-        Reply::Pairs(selected.map(pair).collect())
+    Ok(members_reply(selected, query.with_scores))
+}
+
+/// Returns the members as an array, or as pairs with their scores.
+pub(super) fn members_reply<'a>(
+    members: impl IntoIterator<Item = (impl Into<Cow<'a, [u8]>>, f64)>,
+    with_scores: bool,
+) -> Reply<'a> {
+    let members = members.into_iter().map(|(member, score)| (Reply::Bulk(member.into()), score));
+    if with_scores {
+        Reply::Pairs(members.map(|(member, score)| (member, Reply::Double(score))).collect())
     } else {
-        Reply::Array(selected.map(|(member, _)| Reply::bulk(member)).collect())
-    })
+        Reply::Array(members.map(|(member, _)| member).collect())
+    }
 }
 
 fn remove(

@@ -306,8 +306,8 @@ impl Replicated {
     }
 }
 
-/// Estimates how much evicting a key would reduce usage relative to [`memory_limit`], in
-/// bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
+/// Estimates how much evicting a key would reduce usage relative to [`Replicated::memory_limit`],
+/// in bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
 /// count towards `maxmemory`.
 fn eviction_gain(state: &Replicated, location: Location) -> u64 {
     let tables = state.keyspace.db(location.db).table_bytes_per_key();

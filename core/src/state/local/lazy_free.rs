@@ -1,6 +1,6 @@
-//! Frees deleted trees, flushed databases and dropped indexes incrementally, because freeing a million keys at once
-//! would stall the event loop. Values that a snapshot in progress still needs are freed after it
-//! has written them.
+//! Frees deleted trees, flushed databases and dropped indexes incrementally, because freeing a
+//! million keys at once would stall the event loop. Values that a snapshot in progress still needs
+//! are freed after it has written them.
 
 use alloc::vec::Vec;
 

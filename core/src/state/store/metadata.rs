@@ -36,7 +36,8 @@ impl State {
         })
     }
 
-    pub(in crate::state) fn change_subscriptions(
+    /// Adds or removes a subscription with `change`. Returns false if nothing has changed.
+    pub(crate) fn change_subscriptions(
         &mut self,
         change: impl FnOnce(&mut Subscriptions) -> Option<SubscriptionChange>,
     ) -> bool {

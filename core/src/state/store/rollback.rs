@@ -165,7 +165,7 @@ impl State {
             Undo::Message(queued) => request.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),
             Undo::Index(change) => {
-                local.lazy_free.add_indexes(put_index(replicated, &change.name, change.old))
+                local.lazy_free.add_indexes(put_index(replicated, &change.name, change.old));
             }
             Undo::FeedEntry => request.feeds.undo(),
             Undo::User(change) => {

@@ -177,7 +177,8 @@ impl Content {
     }
 }
 
-/// Removes the oldest entries until the stream is within both limits. The newest entry always stays.
+/// Removes the oldest entries until the stream is within both limits. The newest entry always
+/// stays.
 fn trim(stream: &mut Stream, length_max: u64, bytes_max: u64) {
     let (mut length, mut bytes) = (stream.len() as u64, stream.entries().bytes() as u64);
     let oldest = stream.entries().iter_from(0).take_while(|entry| {

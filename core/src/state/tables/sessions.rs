@@ -17,15 +17,16 @@ use crate::state::{Replicated, State};
 /// `capacity / CAPACITY_DIVISOR`.
 const SESSIONS_BYTES_MAX: usize = 16 << 20;
 const CAPACITY_DIVISOR: u64 = 16;
-/// Users with few sessions may exceed the limit by this fraction of it, so that one user cannot keep
-/// the others out.
+/// Users with few sessions may exceed the limit by this fraction of it, so that one user cannot
+/// keep the others out.
 const RESERVE_DIVISOR: usize = 8;
-/// A reply of up to this many encoded bytes is always stored, because every session reserves the space for it.
+/// A reply of up to this many encoded bytes is always stored, because every session reserves the
+/// space for it.
 const SMALL_REPLY_BYTES: usize = 128;
 /// A row's value is padded to this size, so that a small reply never makes a session grow.
 const VALUE_BYTES_MIN: usize = SMALL_REPLY_BYTES + 24;
-/// The part of a fingerprint that remains when a reply is erased. It detects most reused numbers, but
-/// is too short to confirm a guess of the command's arguments.
+/// The part of a fingerprint that remains when a reply is erased. It detects most reused numbers,
+/// but is too short to confirm a guess of the command's arguments.
 const ERASED_FINGERPRINT_MASK: u64 = 0xFFFF;
 /// A larger reply is never stored.
 const REPLY_BYTES_MAX: usize = 64 << 10;
@@ -39,8 +40,8 @@ pub(crate) enum RequestResult<'a> {
     ReplyDiscarded,
     /// The request ran, but its reply was purged or its user has lost a permission.
     ReplyErased,
-    /// The request was a pop, and made its element the pending job with this row key. Once that job is
-    /// no longer pending, the request may run again.
+    /// The request was a pop, and made its element the pending job with this row key. Once that job
+    /// is no longer pending, the request may run again.
     JobPopped(Vec<u8>),
     /// The request is blocked, as the waiter with this number.
     Blocked(u64),

@@ -4,7 +4,7 @@
 use crate::arguments::{Result, bad_argument, error, return_one};
 use crate::context::JsonSettings;
 use crate::meter::{MeteredBuffer, VALUE_INSTRUCTIONS};
-use crate::numbers::read_number;
+use crate::numbers::{read_number, starts_with};
 use crate::vm::{Arguments, Error, Lua, Results, Table, Value};
 
 /// A hard limit on nesting depth, regardless of `decode_max_depth`. Redis runs out of Lua stack at
@@ -302,9 +302,7 @@ fn is_invalid_number(text: &[u8]) -> bool {
     if text.first() == Some(&b'0') {
         return text.get(1).is_some_and(|next| matches!(next, b'x' | b'X' | b'0'..=b'9'));
     }
-    let named =
-        |keyword: &[u8]| text.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(keyword));
-    named(b"inf") || named(b"nan")
+    starts_with(text, b"inf") || starts_with(text, b"nan")
 }
 
 /// Decodes an escape such as `\u00e4`, or a surrogate pair. Returns the character and the number of
