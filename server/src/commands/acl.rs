@@ -9,13 +9,14 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::Now;
 use steadfast_core::commands::TABLE;
 use steadfast_core::spec::{
-    Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
-    local_commands, wrong_arity,
+    Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, flags, local_commands,
+    wrong_arity,
 };
 
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
-use super::{Context, LocalOutcome, command, find};
+use super::replies::map;
+use super::{Context, LocalOutcome, command, entry, find};
 use crate::client::session::Session;
 use crate::config::{Config, users};
 use crate::redis_format::acl_line;
@@ -38,18 +39,7 @@ const fn command(
     (summary, syntax, complexity): (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
     let flags = if is_admin { flags!(ADMIN | STALE) } else { Flags::STALE };
-    CommandSpec {
-        name,
-        arity,
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler,
-        summary,
-        syntax,
-        since: "6.0.0",
-        complexity,
-    }
+    CommandSpec { complexity, ..entry(name, arity, flags, handler, (summary, syntax, "6.0.0")) }
 }
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
@@ -241,20 +231,17 @@ fn getuser(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutc
 }
 
 fn describe_user(user: &User) -> Reply<'static> {
-    let text = |value: &str| Reply::bulk_owned(value);
     let permissions = |[commands, keys, channels]: [Vec<u8>; 3]| {
         let fields = [("commands", commands), ("keys", keys), ("channels", channels)];
-        fields.map(|(name, rules)| (text(name), Reply::bulk_owned(rules)))
+        fields.map(|(name, rules)| (name, Reply::bulk_owned(rules)))
     };
     let mut all = user.permissions().into_iter().map(permissions);
-    let flags = user.flags().into_iter().map(text).collect();
+    let flags = user.flags().into_iter().map(Reply::bulk_owned).collect();
     let passwords = user.passwords().map(Reply::bulk_owned).collect();
-    let mut fields =
-        vec![(text("flags"), Reply::Set(flags)), (text("passwords"), Reply::Array(passwords))];
+    let mut fields = vec![("flags", Reply::Set(flags)), ("passwords", Reply::Array(passwords))];
     fields.extend(all.next().into_iter().flatten());
-    let selectors = all.map(|selector| Reply::Map(selector.into())).collect();
-    fields.push((text("selectors"), Reply::Array(selectors)));
-    Reply::Map(fields)
+    fields.push(("selectors", Reply::Array(all.map(map).collect())));
+    map(fields)
 }
 
 /// Returns one ACL file line for each user.

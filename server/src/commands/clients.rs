@@ -87,9 +87,11 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// returns the number of closed connections.
 fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let parsed = match argv {
-        [_, _, address] => {
-            Ok(KillFilter { address: Some(text(address)), skip_me: false, ..KillFilter::default() })
-        }
+        [_, _, address] => Ok(KillFilter {
+            address: Some(text(address)),
+            includes_caller: true,
+            ..KillFilter::default()
+        }),
         _ => kill_filter(node.machine().users(), &argv[2..]),
     };
     let filter = match parsed {
@@ -98,7 +100,7 @@ fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
     };
     let now_ms = node.view().wall_us() / 1000;
     let matches = |other: &Session, counts| filter.matches(other, counts, now_ms);
-    let kills_self = !filter.skip_me
+    let kills_self = filter.includes_caller
         && matches(session, node.front.clients.subscriptions(node.machine(), session));
     // The caller's own session is already borrowed, so it is skipped here. If it matches, its
     // connection is closed after the reply.
@@ -141,6 +143,7 @@ pub(crate) fn killed_user(users: &Users, argv: &[&[u8]]) -> Option<Vec<u8>> {
 }
 
 /// The filters of CLIENT KILL. A connection is closed if it matches all of them.
+#[derive(Default)]
 struct KillFilter {
     id: Option<u64>,
     kind: Option<ClientType>,
@@ -149,21 +152,8 @@ struct KillFilter {
     local_address: Option<String>,
     /// Minimum age of the connection, in seconds.
     age: Option<u64>,
-    skip_me: bool,
-}
-
-impl Default for KillFilter {
-    fn default() -> Self {
-        Self {
-            id: None,
-            kind: None,
-            user: None,
-            address: None,
-            local_address: None,
-            age: None,
-            skip_me: true,
-        }
-    }
+    /// Set by `SKIPME no`.
+    includes_caller: bool,
 }
 
 impl KillFilter {
@@ -211,9 +201,9 @@ fn kill_filter(users: &Users, args: &[&[u8]]) -> Result<KillFilter> {
                 kill_filter.age = Some(age.ok_or(MAXAGE_NOT_POSITIVE)?);
             }
             b"SKIPME" => {
-                kill_filter.skip_me = match value.to_ascii_lowercase().as_slice() {
-                    b"yes" => true,
-                    b"no" => false,
+                kill_filter.includes_caller = match value.to_ascii_lowercase().as_slice() {
+                    b"yes" => false,
+                    b"no" => true,
                     _ => return Err(ReplyError::SYNTAX),
                 }
             }

@@ -8,17 +8,16 @@ use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::replies::{integer, map};
+use super::{Context, HandlerFn, LocalOutcome, entry};
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::info::topology::{self, TopologyNode};
-
-type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -27,19 +26,7 @@ const fn command(
     summary: &'static str,
     handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
-    let (arity, flags) = (Arity::Exactly(arg_count), flags!());
-    CommandSpec {
-        name,
-        arity,
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler: Plain(handler),
-        summary,
-        syntax,
-        since,
-        complexity: "O(1)",
-    }
+    entry(name, Arity::Exactly(arg_count), flags!(), Plain(handler), (summary, syntax, since))
 }
 
 /// Marks a command as one that affects only the connection.
@@ -162,10 +149,6 @@ fn slot(argv: &[&[u8]], error_text: &'static str) -> Result<usize, ReplyError> {
     slot.ok_or_else(|| ReplyError::from_static(error_text))
 }
 
-fn integer(number: usize) -> Reply<'static> {
-    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 fn count_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     slot(argv, "ERR Invalid slot")
         .map(|slot| integer(node.machine().keys_of_slot(slot, 0).1))
@@ -197,7 +180,7 @@ fn keyslot(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome
     LocalOutcome::Reply(Reply::Int(i64::from(slot_of(key))))
 }
 
-fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+pub(super) fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let name = topology::cluster_name(node.view(), node.replica.node_id());
     LocalOutcome::Reply(Reply::bulk_owned(name))
 }
@@ -235,21 +218,19 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
     let nodes = nodes.iter().map(|member| {
         let ports = [("port", member.plain_port), ("tls-port", member.tls_port)];
         let ports = ports.iter().filter(|(_, port)| *port > 0);
-        let mut fields =
-            vec![(text("id"), Reply::bulk_owned(topology::cluster_name(node.view(), member.id)))];
-        fields.extend(ports.map(|(name, port)| (text(name), Reply::Int(i64::from(*port)))));
+        let mut fields = vec![("id", text(&topology::cluster_name(node.view(), member.id)))];
+        fields.extend(ports.map(|(name, port)| (*name, integer(*port))));
         fields.extend([
-            (text("ip"), text(&member.host)),
-            (text("endpoint"), text(&member.host)),
-            (text("role"), text(if member.is_leader { "master" } else { "replica" })),
-            (text("replication-offset"), Reply::Int(i64::try_from(offset).unwrap_or(i64::MAX))),
-            (text("health"), text(if member.is_up { "online" } else { "fail" })),
+            ("ip", text(&member.host)),
+            ("endpoint", text(&member.host)),
+            ("role", text(if member.is_leader { "master" } else { "replica" })),
+            ("replication-offset", integer(offset)),
+            ("health", text(if member.is_up { "online" } else { "fail" })),
         ]);
-        Reply::Map(fields)
+        map(fields)
     });
     let slots = Reply::Array(vec![Reply::Int(0), integer(LAST_SLOT)]);
-    let nodes = Reply::Array(nodes.collect());
-    let shard = Reply::Map(vec![(text("slots"), slots), (text("nodes"), nodes)]);
+    let shard = map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))]);
     LocalOutcome::Reply(Reply::Array(vec![shard]))
 }
 

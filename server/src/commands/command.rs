@@ -1,6 +1,7 @@
 //! The COMMAND command, which describes the entries of both command tables.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
@@ -15,6 +16,7 @@ use steadfast_core::spec::{
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
+use super::replies::map;
 use super::{Context, LocalOutcome, find};
 use crate::client::session::Session;
 
@@ -119,6 +121,13 @@ struct CommandInfo {
     spec: CommandSpec<()>,
 }
 
+impl CommandInfo {
+    /// Returns the name of the container if this is a subcommand, and otherwise its own name.
+    fn top_level_name(&self) -> &str {
+        self.name.split_once('|').map_or(&self.name, |(container, _)| container)
+    }
+}
+
 fn describe_spec<H>(group: CommandGroup, spec: &CommandSpec<H>, is_local: bool) -> CommandInfo {
     let flag_table = [
         (Flags::FAST, "fast"),
@@ -196,21 +205,8 @@ fn all() -> Vec<CommandInfo> {
 
 /// Returns the names of top-level commands and containers, sorted.
 fn top_level_names(all: &[CommandInfo]) -> Vec<String> {
-    let mut names: Vec<String> = all
-        .iter()
-        .map(|command| {
-            command
-                .name
-                .split('|')
-                .next()
-                .expect("split always yields at least one part")
-                .to_owned()
-        })
-        .collect();
-    names.dedup();
-    names.sort();
-    names.dedup();
-    names
+    let names: BTreeSet<&str> = all.iter().map(CommandInfo::top_level_name).collect();
+    names.into_iter().map(str::to_owned).collect()
 }
 
 /// Looks up a command by name. The description of a container is derived from its first subcommand.
@@ -238,15 +234,7 @@ fn lookup_command<'a>(all: &'a [CommandInfo], name: &str) -> Option<Cow<'a, Comm
 
 /// Returns the names of the commands and containers in a category, for ACL CAT.
 pub(super) fn commands_in(category: Categories) -> Vec<String> {
-    let all = all();
-    let mut names = top_level_names(&all);
-    names.extend(all.iter().map(|command| command.name.clone()));
-    names.sort_unstable();
-    names.dedup();
-    names.retain(|name| {
-        lookup_command(&all, name).is_some_and(|it| it.spec.acl_categories().intersects(category))
-    });
-    names
+    ListFilter::Category(category).matching_names(&all())
 }
 
 /// Returns the subcommands of a container.
@@ -308,15 +296,12 @@ fn enabled_commands(node: &Context<'_>) -> Vec<CommandInfo> {
         .map(|(name, _)| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
     let mut all = all();
-    all.retain(|command| !disabled.iter().any(|name| command.name.split('|').next() == Some(name)));
+    all.retain(|command| !disabled.iter().any(|name| command.top_level_name() == name));
     all
 }
 
 fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let all = enabled_commands(node);
-    let names = top_level_names(&all);
-    let described = names.iter().filter_map(|name| lookup_command(&all, name));
-    LocalOutcome::Reply(Reply::Array(described.map(|command| entry(&all, &command)).collect()))
+    LocalOutcome::Reply(info_reply(&enabled_commands(node), &[]))
 }
 
 fn command_count(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -348,36 +333,28 @@ fn docs_map<'a>(
     let mut docs = Vec::new();
     for command in described {
         let mut fields = vec![
-            (text("summary"), text(command.spec.summary)),
-            (text("since"), text(command.spec.since)),
-            (text("group"), text(command.group)),
-            (text("complexity"), text(command.spec.complexity)),
+            ("summary", text(command.spec.summary)),
+            ("since", text(command.spec.since)),
+            ("group", text(command.group)),
+            ("complexity", text(command.spec.complexity)),
         ];
         if !command.spec.syntax.is_empty() {
             let args = command.spec.syntax.split(' ').map(|arg| {
-                Reply::Map(vec![
-                    (text("name"), text(arg)),
-                    (text("type"), text("string")),
-                    (text("display_text"), text(arg)),
-                ])
+                map([("name", text(arg)), ("type", text("string")), ("display_text", text(arg))])
             });
-            fields.push((text("arguments"), Reply::Array(args.collect())));
+            fields.push(("arguments", Reply::Array(args.collect())));
         }
         let mut subcommands = subcommands(all, &command.name).map(Cow::Borrowed).peekable();
         if subcommands.peek().is_some() {
-            fields.push((text("subcommands"), docs_map(all, subcommands)));
+            fields.push(("subcommands", docs_map(all, subcommands)));
         }
-        docs.push((text(&command.name), Reply::Map(fields)));
+        docs.push((text(&command.name), map(fields)));
     }
     Reply::Map(docs)
 }
 
 fn command_getkeys(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let args = resolve_renamed_call(node, argv);
-    let arg_refs: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    let key = |(at, _): (usize, KeyFlags)| arg_refs.get(at).map(|arg| Reply::bulk_owned(*arg));
-    let keys = find_keys(&arg_refs);
-    keys.map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
+    describe_keys(node, &argv[2..], |key, _| Reply::bulk_owned(key))
 }
 
 fn command_getkeysandflags(
@@ -385,24 +362,21 @@ fn command_getkeysandflags(
     node: &mut Context<'_>,
     argv: &[&[u8]],
 ) -> LocalOutcome {
-    let args = resolve_renamed_call(node, argv);
-    let arg_refs: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    let key = |(at, flags): (usize, KeyFlags)| {
-        Some(Reply::Array(vec![Reply::bulk_owned(*arg_refs.get(at)?), flag_names(flags)]))
-    };
-    find_keys(&arg_refs).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
+    describe_keys(node, &argv[2..], |key, flags| {
+        Reply::Array(vec![Reply::bulk_owned(key), flag_names(flags)])
+    })
 }
 
-/// Returns the command that COMMAND GETKEYS should inspect, with an alias replaced by the original
-/// name.
-fn resolve_renamed_call(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
-    let mut args: Vec<Vec<u8>> = argv.iter().skip(2).map(|arg| arg.to_vec()).collect();
-    if let Some(called) = args.first_mut()
-        && let Some(real) = node.config().real_name(called)
-    {
-        *called = real;
-    }
-    args
+/// Replies with a description of each key of the command in `args`, whose name may be an alias.
+fn describe_keys(
+    node: &Context<'_>,
+    args: &[&[u8]],
+    describe: fn(&[u8], KeyFlags) -> Reply<'static>,
+) -> LocalOutcome {
+    let real_name = node.config().real_name(args[0]);
+    let args = [&[real_name.as_deref().unwrap_or(args[0])], &args[1..]].concat();
+    let key = |(at, flags): (usize, KeyFlags)| Some(describe(args.get(at)?, flags));
+    find_keys(&args).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
 }
 
 /// Returns the position and the flags of each key in a command.
@@ -442,16 +416,8 @@ fn command_list(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
         [_, _, by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => filter(kind, value),
         _ => Err(ReplyError::SYNTAX),
     };
-    let listed = filter.map(|filter| {
-        let all = enabled_commands(node);
-        let mut names = top_level_names(&all);
-        names.extend(all.iter().map(|command| command.name.clone()));
-        names.sort_unstable();
-        names.dedup();
-        names.retain(|name| filter.matches(&all, name));
-        Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())
-    });
-    listed.into()
+    let names = filter.map(|filter| filter.matching_names(&enabled_commands(node)));
+    names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())).into()
 }
 
 /// The FILTERBY argument of COMMAND LIST.
@@ -459,8 +425,8 @@ enum ListFilter {
     None,
     /// Matches nothing, because all commands are built in.
     Module,
-    /// `None` if the category is unknown.
-    Category(Option<Categories>),
+    /// Empty if the category is unknown.
+    Category(Categories),
     /// A glob pattern in lower case.
     Pattern(Vec<u8>),
 }
@@ -469,23 +435,27 @@ fn filter(kind: &[u8], value: &[u8]) -> Result<ListFilter, ReplyError> {
     let value = value.to_ascii_lowercase();
     match kind.to_ascii_uppercase().as_slice() {
         b"MODULE" => Ok(ListFilter::Module),
-        b"ACLCAT" => Ok(ListFilter::Category(Categories::parse_category(&value))),
+        b"ACLCAT" => Ok(ListFilter::Category(
+            Categories::parse_category(&value).unwrap_or_else(Categories::empty),
+        )),
         b"PATTERN" => glob::check(&value).map(|()| ListFilter::Pattern(value)),
         _ => Err(ReplyError::SYNTAX),
     }
 }
 
 impl ListFilter {
-    fn matches(&self, all: &[CommandInfo], name: &str) -> bool {
-        match self {
+    /// Returns the names of the matching commands, containers and subcommands, sorted.
+    fn matching_names(&self, all: &[CommandInfo]) -> Vec<String> {
+        let names: BTreeSet<&str> =
+            all.iter().flat_map(|it| [it.top_level_name(), &it.name]).collect();
+        let matches = |name: &&str| match self {
             Self::None => true,
             Self::Module => false,
-            Self::Category(category) => category.is_some_and(|category| {
-                lookup_command(all, name)
-                    .is_some_and(|command| command.spec.acl_categories().intersects(category))
-            }),
+            Self::Category(category) => lookup_command(all, name)
+                .is_some_and(|command| command.spec.acl_categories().intersects(*category)),
             Self::Pattern(pattern) => glob::matches(pattern, name.as_bytes()),
-        }
+        };
+        names.into_iter().filter(matches).map(str::to_owned).collect()
     }
 }
 

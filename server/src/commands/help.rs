@@ -3,11 +3,11 @@
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, is_container_of,
+    Arity, CommandFamily, CommandGroup, CommandSpec, flags, is_container_of,
 };
 
 use super::LocalHandler::{self, Plain};
-use super::{Context, LocalOutcome};
+use super::{Context, LocalOutcome, entry};
 use crate::client::session::Session;
 
 /// The help of containers whose other subcommands are all in the core's table.
@@ -18,19 +18,8 @@ pub(super) const QUEUE: CommandFamily<LocalHandler> =
 
 /// Returns the table entry for `CONTAINER|HELP`.
 pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {
-    CommandSpec {
-        name,
-        arity: Arity::Exactly(2),
-        keys: Keys::None,
-        flags: flags!(STALE),
-        categories: categories!(),
-        handler: Plain(help_reply),
-
-        summary: "Lists the subcommands and describes each one.",
-        syntax: "",
-        since,
-        complexity: "O(1)",
-    }
+    let summary = "Lists the subcommands and describes each one.";
+    entry(name, Arity::Exactly(2), flags!(STALE), Plain(help_reply), (summary, "", since))
 }
 
 fn help_reply(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {

@@ -11,6 +11,7 @@ use steadfast_core::spec::{
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
+use super::replies::{integer, map};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::stats::events::Event;
@@ -121,8 +122,8 @@ fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOu
         ("type", Reply::bulk_owned(usage.type_name.map_or("none", |it| it.name()))),
         ("ttl", usage.expires_at.map_or(Reply::Nil, |at| integer(at.0.saturating_sub(now.0)))),
         ("token", usage.fencing_token.map_or(Reply::Nil, integer)),
-        ("waiters", integer(usage.waiters as u64)),
-        ("pending", integer(usage.pending_jobs as u64)),
+        ("waiters", integer(usage.waiters)),
+        ("pending", integer(usage.pending_jobs)),
         ("deadletter", usage.dead_letter.map_or(Reply::Nil, Reply::bulk_owned)),
     ]))
 }
@@ -171,12 +172,4 @@ fn key_names(session: &Session, node: &Context<'_>, keys: Vec<&[u8]>) -> Reply<'
     };
     let listed = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX && may_inspect(key));
     Reply::Array(listed.map(Reply::bulk_owned).collect())
-}
-
-fn integer(number: u64) -> Reply<'static> {
-    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
-fn map(fields: impl IntoIterator<Item = (&'static str, Reply<'static>)>) -> Reply<'static> {
-    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk_owned(name), value)).collect())
 }

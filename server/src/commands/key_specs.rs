@@ -4,11 +4,7 @@
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{KeyFlags, Keys};
 
-/// Builds a map reply with static field names.
-fn map<const N: usize>(fields: [(&'static str, Reply<'static>); N]) -> Reply<'static> {
-    let fields = fields.into_iter().map(|(name, value)| (Reply::bulk(name.as_bytes()), value));
-    Reply::Map(fields.collect())
-}
+use super::replies::{integer, map};
 
 /// Builds a `begin_search` or `find_keys` step. Both have the same layout.
 fn step(kind: &'static str, spec: Reply<'static>) -> Reply<'static> {
@@ -24,36 +20,33 @@ fn spec(flags: KeyFlags, begin: Reply<'static>, find: Reply<'static>) -> Reply<'
     map([("flags", flag_names(flags)), ("begin_search", begin), ("find_keys", find)])
 }
 
-fn int(number: usize) -> Reply<'static> {
-    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 fn at(index: usize) -> Reply<'static> {
-    step("index", map([("index", int(index))]))
+    step("index", map([("index", integer(index))]))
 }
 
 /// The keys follow the keyword `token`. The search for the keyword starts at index `from`.
 fn keyword(token: &'static str, from: usize) -> Reply<'static> {
     let name = Reply::bulk(token.as_bytes());
-    step("keyword", map([("keyword", name), ("startfrom", int(from))]))
+    step("keyword", map([("keyword", name), ("startfrom", integer(from))]))
 }
 
 /// Every `keystep`-th argument up to `last` is a key. `last` is relative to the first key, or to
 /// the end if it is negative.
 fn range(last: i64, keystep: usize) -> Reply<'static> {
-    let limit = Reply::Int(0);
-    step("range", map([("lastkey", Reply::Int(last)), ("keystep", int(keystep)), ("limit", limit)]))
+    let (keystep, limit) = (integer(keystep), Reply::Int(0));
+    step("range", map([("lastkey", Reply::Int(last)), ("keystep", keystep), ("limit", limit)]))
 }
 
 /// The first half of the remaining arguments are keys.
 fn first_half() -> Reply<'static> {
     let (last, limit) = (Reply::Int(-1), Reply::Int(2));
-    step("range", map([("lastkey", last), ("keystep", int(1)), ("limit", limit)]))
+    step("range", map([("lastkey", last), ("keystep", Reply::Int(1)), ("limit", limit)]))
 }
 
 /// A key count is followed by the keys.
 fn counted(keystep: usize) -> Reply<'static> {
-    step("keynum", map([("keynumidx", int(0)), ("firstkey", int(1)), ("keystep", int(keystep))]))
+    let (count, first) = (Reply::Int(0), Reply::Int(1));
+    step("keynum", map([("keynumidx", count), ("firstkey", first), ("keystep", integer(keystep))]))
 }
 
 /// The keys cannot be found from argument positions.

@@ -3,56 +3,34 @@
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
 use super::debug::debug;
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::replies::map;
+use super::{Context, LocalOutcome, entry};
 use crate::client::session::Session;
 use crate::info::{MODULES, MemoryInfo};
-
-type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
-
-const fn command(
-    name: &'static str,
-    arity: Arity,
-    flags: Flags,
-    handler: HandlerFn,
-    (summary, syntax, since): (&'static str, &'static str, &'static str),
-) -> CommandSpec<LocalHandler> {
-    CommandSpec {
-        name,
-        arity,
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler: Plain(handler),
-        summary,
-        syntax,
-        since,
-        complexity: "O(1)",
-    }
-}
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
     commands: &[
-        command(
+        entry(
             "DEBUG",
             Arity::AtLeast(2),
             flags!(ADMIN | STALE),
-            debug,
+            Plain(debug),
             ("Runs a testing subcommand. Requires `enable-debug-command`.", "subcommand", "1.0.0"),
         ),
         CommandSpec {
             categories: categories!(READ),
-            ..command(
+            ..entry(
                 "LOLWUT",
                 Arity::AtLeast(1),
                 flags!(FAST | STALE),
-                lolwut,
+                Plain(lolwut),
                 (
                     "Returns the Redis version that this server is compatible with.",
                     "[VERSION version]",
@@ -60,45 +38,45 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
                 ),
             )
         },
-        command(
+        entry(
             "MEMORY|DOCTOR",
             Arity::Exactly(2),
             Flags::STALE,
-            doctor,
+            Plain(doctor),
             ("Checks this node's memory usage and describes any problems.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MEMORY|HELP", "4.0.0"),
-        command(
+        entry(
             "MEMORY|MALLOC-STATS",
             Arity::Exactly(2),
             Flags::STALE,
-            malloc_stats,
+            Plain(malloc_stats),
             ("Reports that allocator statistics are not available.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
-        command(
+        entry(
             "MEMORY|PURGE",
             Arity::Exactly(2),
             Flags::STALE,
-            purge,
+            Plain(purge),
             ("Returns free memory pages to the operating system.", "", "4.0.0"),
         )
         .with(flags!(REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED)),
-        command(
+        entry(
             "MEMORY|STATS",
             Arity::Exactly(2),
             Flags::STALE,
-            stats,
+            Plain(stats),
             ("Breaks down this node's memory usage by purpose.", "", "4.0.0"),
         )
         .with(flags!(NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL)),
         help("MODULE|HELP", "5.0.0"),
-        command(
+        entry(
             "MODULE|LIST",
             Arity::Exactly(2),
             Flags::ADMIN,
-            modules,
+            Plain(modules),
             ("Lists the modules of Redis Stack whose commands are built in.", "", "4.0.0"),
         )
         .with(Flags::NONDETERMINISTIC_ORDER),
@@ -184,12 +162,11 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     ];
     for db in node.machine().databases_in_use() {
         let keys = node.machine().database_stats(db).keys;
-        let main = int(memory.overhead_of(keys));
-        let tables = [("main", main), ("expires", int(0))];
-        let tables = tables.map(|(table, bytes)| {
-            (Reply::bulk_owned(format!("overhead.hashtable.{table}")), bytes)
-        });
-        fields.push((Reply::bulk_owned(format!("db.{db}")), Reply::Map(tables.into())));
+        let tables = map([
+            ("overhead.hashtable.main", int(memory.overhead_of(keys))),
+            ("overhead.hashtable.expires", int(0)),
+        ]);
+        fields.push((Reply::bulk_owned(format!("db.{db}")), tables));
     }
     let dataset = memory.dataset();
     fields.extend([
@@ -220,11 +197,11 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
 
 fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let module = |(name, version): (&'static str, i64)| {
-        Reply::Map(vec![
-            (Reply::bulk(b"name"), Reply::bulk(name.as_bytes())),
-            (Reply::bulk(b"ver"), Reply::Int(version)),
-            (Reply::bulk(b"path"), Reply::bulk(b"")),
-            (Reply::bulk(b"args"), Reply::Array(Vec::new())),
+        map([
+            ("name", Reply::bulk(name.as_bytes())),
+            ("ver", Reply::Int(version)),
+            ("path", Reply::bulk(b"")),
+            ("args", Reply::Array(Vec::new())),
         ])
     };
     LocalOutcome::Reply(Reply::Array(MODULES.map(module).into()))

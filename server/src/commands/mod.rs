@@ -21,6 +21,7 @@ mod monitor;
 mod once;
 mod raft;
 mod replication;
+mod replies;
 mod sentinel;
 mod tracking;
 mod wait;
@@ -51,7 +52,7 @@ use crate::replica::wait::DeferredCommand;
 #[derive(Clone, Copy, Debug)]
 pub enum LocalHandler {
     /// A function that computes the reply immediately.
-    Plain(fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome),
+    Plain(HandlerFn),
     /// MULTI. The event loop handles this variant and the following ones itself
     /// (`event_loop/local.rs`).
     Multi,
@@ -73,6 +74,9 @@ pub enum LocalHandler {
     /// The reply is deferred until an event occurs. The function returns the event to wait for.
     Await(fn(&[&[u8]]) -> Result<DeferredCommand, ReplyError>),
 }
+
+/// Runs a node-local command.
+pub type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 /// Rewrites a client's command into the arguments that are written to the log.
 pub type RewriteFn = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;
@@ -117,7 +121,8 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
 /// The lookup table of node-local commands.
 pub(crate) static TABLE: Table<LocalHandler> = Table::new(FAMILIES);
 
-const fn transaction(
+/// Returns the table entry of a command that has no keys and takes constant time.
+const fn entry(
     name: &'static str,
     arity: Arity,
     flags: Flags,
@@ -129,7 +134,7 @@ const fn transaction(
         arity,
         keys: Keys::None,
         flags,
-        categories: categories!(TRANSACTION),
+        categories: categories!(),
         handler,
         summary,
         syntax,
@@ -138,37 +143,42 @@ const fn transaction(
     }
 }
 
+/// Adds a command to the ACL category `@transaction`.
+const fn transaction(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHandler> {
+    CommandSpec { categories: categories!(TRANSACTION), ..command }
+}
+
 const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Transactions,
     commands: &[
-        transaction(
+        transaction(entry(
             "DISCARD",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Discard,
             ("Drops the queued commands and leaves the transaction.", "", "2.0.0"),
-        ),
-        transaction(
+        )),
+        transaction(entry(
             "EXEC",
             Arity::Exactly(1),
             flags!(CHANGES_USERS | SKIP_SLOWLOG),
             LocalHandler::Exec,
             ("Atomically runs all commands queued since MULTI.", "", "1.2.0"),
-        ),
-        transaction(
+        )),
+        transaction(entry(
             "MULTI",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Multi,
             ("Begins queuing commands for EXEC.", "", "1.2.0"),
-        ),
-        transaction(
+        )),
+        transaction(entry(
             "UNWATCH",
             Arity::Exactly(1),
             flags!(FAST | STALE),
             LocalHandler::Plain(unwatch),
             ("Stops watching all keys.", "", "2.2.0"),
-        ),
+        )),
         CommandSpec {
             name: "WATCH",
             arity: Arity::AtLeast(2),

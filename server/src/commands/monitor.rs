@@ -3,37 +3,25 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
-};
+use steadfast_core::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, flags};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::replies::{integer, map};
+use super::{Context, HandlerFn, LocalOutcome, entry};
 use crate::client::login::PastLogin;
 use crate::client::session::Session;
 use crate::stats::CommandStats;
-
-type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
     arity: Arity,
     handler: HandlerFn,
-    (summary, syntax, since): (&'static str, &'static str, &'static str),
+    docs: (&'static str, &'static str, &'static str),
 ) -> CommandSpec<LocalHandler> {
-    let flags = flags!(ADMIN | STALE);
     CommandSpec {
-        name,
-        arity,
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler: Plain(handler),
-        summary,
-        syntax,
-        since,
         complexity: "O(N) in the size of the reply",
+        ..entry(name, arity, flags!(ADMIN | STALE), Plain(handler), docs)
     }
 }
 
@@ -131,10 +119,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// Default number of entries that SLOWLOG GET returns.
 const DEFAULT_SLOWLOG_COUNT: usize = 10;
 
-fn int(number: u64) -> Reply<'static> {
-    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 fn text(text: String) -> LocalOutcome {
     LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
 }
@@ -146,13 +130,8 @@ fn latency_doctor(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Local
 fn latency_graph(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let event = argv[2];
     let graph = node.front.stats.activity.latency.graph(event, node.view().wall_us() / 1_000_000);
-    graph.map_or_else(
-        || {
-            let message = [b"ERR No samples available for event '", event, b"'"].concat();
-            Err(ReplyError::new(message)).into()
-        },
-        text,
-    )
+    let message = || [b"ERR No samples available for event '", event, b"'"].concat();
+    graph.map_or_else(|| Err(ReplyError::new(message())).into(), text)
 }
 
 /// Naming a container command selects all of its subcommands.
@@ -169,13 +148,13 @@ fn latency_histogram(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
     let selected =
         all.into_iter().filter(|command| is_requested(command.name) && command.times.is_some());
     let histogram_entry = |command: &CommandStats| {
-        let buckets =
-            command.distribution().into_iter().map(|(bound, calls)| (int(bound), int(calls)));
-        let fields = vec![
-            (Reply::bulk(b"calls"), int(command.calls)),
-            (Reply::bulk(b"histogram_usec"), Reply::Map(buckets.collect())),
-        ];
-        (Reply::bulk_owned(command.name.to_ascii_lowercase()), Reply::Map(fields))
+        let buckets = command
+            .distribution()
+            .into_iter()
+            .map(|(bound, calls)| (integer(bound), integer(calls)));
+        let fields =
+            [("calls", integer(command.calls)), ("histogram_usec", Reply::Map(buckets.collect()))];
+        (Reply::bulk_owned(command.name.to_ascii_lowercase()), map(fields))
     };
     LocalOutcome::Reply(Reply::Map(selected.map(histogram_entry).collect()))
 }
@@ -183,24 +162,27 @@ fn latency_histogram(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
 fn latency_history(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let event = node.front.stats.activity.latency.event(argv[2]);
     let samples = event.into_iter().flat_map(|(_, event)| event.samples());
-    let sample = |point: crate::stats::LatencySample| {
-        Reply::Array(vec![int(point.second), int(point.millis)])
-    };
-    LocalOutcome::Reply(Reply::Array(samples.map(sample).collect()))
+    let samples = samples.map(|it| Reply::Array(vec![integer(it.second), integer(it.millis)]));
+    LocalOutcome::Reply(Reply::Array(samples.collect()))
 }
 
 fn latency_latest(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let events = node.front.stats.activity.latency.events().map(|(name, event)| {
         let last = event.latest();
         let name = Reply::bulk(name.as_bytes());
-        Reply::Array(vec![name, int(last.second), int(last.millis), int(event.max_millis)])
+        Reply::Array(vec![
+            name,
+            integer(last.second),
+            integer(last.millis),
+            integer(event.max_millis),
+        ])
     });
     LocalOutcome::Reply(Reply::Array(events.collect()))
 }
 
 fn latency_reset(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let count = node.front.stats.activity.latency.reset(&argv[2..]);
-    LocalOutcome::Reply(int(count as u64))
+    LocalOutcome::Reply(integer(count))
 }
 
 fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -231,9 +213,9 @@ fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Local
     let entries = node.front.stats.activity.slowlog.entries().take(count).map(|entry| {
         let args = entry.args.iter().map(|arg| Reply::bulk_owned(arg.clone()));
         Reply::Array(vec![
-            int(entry.id),
-            int(entry.second),
-            int(u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX)),
+            integer(entry.id),
+            integer(entry.second),
+            integer(entry.took.as_micros()),
             Reply::Array(args.collect()),
             Reply::bulk_owned(entry.client.clone()),
             Reply::bulk_owned(entry.name.clone()),
@@ -243,7 +225,7 @@ fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Local
 }
 
 fn slowlog_len(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(int(node.front.stats.activity.slowlog.entries().len() as u64))
+    LocalOutcome::Reply(integer(node.front.stats.activity.slowlog.entries().len()))
 }
 
 fn slowlog_reset(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {

@@ -8,21 +8,18 @@
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
-};
+use steadfast_core::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, flags};
 use steadfast_replication::api::{MemberInfo, MembershipChange};
 use steadfast_replication::membership::{ChangeError, HOST_BYTES_MAX, LearnerGoal, Member};
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::replication::check_is_leader;
-use super::{Context, LocalOutcome};
+use super::replies::integer;
+use super::{Context, HandlerFn, LocalOutcome, entry};
 use crate::client::session::Session;
 use crate::config::{address, parse_address};
 use crate::errors;
-
-type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn command(
     name: &'static str,
@@ -32,18 +29,7 @@ const fn command(
     handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
     let flags = flags!(ADMIN | NO_MULTI | WHILE_DIVERGED);
-    CommandSpec {
-        name,
-        arity,
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler: Plain(handler),
-        summary,
-        syntax,
-        since: "7.0.0",
-        complexity: "O(1)",
-    }
+    entry(name, arity, flags, Plain(handler), (summary, syntax, "7.0.0"))
 }
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
@@ -95,7 +81,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// Runs after the log entry that erases the ONCE replies, so the new snapshot has none of them.
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.activity.slowlog.reset();
-    Ok(ticket(node.replica.raft().purge_history())).into()
+    LocalOutcome::Reply(integer(node.replica.raft().purge_history()))
 }
 
 /// Parses a node id.
@@ -141,31 +127,27 @@ fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
                 let (member, required_bytes) =
                     (Member { id, host, port }, node.replica.required_capacity());
                 let change = MembershipChange::Add { member, goal, required_bytes };
-                Ok(ticket(node.replica.raft().change_members(change)))
+                Ok(integer(node.replica.raft().change_members(change)))
             }
         }
     });
     result.into()
 }
 
-fn ticket(number: u64) -> Reply<'static> {
-    Reply::Int(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let result = check_is_leader(node).and_then(|()| {
         let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
+        if is_voter {
+            return Ok(Reply::Ok);
+        }
         let machine = node.replica.machine();
-        if !is_voter && machine.gateways().is_too_small(id) {
+        if machine.gateways().is_too_small(id) {
             let (capacity, required) =
                 (machine.gateways().capacity_of(id), node.replica.required_capacity());
             let error = ChangeError::TooSmall { id, capacity, required };
             return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
         }
-        let request_promotion = |node: &mut Context<'_>| {
-            ticket(node.replica.raft().change_members(MembershipChange::Promote { id }))
-        };
-        Ok(if is_voter { Reply::Ok } else { request_promotion(node) })
+        Ok(integer(node.replica.raft().change_members(MembershipChange::Promote { id })))
     });
     result.into()
 }
@@ -181,7 +163,7 @@ fn remove(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
         if node.status().members().len() == 1 {
             return Err(errors::CANNOT_REMOVE_LAST_NODE);
         }
-        Ok(ticket(node.replica.raft().change_members(MembershipChange::Remove { id })))
+        Ok(integer(node.replica.raft().change_members(MembershipChange::Remove { id })))
     });
     result.into()
 }

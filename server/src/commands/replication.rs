@@ -10,6 +10,7 @@ use steadfast_replication::api::MemberInfo;
 use steadfast_replication::types::Role;
 
 use super::LocalHandler::{self, Plain};
+use super::replies::integer;
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::errors;
@@ -209,19 +210,19 @@ fn role(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutc
         return LocalOutcome::Reply(Reply::Array(vec![text("sentinel"), masters]));
     }
     let index = node.machine().applied_index();
-    let offset = i64::try_from(index).unwrap_or(i64::MAX);
+    let offset = integer(index);
     LocalOutcome::Reply(Reply::Array(match topology::role(node.view(), Some(session)) {
         ReportedRole::Master(replicas) => {
             let replicas = replicas.into_iter().map(|replica| {
                 let fields = [replica.host, replica.port.to_string(), index.to_string()];
                 Reply::Array(fields.into_iter().map(Reply::bulk_owned).collect())
             });
-            vec![text("master"), Reply::Int(offset), Reply::Array(replicas.collect())]
+            vec![text("master"), offset, Reply::Array(replicas.collect())]
         }
         ReportedRole::Replica { master, is_connected } => {
             let state = if is_connected { "connected" } else { "connect" };
             let port = Reply::Int(i64::from(master.port));
-            vec![text("slave"), text(&master.host), port, text(state), Reply::Int(offset)]
+            vec![text("slave"), text(&master.host), port, text(state), offset]
         }
     }))
 }

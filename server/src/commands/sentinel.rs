@@ -3,17 +3,14 @@
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
-};
+use steadfast_core::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, Flags, flags};
 
 use super::LocalHandler::{self, Plain};
+use super::cluster::myid;
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::{Context, HandlerFn, LocalOutcome, entry};
 use crate::client::session::Session;
 use crate::info::topology::{self, TopologyNode};
-
-type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
 
 const fn sentinel(
     name: &'static str,
@@ -23,18 +20,7 @@ const fn sentinel(
     handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
     let flags = flags!(ADMIN | NO_SCRIPT);
-    CommandSpec {
-        name,
-        arity: Arity::Exactly(arg_count),
-        keys: Keys::None,
-        flags,
-        categories: categories!(),
-        handler: Plain(handler),
-        summary,
-        syntax,
-        since: "2.8.4",
-        complexity: "O(1)",
-    }
+    entry(name, Arity::Exactly(arg_count), flags, Plain(handler), (summary, syntax, "2.8.4"))
 }
 
 const NAME: &str = "master-name";
@@ -139,11 +125,6 @@ fn master_entries(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> 
         map(fields)
     });
     leaders.collect()
-}
-
-fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let name = topology::cluster_name(node.view(), node.replica.node_id());
-    LocalOutcome::Reply(Reply::bulk_owned(name))
 }
 
 fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {

@@ -8,6 +8,7 @@ use steadfast_core::spec::{
 };
 
 use super::LocalHandler::{self, Plain};
+use super::replies::map;
 use super::{Context, LocalOutcome};
 use crate::client::login::PastLogin;
 use crate::client::session::Session;
@@ -165,9 +166,9 @@ fn trackinginfo(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> Loca
     let flags = mode.map_or_else(|| vec!["off"], TrackingMode::flags);
     let flags = flags.into_iter().map(|flag| Reply::bulk(flag.as_bytes())).collect();
     let prefixes = mode.into_iter().flat_map(|mode| mode.prefixes.iter().cloned());
-    LocalOutcome::Reply(Reply::Map(vec![
-        (Reply::bulk(b"flags"), Reply::Set(flags)),
-        (Reply::bulk(b"redirect"), redirect(session)),
-        (Reply::bulk(b"prefixes"), Reply::Array(prefixes.map(Reply::bulk_owned).collect())),
+    LocalOutcome::Reply(map([
+        ("flags", Reply::Set(flags)),
+        ("redirect", redirect(session)),
+        ("prefixes", Reply::Array(prefixes.map(Reply::bulk_owned).collect())),
     ]))
 }

@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 
 use super::Config;
-use super::directive::{Accessors, Directive, Effect};
-use super::server::{directive, name_of, set_named, set_parsed};
+use super::accessors::Accessors::{Custom, Parsed};
+use super::accessors::{name_of, set_named};
+use super::directive::{Directive, Effect};
+use super::server::directive;
 use super::syntax::ValueSyntax;
 
 /// Which browsers may use the web console (`console`).
@@ -40,20 +42,17 @@ pub(super) const TABLE: &[Directive] = &[
         "serve the web console on `metrics-port`. With `local`, only browsers on this machine may \
          use it. With `yes`, the port gives access to the data, so protect it like `port` \
          (docs/console.md)",
-        Effect::Startup(Accessors {
-            show: |c| name_of(ACCESS, c.console.access).to_owned(),
-            set: |c, text| set_named(&mut c.console.access, ACCESS, text),
-        }),
+        Effect::Startup(Custom(
+            |c| name_of(ACCESS, c.console.access).to_owned(),
+            |c, text| set_named(&mut c.console.access, ACCESS, text),
+        )),
     ),
     directive(
         "console-hosts",
         ValueSyntax::List("name ..."),
         "host names under which browsers may open the console, in addition to `localhost` and IP \
          addresses",
-        Effect::Startup(Accessors {
-            show: |c| c.console.hosts.clone(),
-            set: |c, text| set_parsed(&mut c.console.hosts, text),
-        }),
+        Effect::Startup(Parsed(|c| &c.console.hosts, |c| &mut c.console.hosts)),
     ),
 ];
 

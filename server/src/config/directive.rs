@@ -4,6 +4,7 @@
 use steadfast_core::base::glob;
 use steadfast_core::state::settings::Settings;
 
+use super::accessors::Accessors;
 use super::error::ValueError;
 use super::secret::Secret;
 use super::syntax::ValueSyntax;
@@ -43,15 +44,6 @@ pub enum Effect {
     /// Not supported. Holds the only accepted value, which CONFIG GET reports. Any other value
     /// prevents startup.
     Unsupported(&'static str),
-}
-
-/// The getter and setter of a node-local setting.
-#[derive(Debug, Clone, Copy)]
-pub struct Accessors {
-    /// Returns the value as CONFIG GET reports it.
-    pub show: fn(&Config) -> String,
-    /// Sets the value from text in the format that `show` returns.
-    pub set: fn(&mut Config, &str) -> Result<(), ValueError>,
 }
 
 /// A group of related settings.
@@ -125,16 +117,18 @@ impl Directive {
 
     /// Returns the default value as CONFIG GET reports it, or `None` if it is empty.
     pub fn default_value(&self) -> Option<String> {
-        let replicated = || Some(Settings::default().all().find(|(name, _)| *name == self.name)?.1);
-        self.show(&Config::default()).or_else(replicated).filter(|value| !value.is_empty())
+        self.value(&Config::default(), &Settings::default()).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the current local or replicated value, or `None` for repeated settings.
+    pub(super) fn value(&self, config: &Config, replicated: &Settings) -> Option<String> {
+        self.show(config).or_else(|| Some(replicated.all().find(|(name, _)| *name == self.name)?.1))
     }
 
     /// Returns the current value, or `None` for replicated and repeated settings.
     pub(super) fn show(&self, config: &Config) -> Option<String> {
         match self.effect {
-            Effect::Startup(accessors) | Effect::Runtime(accessors) => {
-                Some((accessors.show)(config))
-            }
+            Effect::Startup(accessors) | Effect::Runtime(accessors) => Some(accessors.show(config)),
             Effect::Replicated | Effect::Repeated(_) => None,
             Effect::Ignored(default) => {
                 let set = config.ignored_values.get(self.name);
@@ -158,7 +152,7 @@ impl Directive {
         let (name, description) = (self.name, self.description);
         match self.effect {
             Effect::Repeated(apply_line) => apply_line(config, args)?,
-            Effect::Startup(entry) | Effect::Runtime(entry) => (entry.set)(config, &value)?,
+            Effect::Startup(entry) | Effect::Runtime(entry) => entry.set(config, &value)?,
             Effect::Replicated => {
                 let mut settings = Settings::default();
                 let set = settings.set(name.as_bytes(), value.as_bytes());
@@ -198,7 +192,7 @@ impl Directive {
         let args = [value.to_owned()];
         let value = self.syntax.normalize(&args)?;
         match self.effect {
-            Effect::Runtime(current) => (current.set)(config, &value)?,
+            Effect::Runtime(current) => current.set(config, &value)?,
             Effect::Ignored(_) => drop(config.ignored_values.insert(self.name, value.into())),
             Effect::Startup(_)
             | Effect::Unsupported(_)

@@ -1,11 +1,16 @@
 //! Parses redis.conf and the `redis-server` command line. Both consist of setting names followed by
-//! arguments.
+//! arguments. Also replaces config and ACL files.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
 
 use steadfast_core::base::quoting;
 
 use super::directive::{Directive, find};
 use super::error::ConfigError;
 use super::syntax::ValueSyntax;
+use crate::private_files::{create_replacement, rename_durably};
 
 /// One occurrence of a setting in a file or on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,6 +133,21 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
         .ok_or("a quote is not closed, or a closing quote is not followed by a space")?;
     let text = args.into_iter().map(String::from_utf8).collect::<Result<_, _>>();
     text.map_err(|_| INVALID_UTF8)
+}
+
+/// Replaces the file `path` atomically, by writing `parts` to the temporary file `new`.
+pub(super) fn replace<'a>(
+    path: &Path,
+    new: &Path,
+    parts: impl IntoIterator<Item = &'a [u8]>,
+) -> io::Result<()> {
+    let write = || {
+        let mut file = create_replacement(new, path)?;
+        parts.into_iter().try_for_each(|part| file.write_all(part))?;
+        file.sync_all()?;
+        rename_durably(new, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(new)))
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 use steadfast_replication::storage::Fsync;
 
 use super::Config;
+use super::accessors::name_of;
 use super::error::ValueError;
-use super::server::name_of;
 
 const NAME: &str = "appendfsync";
 /// Ordered from strongest to weakest.
@@ -32,17 +32,15 @@ pub(super) fn request(config: &mut Config, text: &str) -> Result<(), ValueError>
     Ok(())
 }
 
-impl Config {
-    /// Applies the requested policy to the log. A cluster member keeps `always`, in which case this
-    /// returns a note to log.
-    pub(super) fn adopt_appendfsync(&mut self) -> Option<String> {
-        let requested = show(self);
-        let (_, policy) = POLICIES.iter().find(|(name, _)| *name == requested)?;
-        if self.members.is_empty() {
-            self.appendfsync = *policy;
-        }
-        (self.appendfsync != *policy).then(|| {
-            format!("appendfsync {requested} has no effect: a member of a cluster syncs every write, as Raft requires")
-        })
+/// Applies the requested policy to the log. A cluster member keeps `always`, in which case this
+/// returns a note to log.
+pub(super) fn adopt(config: &mut Config) -> Option<String> {
+    let requested = show(config);
+    let (_, policy) = POLICIES.iter().find(|(name, _)| *name == requested)?;
+    if config.members.is_empty() {
+        config.appendfsync = *policy;
     }
+    (config.appendfsync != *policy).then(|| {
+        format!("appendfsync {requested} has no effect: a member of a cluster syncs every write, as Raft requires")
+    })
 }

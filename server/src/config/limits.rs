@@ -76,20 +76,19 @@ impl OutputLimits {
             ));
         };
         for [class, hard, soft, seconds] in classes {
-            let class = class.to_ascii_lowercase();
-            if !["normal", "slave", "replica", "pubsub"].contains(&&*class) {
-                return Err(ValueError::Invalid(
-                    "Invalid client class specified in buffer limit configuration.",
-                ));
-            }
-            let limit = parse(hard, soft, seconds).ok_or(ValueError::Invalid(
+            let limit = match &*class.to_ascii_lowercase() {
+                "normal" => &mut self.normal,
+                "slave" | "replica" => &mut self.replica,
+                "pubsub" => &mut self.pubsub,
+                _ => {
+                    return Err(ValueError::Invalid(
+                        "Invalid client class specified in buffer limit configuration.",
+                    ));
+                }
+            };
+            *limit = parse(hard, soft, seconds).ok_or(ValueError::Invalid(
                 "Error in hard, soft or soft_seconds setting in buffer limit configuration.",
             ))?;
-            match &*class {
-                "pubsub" => self.pubsub = limit,
-                "normal" => self.normal = limit,
-                _ => self.replica = limit,
-            }
         }
         Ok(self)
     }
@@ -126,14 +125,12 @@ impl ClientsLimit {
     /// # Errors
     /// `text` is malformed. The message matches Redis's.
     pub(crate) fn parse(text: &str) -> Result<Self, ValueError> {
+        const INVALID: ValueError =
+            ValueError::Invalid("argument must be a memory or percent value");
         let Some(percent) = text.strip_suffix('%') else {
-            let bytes = parse_memory(text)
-                .ok_or(ValueError::Invalid("argument must be a memory or percent value"))?;
-            return Ok(Self::Bytes(bytes));
+            return parse_memory(text).map(Self::Bytes).ok_or(INVALID);
         };
-        let percent = percent
-            .parse()
-            .map_err(|_| ValueError::Invalid("argument must be a memory or percent value"))?;
+        let percent = percent.parse().map_err(|_| INVALID)?;
         if percent > 100 {
             return Err(ValueError::Invalid("percentage argument must be less or equal to 100"));
         }

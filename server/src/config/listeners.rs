@@ -5,16 +5,17 @@ use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use super::Config;
+use super::accessors::Accessors::{Custom, Parsed, Seconds, YesNo};
+use super::accessors::{name_of, set_named};
 use super::directive::{Directive, Effect};
 use super::error::{ValidationError, ValueError};
-use super::server::{
-    PORT, SECONDS, accessors, directive, set_parsed, set_seconds, set_yes_no, yes_no,
-};
+use super::server::{PORT, SECONDS, directive};
 use super::syntax::ValueSyntax;
 use super::value::expand_wildcard;
 
 pub(super) const FILE: ValueSyntax = ValueSyntax::Text("file");
-const AUTH_CLIENTS: &[&str] = &["no", "yes", "optional"];
+const AUTH_CLIENTS: &[(&str, AuthClients)] =
+    &[("no", AuthClients::No), ("yes", AuthClients::Yes), ("optional", AuthClients::Optional)];
 /// Redis's names for the TLS versions, and whether Steadfast supports each one.
 const PROTOCOLS: [(&str, bool); 4] =
     [("TLSv1", false), ("TLSv1.1", false), ("TLSv1.2", true), ("TLSv1.3", true)];
@@ -142,37 +143,19 @@ impl Config {
     }
 }
 
-/// Defines a setting that holds the path of a TLS file.
-macro_rules! file {
-    ($name:literal, $about:literal, $field:ident) => {
-        directive(
-            $name,
-            FILE,
-            $about,
-            Effect::Runtime(accessors(
-                |c| c.tls.$field.clone(),
-                |c, text| set_parsed(&mut c.tls.$field, text),
-            )),
-        )
-    };
-}
-
 pub(super) const SOCKETS: &[Directive] = &[
     directive(
         "unixsocket",
         ValueSyntax::Text("path"),
         "path of a Unix socket for local clients. A stale socket file is replaced. Protected mode \
          does not block these clients",
-        Effect::Startup(accessors(
-            |c| c.unixsocket.clone(),
-            |c, text| set_parsed(&mut c.unixsocket, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.unixsocket, |c| &mut c.unixsocket)),
     ),
     directive(
         "unixsocketperm",
         ValueSyntax::Octal(0o777),
         "permissions of the Unix socket in octal, for example 770. If 0, the umask applies",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| format!("{:o}", c.unixsocketperm),
             |c, text| {
                 c.unixsocketperm =
@@ -186,10 +169,7 @@ pub(super) const SOCKETS: &[Directive] = &[
         ValueSyntax::Number(0, i32::MAX as i64),
         "maximum number of connections waiting to be accepted. The kernel caps it at \
          net.core.somaxconn",
-        Effect::Startup(accessors(
-            |c| c.tcp_backlog.to_string(),
-            |c, text| set_parsed(&mut c.tcp_backlog, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.tcp_backlog, |c| &mut c.tcp_backlog)),
     ),
     directive(
         "peer-bind",
@@ -197,7 +177,7 @@ pub(super) const SOCKETS: &[Directive] = &[
         "IP address to listen on for other nodes. `*` means all IPv4 addresses and `::*` all IPv6 \
          addresses. The default is this node's host in `cluster`, which must then resolve to a \
          local address at startup. The port is always the one in `cluster`",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| c.peer_bind.map(|address| address.to_string()).unwrap_or_default(),
             |c, text| {
                 let invalid = |_| ValueError::Invalid("argument must be one IP address, * or ::*");
@@ -211,7 +191,7 @@ pub(super) const SOCKETS: &[Directive] = &[
         "bind-source-addr",
         ValueSyntax::Text("address"),
         "source IP address or host name for connections to other nodes",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| c.bind_source_addr.map(|address| address.to_string()).unwrap_or_default(),
             |c, text| {
                 let resolve = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
@@ -231,76 +211,62 @@ pub(super) const TLS: &[Directive] = &[
         PORT,
         "port for TLS clients. With `port 0`, the node accepts only TLS, including on \
          `sentinel-port`",
-        Effect::Runtime(accessors(
-            |c| c.tls.port.to_string(),
-            |c, text| set_parsed(&mut c.tls.port, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.tls.port, |c| &mut c.tls.port)),
     ),
     directive(
         "tls-cluster",
         ValueSyntax::YesNo,
         "use TLS between nodes. Set it on all nodes or on none. Each node must present a \
          certificate that is signed by the CA and names the node's host in `cluster`",
-        Effect::Startup(accessors(
-            |c| yes_no(c.tls.cluster),
-            |c, text| set_yes_no(&mut c.tls.cluster, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.tls.cluster, |c| &mut c.tls.cluster)),
     ),
-    file!(
+    directive(
         "tls-cert-file",
+        FILE,
         "this node's TLS certificate, in PEM format. It is presented to clients and other nodes. \
          Changed files are reloaded automatically for new connections. If they are invalid, the \
          node keeps the old ones and logs the error",
-        certificate
+        Effect::Runtime(Parsed(|c| &c.tls.certificate, |c| &mut c.tls.certificate)),
     ),
-    file!(
+    directive(
         "tls-key-file",
+        FILE,
         "private key for `tls-cert-file`, in PEM format. It must not have a passphrase",
-        key
+        Effect::Runtime(Parsed(|c| &c.tls.key, |c| &mut c.tls.key)),
     ),
-    file!(
+    directive(
         "tls-client-cert-file",
+        FILE,
         "certificate for outgoing connections to other nodes. The default is `tls-cert-file`",
-        client_certificate
+        Effect::Runtime(Parsed(|c| &c.tls.client_certificate, |c| &mut c.tls.client_certificate)),
     ),
-    file!("tls-client-key-file", "private key for `tls-client-cert-file`", client_key),
-    file!(
+    directive(
+        "tls-client-key-file",
+        FILE,
+        "private key for `tls-client-cert-file`",
+        Effect::Runtime(Parsed(|c| &c.tls.client_key, |c| &mut c.tls.client_key)),
+    ),
+    directive(
         "tls-ca-cert-file",
+        FILE,
         "CA certificate for verifying clients, in PEM format. With `tls-cluster` it is also used \
          to verify nodes, so this CA must sign every node certificate and nothing else",
-        ca_file
+        Effect::Runtime(Parsed(|c| &c.tls.ca_file, |c| &mut c.tls.ca_file)),
     ),
     directive(
         "tls-ca-cert-dir",
         ValueSyntax::Text("directory"),
         "directory of trusted CA certificates, one per file",
-        Effect::Runtime(accessors(
-            |c| c.tls.ca_dir.clone(),
-            |c, text| set_parsed(&mut c.tls.ca_dir, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.tls.ca_dir, |c| &mut c.tls.ca_dir)),
     ),
     directive(
         "tls-auth-clients",
-        ValueSyntax::OneOf(AUTH_CLIENTS),
+        ValueSyntax::OneOf(&["no", "yes", "optional"]),
         "require TLS clients to present a certificate signed by the CA. With `optional`, a \
          certificate is verified only if the client presents one",
-        Effect::Runtime(accessors(
-            |c| {
-                let text = match c.tls.auth_clients {
-                    AuthClients::No => "no",
-                    AuthClients::Yes => "yes",
-                    AuthClients::Optional => "optional",
-                };
-                text.to_owned()
-            },
-            |c, text| {
-                c.tls.auth_clients = match text {
-                    "no" => AuthClients::No,
-                    "optional" => AuthClients::Optional,
-                    _ => AuthClients::Yes,
-                };
-                Ok(())
-            },
+        Effect::Runtime(Custom(
+            |c| name_of(AUTH_CLIENTS, c.tls.auth_clients).to_owned(),
+            |c, text| set_named(&mut c.tls.auth_clients, AUTH_CLIENTS, text),
         )),
     ),
     directive(
@@ -308,35 +274,29 @@ pub(super) const TLS: &[Directive] = &[
         ValueSyntax::Text("versions"),
         "TLS versions that clients may use. The default is \"TLSv1.2 TLSv1.3\". Older versions \
          are insecure and not supported",
-        Effect::Runtime(accessors(|c| c.tls.protocols.clone(), set_protocols)),
+        Effect::Runtime(Custom(|c| c.tls.protocols.clone(), set_protocols)),
     ),
     directive(
         "tls-prefer-server-ciphers",
         ValueSyntax::YesNo,
         "prefer the server's cipher order to the client's",
-        Effect::Runtime(accessors(
-            |c| yes_no(c.tls.prefer_server_ciphers),
-            |c, text| set_yes_no(&mut c.tls.prefer_server_ciphers, text),
+        Effect::Runtime(YesNo(
+            |c| &c.tls.prefer_server_ciphers,
+            |c| &mut c.tls.prefer_server_ciphers,
         )),
     ),
     directive(
         "tls-session-caching",
         ValueSyntax::YesNo,
         "let reconnecting clients resume their TLS session with a ticket",
-        Effect::Runtime(accessors(
-            |c| yes_no(c.tls.session_caching),
-            |c, text| set_yes_no(&mut c.tls.session_caching, text),
-        )),
+        Effect::Runtime(YesNo(|c| &c.tls.session_caching, |c| &mut c.tls.session_caching)),
     ),
     directive(
         "tls-session-cache-timeout",
         SECONDS,
         "maximum lifetime of a TLS session ticket, in seconds. Because ticket keys rotate, a \
          ticket may expire after half of this time",
-        Effect::Runtime(accessors(
-            |c| c.tls.session_timeout.as_secs().to_string(),
-            |c, text| set_seconds(&mut c.tls.session_timeout, text),
-        )),
+        Effect::Runtime(Seconds(|c| &c.tls.session_timeout, |c| &mut c.tls.session_timeout)),
     ),
 ];
 

@@ -10,6 +10,7 @@
 //! a node's configured values are applied to that state at startup.
 
 mod access;
+mod accessors;
 mod announce;
 pub(crate) mod banner;
 mod cluster_secret;
@@ -412,9 +413,10 @@ impl Config {
         parse_bind_hosts(&self.metrics_bind)
     }
 
-    /// Returns the client port.
-    pub const fn port(&self) -> u16 {
-        self.port
+    /// Whether followers report themselves as replicas. Cluster and Sentinel clients may check a
+    /// node's role and expect replicas, but some ordinary clients refuse to write to a replica.
+    pub(crate) const fn reports_replicas(&self) -> bool {
+        self.mode.cluster_enabled || self.sentinel_port != 0
     }
 
     /// Returns how long a request may wait while the cluster makes no progress.
@@ -523,15 +525,12 @@ impl Config {
             patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
         let is_listed =
             |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
-        let entries_of = |directive: &'static Directive| {
-            let replicated = || cluster_settings.all().find(|(name, _)| *name == directive.name);
-            let value = directive.show(self).or_else(|| Some(replicated()?.1));
-            value
-                .into_iter()
-                .flat_map(|value| directive.names().map(move |name| (name, value.clone())))
-        };
-        let all = directives().flat_map(entries_of);
-        let mut matches: Vec<_> = all.filter(|(name, _)| is_listed(name)).collect();
+        let mut matches = Vec::new();
+        for directive in directives() {
+            let Some(value) = directive.value(self, cluster_settings) else { continue };
+            let names = directive.names().filter(|name| is_listed(name));
+            matches.extend(names.map(|name| (name, value.clone())));
+        }
         matches.sort_unstable();
         matches
     }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use steadfast_replication::storage::{HistoryLimits, LogConfig};
 
+use super::accessors::Accessors::{Custom, Seconds};
+use super::accessors::yes_no;
 use super::directive::{Directive, Effect, find};
 use super::error::ValueError;
-use super::server::{accessors, directive, set_seconds, yes_no};
+use super::server::directive;
 use super::syntax::ValueSyntax;
 use super::{Config, parse_memory};
 use crate::redis_format::{RedisFileNames, is_reserved_name};
@@ -166,9 +168,9 @@ pub(super) const TABLE: &[Directive] = &[
         "seconds for which this node keeps old snapshots and log segments, so that `steadfast \
          restore --to` can bring back earlier data. Deleted data stays on disk for at least as \
          long. 0 keeps no history",
-        Effect::Runtime(accessors(
-            |c| c.persistence.history.retention.as_secs().to_string(),
-            |c, text| set_seconds(&mut c.persistence.history.retention, text),
+        Effect::Runtime(Seconds(
+            |c| &c.persistence.history.retention,
+            |c| &mut c.persistence.history.retention,
         )),
     ),
     directive(
@@ -178,7 +180,7 @@ pub(super) const TABLE: &[Directive] = &[
          before the last flush is removed last. `auto` is the node's data limit, at most 1gb, but \
          always covers the last flush. The node also removes history when the disk runs low on \
          space. 0 keeps no history",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| match c.persistence.history {
                 HistoryLimits { is_auto: true, .. } => "auto".to_owned(),
                 HistoryLimits { bytes_max, .. } => bytes_max.to_string(),
@@ -201,14 +203,14 @@ pub(super) const TABLE: &[Directive] = &[
         "when to write the RDB file automatically. A rule triggers once the given time has passed \
          and the given number of changes has been made. If any rule is set, the file is also \
          written at shutdown. The file is only for backups: durability comes from the log",
-        Effect::Runtime(accessors(show_save_rules, add_save_rules)),
+        Effect::Runtime(Custom(show_save_rules, add_save_rules)),
     ),
     directive(
         "appendonly",
         ValueSyntax::YesNo,
         "log all writes to disk. `no` disables persistence, but only on a standalone node that is \
          also started with `save \"\"`",
-        Effect::Runtime(accessors(|c| yes_no(c.persistence.append_only), set_append_only)),
+        Effect::Runtime(Custom(|c| yes_no(c.persistence.append_only), set_append_only)),
     ),
     directive(
         "dbfilename",
@@ -216,14 +218,14 @@ pub(super) const TABLE: &[Directive] = &[
         "name of the RDB file in the data directory. SAVE, BGSAVE and `save` rules write it, and \
          the node looks for it at startup. Changing it with CONFIG SET requires \
          `enable-protected-configs`",
-        Effect::Runtime(accessors(|c| c.persistence.rdb_name.clone(), set_rdb_name)),
+        Effect::Runtime(Custom(|c| c.persistence.rdb_name.clone(), set_rdb_name)),
     ),
     directive(
         "shutdown-on-sigterm",
         ValueSyntax::List("options"),
         "whether SIGTERM writes an RDB file. Use `save`, `nosave`, or `default` to write one if \
          there are `save` rules",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.persistence.on_sigterm.clone(),
             |c, text| set_shutdown_options(&mut c.persistence.on_sigterm, text),
         )),
@@ -233,7 +235,7 @@ pub(super) const TABLE: &[Directive] = &[
         ValueSyntax::List("options"),
         "whether SIGINT writes an RDB file. Use `save`, `nosave`, or `default` to write one if \
          there are `save` rules",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.persistence.on_sigint.clone(),
             |c, text| set_shutdown_options(&mut c.persistence.on_sigint, text),
         )),

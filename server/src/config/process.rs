@@ -1,7 +1,9 @@
 //! Process settings: logging, the PID file and the metrics endpoint.
 
-use super::directive::{Accessors, Directive, Effect};
-use super::server::{PORT, directive, name_of, set_named, set_parsed, set_yes_no, yes_no};
+use super::accessors::Accessors::{Custom, Parsed, YesNo};
+use super::accessors::{name_of, set_named};
+use super::directive::{Directive, Effect};
+use super::server::{PORT, directive};
 use super::syntax::ValueSyntax;
 
 /// Redis's log levels. Each level includes those listed after it.
@@ -68,66 +70,51 @@ pub(super) const TABLE: &[Directive] = &[
         ValueSyntax::OneOf(&["debug", "verbose", "notice", "warning", "nothing"]),
         "minimum level of logged messages. If RUST_LOG is set, it takes precedence until CONFIG \
          SET changes this setting",
-        Effect::Runtime(Accessors {
-            show: |c| name_of(LEVELS, c.logs.level).to_owned(),
-            set: |c, text| set_named(&mut c.logs.level, LEVELS, text),
-        }),
+        Effect::Runtime(Custom(
+            |c| name_of(LEVELS, c.logs.level).to_owned(),
+            |c, text| set_named(&mut c.logs.level, LEVELS, text),
+        )),
     ),
     directive(
         "logfile",
         ValueSyntax::Text("file"),
         "path of the log file. The default is standard output. The file can be rotated at any \
          time: after it is moved, a new file is created for the next log line",
-        Effect::Startup(Accessors {
-            show: |c| c.logs.file.clone(),
-            set: |c, text| set_parsed(&mut c.logs.file, text),
-        }),
+        Effect::Startup(Parsed(|c| &c.logs.file, |c| &mut c.logs.file)),
     ),
     directive(
         "log-format",
         ValueSyntax::OneOf(&["text", "json"]),
         "format of log lines. `text` matches Redis, and `json` writes objects with `timestamp`, \
          `level` and `message`",
-        Effect::Startup(Accessors {
-            show: |c| name_of(FORMATS, c.logs.format).to_owned(),
-            set: |c, text| set_named(&mut c.logs.format, FORMATS, text),
-        }),
+        Effect::Startup(Custom(
+            |c| name_of(FORMATS, c.logs.format).to_owned(),
+            |c, text| set_named(&mut c.logs.format, FORMATS, text),
+        )),
     ),
     directive(
         "crash-log-enabled",
         ValueSyntax::YesNo,
         "log the source location of a crash in addition to its message",
-        Effect::Runtime(Accessors {
-            show: |c| yes_no(c.logs.crash_log_enabled),
-            set: |c, text| set_yes_no(&mut c.logs.crash_log_enabled, text),
-        }),
+        Effect::Runtime(YesNo(|c| &c.logs.crash_log_enabled, |c| &mut c.logs.crash_log_enabled)),
     ),
     directive(
         "pidfile",
         ValueSyntax::Text("file"),
         "file that holds the process ID while the node runs",
-        Effect::Startup(Accessors {
-            show: |c| c.pidfile.clone(),
-            set: |c, text| set_parsed(&mut c.pidfile, text),
-        }),
+        Effect::Startup(Parsed(|c| &c.pidfile, |c| &mut c.pidfile)),
     ),
     directive(
         "metrics-port",
         PORT,
         "HTTP port for `/metrics`, `/healthz`, `/readyz` and the web console. Use 0 to disable it. \
          The three paths require no password and expose no secrets (docs/monitoring.md)",
-        Effect::Startup(Accessors {
-            show: |c| c.metrics_port.to_string(),
-            set: |c, text| set_parsed(&mut c.metrics_port, text),
-        }),
+        Effect::Startup(Parsed(|c| &c.metrics_port, |c| &mut c.metrics_port)),
     ),
     directive(
         "metrics-bind",
         ValueSyntax::List("address ..."),
         "addresses to listen on for `metrics-port`, in the same syntax as `bind`",
-        Effect::Startup(Accessors {
-            show: |c| c.metrics_bind.clone(),
-            set: |c, text| set_parsed(&mut c.metrics_bind, text),
-        }),
+        Effect::Startup(Parsed(|c| &c.metrics_bind, |c| &mut c.metrics_bind)),
     ),
 ];

@@ -17,31 +17,26 @@ const NAME_BYTES_MAX: usize = 255;
 /// The command does not exist under this name, or the new name is taken or too long.
 pub(super) fn rename(config: &mut Config, args: &[String]) -> Result<(), ValueError> {
     let [name, new] = args else { return Err(ValueError::ArgumentCount) };
-    let exists = |name: &str| {
-        let real = RenamedCommands(&config.renamed).real_name(name.as_bytes());
-        let real = real.and_then(|real| std::str::from_utf8(real).ok());
-        real.is_some_and(|real| !real.contains('|') && local_commands::is_known(real, &TABLE))
+    // A command that was already renamed is referred to by its latest name.
+    let real_name = |name: &str| {
+        let real = RenamedCommands(&config.renamed).real_name(name.as_bytes())?;
+        let real = str::from_utf8(real).ok()?;
+        (!real.contains('|') && local_commands::is_known(real, &TABLE)).then(|| real.to_owned())
     };
-    if !exists(name) {
-        return Err(ValueError::Invalid("No such command in rename-command"));
-    }
-    if !new.is_empty() && exists(new) {
+    let real = real_name(name).ok_or(ValueError::Invalid("No such command in rename-command"))?;
+    if !new.is_empty() && real_name(new).is_some() {
         return Err(ValueError::Invalid("Target command name already exists"));
     }
     if new.len() > NAME_BYTES_MAX {
         return Err(ValueError::Invalid("a command name must not exceed 255 bytes"));
     }
-    // A command that was already renamed is referred to by its latest name.
-    let real = RenamedCommands(&config.renamed)
-        .real_name(name.as_bytes())
-        .expect("the command exists")
-        .to_vec();
     let mut renamed = Vec::new();
-    for (old, alias) in RenamedCommands(&config.renamed).pairs().filter(|(old, _)| *old != real) {
+    let pairs = RenamedCommands(&config.renamed).pairs();
+    for (old, alias) in pairs.filter(|(old, _)| *old != real.as_bytes()) {
         let text = |bytes| String::from_utf8_lossy(bytes);
         RenamedCommands::write(&mut renamed, &text(old), &text(alias));
     }
-    RenamedCommands::write(&mut renamed, &String::from_utf8_lossy(&real).to_ascii_uppercase(), new);
+    RenamedCommands::write(&mut renamed, &real.to_ascii_uppercase(), new);
     config.renamed = renamed;
     Ok(())
 }

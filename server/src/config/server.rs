@@ -1,9 +1,10 @@
 //! The main table of node-local and replicated settings.
 
-use std::str::FromStr;
 use std::time::Duration;
 
-use super::directive::{Accessors, Directive, Effect};
+use super::accessors::Accessors::{Custom, Parsed, Seconds, YesNo};
+use super::accessors::{name_of, parse, set_named};
+use super::directive::{Directive, Effect};
 use super::error::ValueError;
 use super::limits::ClientsLimit;
 use super::listeners::FILE;
@@ -23,13 +24,6 @@ const IMPORTS: &[(&str, ImportMode)] = &[
     ("no", ImportMode::No),
 ];
 
-pub(super) const fn accessors(
-    show: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), ValueError>,
-) -> Accessors {
-    Accessors { show, set }
-}
-
 /// Defines a setting without aliases.
 pub(super) const fn directive(
     name: &'static str,
@@ -45,35 +39,34 @@ pub(super) const NETWORK: &[Directive] = &[
         "port",
         PORT,
         "TCP port for clients. 0 disables it",
-        Effect::Runtime(accessors(|c| c.port.to_string(), |c, text| set_parsed(&mut c.port, text))),
+        Effect::Runtime(Parsed(|c| &c.port, |c| &mut c.port)),
     ),
     directive(
         "bind",
         ValueSyntax::List("address ..."),
         "addresses to listen on for clients. `*` means all IPv4 addresses and `::*` all IPv6 \
          addresses. An address with a `-` prefix is skipped if it is unavailable",
-        Effect::Runtime(accessors(|c| c.bind.clone(), |c, text| set_parsed(&mut c.bind, text))),
+        Effect::Runtime(Parsed(|c| &c.bind, |c| &mut c.bind)),
     ),
     directive(
         "protected-mode",
         ValueSyntax::YesNo,
         "accept only local clients while no password is set. This applies regardless of `bind`",
-        Effect::Runtime(accessors(
-            |c| yes_no(c.protected_mode),
-            |c, text| set_yes_no(&mut c.protected_mode, text),
-        )),
+        Effect::Runtime(YesNo(|c| &c.protected_mode, |c| &mut c.protected_mode)),
     ),
     directive(
         "maxclients",
         ValueSyntax::Number(1, u32::MAX as i64),
         "maximum number of connected clients",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.maxclients.to_string(),
-            |c, text| match text.parse::<usize>() {
-                Ok(count) if count > c.maxclients_max => {
-                    Err(ValueError::OpenFiles(c.maxclients_max))
+            |c, text| {
+                let count = parse(text)?;
+                if count > c.maxclients_max {
+                    return Err(ValueError::OpenFiles(c.maxclients_max));
                 }
-                _ => set_parsed(&mut c.maxclients, text),
+                c.maxclients = count;
+                Ok(())
             },
         )),
     ),
@@ -82,19 +75,13 @@ pub(super) const NETWORK: &[Directive] = &[
         SECONDS,
         "seconds after which an idle connection is closed. Blocked clients and subscribers are \
          exempt. 0 disables the timeout",
-        Effect::Runtime(accessors(
-            |c| c.timeout.as_secs().to_string(),
-            |c, text| set_seconds(&mut c.timeout, text),
-        )),
+        Effect::Runtime(Seconds(|c| &c.timeout, |c| &mut c.timeout)),
     ),
     directive(
         "tcp-keepalive",
         SECONDS,
         "seconds of inactivity before TCP keepalive probes are sent to a client. 0 disables them",
-        Effect::Runtime(accessors(
-            |c| c.tcp_keepalive.as_secs().to_string(),
-            |c, text| set_seconds(&mut c.tcp_keepalive, text),
-        )),
+        Effect::Runtime(Seconds(|c| &c.tcp_keepalive, |c| &mut c.tcp_keepalive)),
     ),
     Directive {
         name: "busy-reply-threshold",
@@ -102,13 +89,12 @@ pub(super) const NETWORK: &[Directive] = &[
         syntax: ValueSyntax::Number(0, i64::MAX),
         description: "milliseconds a script may run before other clients get BUSY. 0 disables the BUSY \
              reply",
-        effect: Effect::Runtime(accessors(
+        effect: Effect::Runtime(Custom(
             |c| c.busy_reply_threshold.unwrap_or_default().as_millis().to_string(),
             |c, text| {
-                let mut millis = 0;
-                set_parsed(&mut millis, text).map(|()| {
-                    c.busy_reply_threshold = (millis > 0).then(|| Duration::from_millis(millis));
-                })
+                let threshold = Duration::from_millis(parse(text)?);
+                c.busy_reply_threshold = Some(threshold).filter(|it| !it.is_zero());
+                Ok(())
             },
         )),
     },
@@ -120,7 +106,7 @@ pub(super) const SECURITY: &[Directive] = &[
         ValueSyntax::Secret("password"),
         "password of the user `default`. It applies to **all nodes**. An empty value means no \
          password",
-        Effect::Runtime(accessors(|c| c.requirepass.reveal().to_owned(), set_password)),
+        Effect::Runtime(Custom(|c| c.requirepass.reveal().to_owned(), set_password)),
     ),
     directive(
         "user",
@@ -138,10 +124,7 @@ pub(super) const SECURITY: &[Directive] = &[
         FILE,
         "file that defines the ACL users. It is an alternative to `user` lines. It is read at \
          startup and by ACL LOAD, and written by ACL SAVE",
-        Effect::Startup(accessors(
-            |c| c.aclfile.clone(),
-            |c, text| set_parsed(&mut c.aclfile, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.aclfile, |c| &mut c.aclfile)),
     ),
     directive(
         "reapply-config",
@@ -150,17 +133,14 @@ pub(super) const SECURITY: &[Directive] = &[
          even if they have not changed since the last startup, and the user `default` is reset to \
          match this node's flags and files. Set it for a single startup only, for example to \
          recover from a lost password",
-        Effect::Startup(accessors(
-            |c| yes_no(c.reapply_config),
-            |c, text| set_yes_no(&mut c.reapply_config, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.reapply_config, |c| &mut c.reapply_config)),
     ),
     directive(
         "acl-pubsub-default",
         ValueSyntax::OneOf(&["allchannels", "resetchannels"]),
         "default pub/sub channel access for ACL users. It applies to users that are created or \
          reset through this node",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| if c.all_channels_by_default { "allchannels" } else { "resetchannels" }.to_owned(),
             |c, text| {
                 c.all_channels_by_default = text == "allchannels";
@@ -172,10 +152,7 @@ pub(super) const SECURITY: &[Directive] = &[
         "acllog-max-len",
         ValueSyntax::Number(0, i64::MAX),
         "maximum number of entries in this node's ACL LOG",
-        Effect::Runtime(accessors(
-            |c| c.acllog_max_len.to_string(),
-            |c, text| set_parsed(&mut c.acllog_max_len, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.acllog_max_len, |c| &mut c.acllog_max_len)),
     ),
     directive(
         "rename-command",
@@ -192,7 +169,7 @@ pub(super) const CLIENTS: &[Directive] = &[
         ValueSyntax::List("class hard soft seconds"),
         "limits on a client's unsent output. For each class (normal or pubsub), give a hard \
          limit, a soft limit, and how many seconds the soft limit may be exceeded for",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.output_limits.show(),
             |c, text| {
                 c.output_limits = c.output_limits.with(text)?;
@@ -205,10 +182,7 @@ pub(super) const CLIENTS: &[Directive] = &[
         ValueSyntax::Memory(1 << 20, i64::MAX as u64),
         "maximum size of a client's unprocessed input. This includes commands queued by MULTI. A \
          client that exceeds it is disconnected",
-        Effect::Runtime(accessors(
-            |c| c.query_buffer_limit.to_string(),
-            |c, text| set_parsed(&mut c.query_buffer_limit, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.query_buffer_limit, |c| &mut c.query_buffer_limit)),
     ),
     directive(
         "maxmemory-clients",
@@ -216,7 +190,7 @@ pub(super) const CLIENTS: &[Directive] = &[
         "limit on the total memory of all client connections. Give a size, or a percentage of the \
          data limit such as 5%. 0 means no limit. When the limit is exceeded, the clients that \
          use the most memory are disconnected, unless they have set CLIENT NO-EVICT",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.maxmemory_clients.show(),
             |c, text| {
                 c.maxmemory_clients = ClientsLimit::parse(text)?;
@@ -228,26 +202,20 @@ pub(super) const CLIENTS: &[Directive] = &[
         "proto-max-bulk-len",
         ValueSyntax::Memory(1 << 20, i64::MAX as u64),
         "maximum size of one command argument",
-        Effect::Runtime(accessors(
-            |c| c.proto_max_bulk_len.to_string(),
-            |c, text| set_parsed(&mut c.proto_max_bulk_len, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.proto_max_bulk_len, |c| &mut c.proto_max_bulk_len)),
     ),
     directive(
         "max-request",
         ValueSyntax::Memory(1 << 20, i64::MAX as u64),
         "maximum size of one request",
-        Effect::Startup(accessors(
-            |c| c.max_request.to_string(),
-            |c, text| set_parsed(&mut c.max_request, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.max_request, |c| &mut c.max_request)),
     ),
     directive(
         "request-timeout",
         ValueSyntax::Text("duration"),
         "how long a request may wait while the cluster makes no progress, before its connection is \
          closed. For example, 10s or 1500ms",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.request_timeout.as_millis().to_string(),
             |c, text| {
                 c.request_timeout = parse_duration(text).ok_or(ValueError::Invalid(
@@ -263,7 +231,7 @@ pub(super) const CLIENTS: &[Directive] = &[
         "how long the leader may be silent before this node tries to replace it, from 200ms to \
          3s. Raise it on every node if machines pause for longer, or if round trips between nodes \
          take more than 30 ms",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| c.failover_timeout.as_millis().to_string(),
             |c, text| {
                 c.failover_timeout = parse_duration(text)
@@ -282,20 +250,14 @@ pub(super) const CLIENTS: &[Directive] = &[
          clock rates of any two nodes differ by less than 20%, and that clocks keep running while \
          a machine is paused. If you cannot guarantee this, set `no` on every node so that a \
          quorum confirms each read",
-        Effect::Startup(accessors(
-            |c| yes_no(c.lease_reads),
-            |c, text| set_yes_no(&mut c.lease_reads, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.lease_reads, |c| &mut c.lease_reads)),
     ),
     directive(
         "tracking-table-max-keys",
         ValueSyntax::Number(0, i64::MAX),
         "maximum number of keys that a node tracks for CLIENT TRACKING. When the limit is \
          exceeded, keys are invalidated as if they had changed. 0 means no limit",
-        Effect::Runtime(accessors(
-            |c| c.tracking_table_max_keys.to_string(),
-            |c, text| set_parsed(&mut c.tracking_table_max_keys, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.tracking_table_max_keys, |c| &mut c.tracking_table_max_keys)),
     ),
 ];
 
@@ -304,43 +266,37 @@ pub(super) const DIAGNOSTICS: &[Directive] = &[
         "slowlog-log-slower-than",
         ValueSyntax::Number(-1, i64::MAX),
         "slow log threshold, in microseconds. 0 logs every command, and -1 logs none",
-        Effect::Runtime(accessors(
-            |c| c.stats.slowlog_log_slower_than.to_string(),
-            |c, text| set_parsed(&mut c.stats.slowlog_log_slower_than, text),
+        Effect::Runtime(Parsed(
+            |c| &c.stats.slowlog_log_slower_than,
+            |c| &mut c.stats.slowlog_log_slower_than,
         )),
     ),
     directive(
         "slowlog-max-len",
         ValueSyntax::Number(0, i64::MAX),
         "maximum number of entries in the slow log",
-        Effect::Runtime(accessors(
-            |c| c.stats.slowlog_max_len.to_string(),
-            |c, text| set_parsed(&mut c.stats.slowlog_max_len, text),
-        )),
+        Effect::Runtime(Parsed(|c| &c.stats.slowlog_max_len, |c| &mut c.stats.slowlog_max_len)),
     ),
     directive(
         "latency-monitor-threshold",
         ValueSyntax::Number(0, i64::MAX),
         "minimum delay that the latency monitor records, in milliseconds. 0 disables the monitor",
-        Effect::Runtime(accessors(
-            |c| c.stats.latency_monitor_threshold.to_string(),
-            |c, text| set_parsed(&mut c.stats.latency_monitor_threshold, text),
+        Effect::Runtime(Parsed(
+            |c| &c.stats.latency_monitor_threshold,
+            |c| &mut c.stats.latency_monitor_threshold,
         )),
     ),
     directive(
         "latency-tracking",
         ValueSyntax::YesNo,
         "record per-command latencies. LATENCY HISTOGRAM and INFO latencystats report them",
-        Effect::Runtime(accessors(
-            |c| yes_no(c.stats.latency_tracking),
-            |c, text| set_yes_no(&mut c.stats.latency_tracking, text),
-        )),
+        Effect::Runtime(YesNo(|c| &c.stats.latency_tracking, |c| &mut c.stats.latency_tracking)),
     ),
     directive(
         "latency-tracking-info-percentiles",
         ValueSyntax::List("percentiles"),
         "percentiles that INFO latencystats reports",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.stats.show_percentiles(),
             |c, text| c.stats.set_percentiles(text),
         )),
@@ -353,7 +309,7 @@ pub(super) const CLUSTER: &[Directive] = &[
         ValueSyntax::Text("id or hostname"),
         "this node's id in `cluster`. With the word `hostname`, the id is the number at the end \
          of the host name plus one, so the pod `redis-0` of a StatefulSet is node 1",
-        Effect::Startup(accessors(|c| c.node_id.to_string(), node_id::set)),
+        Effect::Startup(Custom(|c| c.node_id.to_string(), node_id::set)),
     ),
     directive(
         "cluster",
@@ -361,7 +317,7 @@ pub(super) const CLUSTER: &[Directive] = &[
         "IDs and peer addresses of all nodes. For example, 1=host:port,2=host:port,3=host:port. A \
          single entry creates a one-node cluster, which you can expand online with `steadfast \
          cluster add`",
-        Effect::Startup(accessors(show_members, |c, text| {
+        Effect::Startup(Custom(show_members, |c, text| {
             c.members = if text.is_empty() { Vec::new() } else { parse_cluster(text)? };
             Ok(())
         })),
@@ -371,7 +327,7 @@ pub(super) const CLUSTER: &[Directive] = &[
         ValueSyntax::YesNo,
         "wait to be added to a running cluster instead of creating one. Add the node with \
          `steadfast cluster add`. This setting only matters while the data directory is empty",
-        Effect::Startup(accessors(|c| yes_no(c.join), |c, text| set_yes_no(&mut c.join, text))),
+        Effect::Startup(YesNo(|c| &c.join, |c| &mut c.join)),
     ),
     directive(
         "cluster-secret-file",
@@ -379,10 +335,7 @@ pub(super) const CLUSTER: &[Directive] = &[
         "file with the secret that nodes use to authenticate each other. During a rotation, put \
          both secrets on separate lines. Without this file, the secret comes from \
          STEADFAST_CLUSTER_SECRET, or is generated when the cluster forms (docs/membership.md)",
-        Effect::Startup(accessors(
-            |c| c.cluster_secret_file.clone(),
-            |c, text| set_parsed(&mut c.cluster_secret_file, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.cluster_secret_file, |c| &mut c.cluster_secret_file)),
     ),
     directive(
         "announce",
@@ -390,17 +343,14 @@ pub(super) const CLUSTER: &[Directive] = &[
         "address that this node announces to Cluster and Sentinel clients. The default is the \
          node's host from `cluster`, combined with `port`. A standalone node announces the \
          address that the client connected to",
-        Effect::Startup(accessors(
-            |c| c.announce.clone(),
-            |c, text| set_parsed(&mut c.announce, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.announce, |c| &mut c.announce)),
     ),
     Directive {
         name: "cluster-announce-ip",
         aliases: &["replica-announce-ip", "slave-announce-ip"],
         syntax: HOST,
         description: "override the host in `announce`",
-        effect: Effect::Runtime(accessors(
+        effect: Effect::Runtime(Custom(
             |c| c.announce_overrides.ip.clone(),
             |c, text| set_host(&mut c.announce_overrides.ip, text),
         )),
@@ -410,25 +360,25 @@ pub(super) const CLUSTER: &[Directive] = &[
         aliases: &["replica-announce-port", "slave-announce-port"],
         syntax: PORT,
         description: "override the port in `announce`",
-        effect: Effect::Runtime(accessors(
-            |c| c.announce_overrides.port.to_string(),
-            |c, text| set_parsed(&mut c.announce_overrides.port, text),
+        effect: Effect::Runtime(Parsed(
+            |c| &c.announce_overrides.port,
+            |c| &mut c.announce_overrides.port,
         )),
     },
     directive(
         "cluster-announce-tls-port",
         PORT,
         "port announced to TLS clients. The default is `tls-port`",
-        Effect::Runtime(accessors(
-            |c| c.announce_overrides.tls_port.to_string(),
-            |c, text| set_parsed(&mut c.announce_overrides.tls_port, text),
+        Effect::Runtime(Parsed(
+            |c| &c.announce_overrides.tls_port,
+            |c| &mut c.announce_overrides.tls_port,
         )),
     ),
     directive(
         "cluster-announce-hostname",
         HOST,
         "host name to announce if `cluster-announce-ip` is not set",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.announce_overrides.hostname.clone(),
             |c, text| set_host(&mut c.announce_overrides.hostname, text),
         )),
@@ -438,7 +388,7 @@ pub(super) const CLUSTER: &[Directive] = &[
         ValueSyntax::OneOf(&["ip", "hostname", "unknown-endpoint"]),
         "whether to announce the IP address or the host name. With `hostname`, this node \
          announces `cluster-announce-hostname` even if `cluster-announce-ip` is set",
-        Effect::Runtime(accessors(
+        Effect::Runtime(Custom(
             |c| c.announce_overrides.endpoint_type.as_deref().unwrap_or("ip").to_owned(),
             |c, text| {
                 c.announce_overrides.endpoint_type = Some(text.to_owned());
@@ -452,19 +402,13 @@ pub(super) const CLUSTER: &[Directive] = &[
         "additional port for Sentinel clients, such as 26379. It is needed by clients that verify \
          roles, such as redis-rs. ROLE returns `sentinel` on this port, and setting it also makes \
          followers report themselves as replicas on `port`",
-        Effect::Startup(accessors(
-            |c| c.sentinel_port.to_string(),
-            |c, text| set_parsed(&mut c.sentinel_port, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.sentinel_port, |c| &mut c.sentinel_port)),
     ),
     directive(
         "sentinel-master",
         ValueSyntax::Text("name"),
         "master name that Sentinel clients look up",
-        Effect::Startup(accessors(
-            |c| c.sentinel_master.clone(),
-            |c, text| set_parsed(&mut c.sentinel_master, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.sentinel_master, |c| &mut c.sentinel_master)),
     ),
 ];
 
@@ -473,7 +417,7 @@ pub(super) const STORAGE: &[Directive] = &[
         "dir",
         ValueSyntax::Text("directory"),
         "data directory. It is created if it does not exist",
-        Effect::Startup(accessors(|c| c.dir.clone(), |c, text| set_parsed(&mut c.dir, text))),
+        Effect::Startup(Parsed(|c| &c.dir, |c| &mut c.dir)),
     ),
     directive(
         "adopt-copy",
@@ -482,10 +426,7 @@ pub(super) const STORAGE: &[Directive] = &[
          the node was stopped when the copy was made and has not run since, or if all nodes are \
          restored from copies together. A single node needs this setting only if other nodes \
          joined after the copy was made and you want the copy to override their data",
-        Effect::Startup(accessors(
-            |c| yes_no(c.adopt_copy),
-            |c, text| set_yes_no(&mut c.adopt_copy, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.adopt_copy, |c| &mut c.adopt_copy)),
     ),
     directive(
         "import-redis",
@@ -495,7 +436,7 @@ pub(super) const STORAGE: &[Directive] = &[
          such as module values, and `no` ignores them. If the node finds a different dump.rdb or \
          a newer append-only file after a restart, `newer` replaces the node's data with that \
          file, `no` ignores the file, and the other values prevent startup",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
             |c, text| set_named(&mut c.import_redis, IMPORTS, text),
         )),
@@ -508,7 +449,7 @@ pub(super) const STORAGE: &[Directive] = &[
          everything that the OS has not flushed. `everysec` and `no` apply only to a standalone \
          node: a cluster always syncs. CONFIG SET accepts a weaker value, but it takes effect \
          only after CONFIG REWRITE and a restart",
-        Effect::Runtime(accessors(fsync::show, fsync::request)),
+        Effect::Runtime(Custom(fsync::show, fsync::request)),
     ),
     directive(
         "snapshot-log-bytes",
@@ -516,29 +457,20 @@ pub(super) const STORAGE: &[Directive] = &[
         "log size that triggers a snapshot. 0 uses the size of the last snapshot, clamped to the \
          range 64mb to 1gb, as long as the disk has enough free space. Smaller values speed up \
          restarts and save disk space, and larger values reduce disk I/O",
-        Effect::Startup(accessors(
-            |c| c.snapshot_log_bytes.to_string(),
-            |c, text| set_parsed(&mut c.snapshot_log_bytes, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.snapshot_log_bytes, |c| &mut c.snapshot_log_bytes)),
     ),
     directive(
         "segment-bytes",
         ValueSyntax::Memory(4096, i64::MAX as u64),
         "size of one log segment file",
-        Effect::Startup(accessors(
-            |c| c.segment_bytes.to_string(),
-            |c, text| set_parsed(&mut c.segment_bytes, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.segment_bytes, |c| &mut c.segment_bytes)),
     ),
     directive(
         "memory-limit",
         ValueSyntax::Memory(0, i64::MAX as u64),
         "memory limit of this process. 0 uses the limit of its container or cgroup, or else the \
          machine's memory. Data may use a share of the smallest limit in the cluster: two thirds of 256 MB, and less of a smaller limit",
-        Effect::Startup(accessors(
-            |c| c.memory_limit.to_string(),
-            |c, text| set_parsed(&mut c.memory_limit, text),
-        )),
+        Effect::Startup(Parsed(|c| &c.memory_limit, |c| &mut c.memory_limit)),
     ),
 ];
 
@@ -662,28 +594,6 @@ pub(super) const REPLICATED: &[Directive] = &[
     ),
 ];
 
-/// Parses a value whose syntax was already validated, and stores it in `field`.
-pub(super) fn set_parsed<T: FromStr>(field: &mut T, text: &str) -> Result<(), ValueError> {
-    *field = text.parse().map_err(|_| ValueError::Invalid("argument is out of range"))?;
-    Ok(())
-}
-
-pub(super) fn set_seconds(field: &mut Duration, text: &str) -> Result<(), ValueError> {
-    let mut seconds = 0;
-    set_parsed(&mut seconds, text)?;
-    *field = Duration::from_secs(seconds);
-    Ok(())
-}
-
-pub(super) fn set_yes_no(field: &mut bool, text: &str) -> Result<(), ValueError> {
-    *field = text == "yes";
-    Ok(())
-}
-
-pub(super) fn yes_no(value: bool) -> String {
-    if value { "yes" } else { "no" }.to_owned()
-}
-
 fn set_host(field: &mut String, text: &str) -> Result<(), ValueError> {
     if !is_valid_host(text) {
         return Err(ValueError::Invalid("argument must be a valid host name or IP address"));
@@ -695,20 +605,6 @@ fn set_host(field: &mut String, text: &str) -> Result<(), ValueError> {
 fn set_password(config: &mut Config, text: &str) -> Result<(), ValueError> {
     config.requirepass = text.into();
     Ok(())
-}
-
-/// Sets `field` to the value in `all` that is named `text`.
-pub(super) fn set_named<T: Copy>(
-    field: &mut T,
-    all: &[(&str, T)],
-    text: &str,
-) -> Result<(), ValueError> {
-    *field = all.iter().find(|(name, _)| *name == text).expect("the syntax lists the same names").1;
-    Ok(())
-}
-
-pub(super) fn name_of<T: Copy + PartialEq>(all: &[(&'static str, T)], value: T) -> &'static str {
-    all.iter().find(|(_, entry)| *entry == value).expect("every value has a name").0
 }
 
 fn show_members(config: &Config) -> String {

@@ -7,9 +7,11 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::state::settings;
 
 use super::Config;
+use super::accessors::Accessors::{Custom, YesNo};
+use super::accessors::{name_of, set_named};
 use super::directive::{Directive, Effect};
 use super::error::ValueError;
-use super::server::{accessors, directive, name_of, set_named, set_yes_no, yes_no};
+use super::server::directive;
 use super::syntax::ValueSyntax;
 
 const ALLOWED: &[(&str, Allowed)] =
@@ -83,14 +85,6 @@ impl ServerMode {
     }
 }
 
-impl Config {
-    /// Whether followers report themselves as replicas. Cluster and Sentinel clients may check a
-    /// node's role and expect replicas, but some ordinary clients refuse to write to a replica.
-    pub(crate) const fn reports_replicas(&self) -> bool {
-        self.mode.cluster_enabled || self.sentinel_port != 0
-    }
-}
-
 /// The server mode settings.
 pub(super) const TABLE: &[Directive] = &[
     directive(
@@ -99,17 +93,14 @@ pub(super) const TABLE: &[Directive] = &[
         "answer Redis Cluster clients. The nodes appear as one shard that owns all slots \
          (docs/discovery.md). Replication does not depend on this setting; it is configured with \
          `cluster`",
-        Effect::Startup(accessors(
-            |c| yes_no(c.mode.cluster_enabled),
-            |c, text| set_yes_no(&mut c.mode.cluster_enabled, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.mode.cluster_enabled, |c| &mut c.mode.cluster_enabled)),
     ),
     directive(
         "enable-debug-command",
         ALLOWED_SYNTAX,
         "which clients may run DEBUG. `local` means clients on the loopback interface or the Unix \
          socket",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| name_of(ALLOWED, c.mode.debug_command).to_owned(),
             |c, text| set_named(&mut c.mode.debug_command, ALLOWED, text),
         )),
@@ -119,7 +110,7 @@ pub(super) const TABLE: &[Directive] = &[
         ALLOWED_SYNTAX,
         "which clients may use CONFIG SET on `dbfilename` and `dir`. `dir` can never change while \
          the node runs",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| name_of(ALLOWED, c.mode.protected_configs).to_owned(),
             |c, text| set_named(&mut c.mode.protected_configs, ALLOWED, text),
         )),
@@ -130,10 +121,7 @@ pub(super) const TABLE: &[Directive] = &[
         "run the server in the background. The command returns when the server is ready, or fails \
          with the server's error. Set `logfile` to keep the log. A server that runs as PID 1 in a \
          container stays in the foreground",
-        Effect::Startup(accessors(
-            |c| yes_no(c.mode.daemonize),
-            |c, text| set_yes_no(&mut c.mode.daemonize, text),
-        )),
+        Effect::Startup(YesNo(|c| &c.mode.daemonize, |c| &mut c.mode.daemonize)),
     ),
     directive(
         "supervised",
@@ -141,7 +129,7 @@ pub(super) const TABLE: &[Directive] = &[
         "whether a service manager supervises the server. With any value except `no`, a server \
          that systemd started with `Type=notify` ignores `daemonize`. Readiness is reported to \
          systemd regardless of this setting",
-        Effect::Startup(accessors(
+        Effect::Startup(Custom(
             |c| c.mode.supervisor.as_deref().unwrap_or("no").to_owned(),
             |c, text| {
                 c.mode.supervisor = (text != "no").then(|| text.to_owned());

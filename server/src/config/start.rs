@@ -6,7 +6,7 @@ use super::error::{ConfigError, ValidationError};
 use super::file::{self, ConfigLine};
 use super::secret::Secret;
 use super::sources::{DirectiveCollector, absolute};
-use super::{Config, ConfigSources};
+use super::{Config, ConfigSources, cluster_secret, fsync};
 
 /// The environment variable that holds default flags. The config file and the command line override
 /// these flags.
@@ -54,7 +54,6 @@ impl Config {
         let (lines, stdin) = collector.finish();
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
-        let has_node_id = has("node-id");
         let environment_password = Secret::from(environment("REDIS_PASSWORD").unwrap_or_default());
         let has_password = has("requirepass") || !environment_password.is_empty();
         config.requirepass = environment_password.clone();
@@ -68,20 +67,21 @@ impl Config {
             notes.extend(note?);
         }
         config.dir = absolute(config.dir.as_ref()); // backup scripts read it with CONFIG GET
-        notes.extend(config.adopt_appendfsync());
+        notes.extend(fsync::adopt(&mut config));
         // If encrypted replication was requested, peers must not use plain text.
         if config.ignored_values.get("tls-replication").is_some_and(|value| value.reveal() == "yes")
         {
             config.tls.cluster |= !config.members.is_empty() && !has("tls-cluster");
         }
-        if !config.members.is_empty() && !has_node_id {
+        if !config.members.is_empty() && !has("node-id") {
             return Err(ValidationError::ClusterWithoutNodeId.into());
         }
         if config.members.is_empty() && config.node_id != 1 {
             return Err(ValidationError::NodeIdWithoutCluster.into());
         }
         config.persistence.decide(!config.members.is_empty());
-        notes.extend(config.read_cluster_secret(environment)?);
+        config.cluster_secret =
+            cluster_secret::read(&config.cluster_secret_file, environment, &mut notes)?;
         config.sources = ConfigSources {
             arguments: arguments.iter().map(|arg| arg.as_str().into()).collect(),
             stdin: stdin.as_str().into(),

@@ -1,18 +1,17 @@
 //! Reads and writes ACL users: the `user` lines of redis.conf, and the ACL file. Error messages
 //! match Redis's and never include a password.
 
-use std::fs;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use steadfast_core::acl::{AclPart, DEFAULT, KEEP_PASSWORDS, RuleError, Users, hash_password};
 use steadfast_core::commands::TABLE;
 
 use super::Config;
 use super::error::{AclFileError, ConfigError, ValidationError, ValueError};
+use super::file::replace;
 use super::secret::Secret;
 use super::start_values::DefaultDefinition;
-use crate::private_files::{create_replacement, rename_durably};
 
 /// A `user` line: the name and its rules.
 pub type UserLine = (String, Vec<String>);
@@ -149,29 +148,17 @@ fn redact_rule(rule: &[u8]) -> String {
 /// # Errors
 /// Returns the index of the argument at which an unclosed selector begins.
 pub(crate) fn join_selectors(args: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
-    let mut rules: Vec<Vec<u8>> = Vec::new();
-    let mut open: Option<(usize, Vec<u8>)> = None;
-    for (at, arg) in args.iter().enumerate() {
-        let ends = arg.last() == Some(&b')');
-        open = match open.take() {
-            Some((from, mut selector)) => {
-                selector.push(b' ');
-                selector.extend_from_slice(arg);
-                if ends {
-                    rules.push(selector);
-                    None
-                } else {
-                    Some((from, selector))
-                }
-            }
-            None if arg.first() == Some(&b'(') && !ends => Some((at, arg.to_vec())),
-            None => {
-                rules.push(arg.to_vec());
-                None
-            }
+    let (mut rules, mut at) = (Vec::new(), 0);
+    while at < args.len() {
+        let count = if args[at].starts_with(b"(") {
+            args[at..].iter().position(|arg| arg.ends_with(b")")).ok_or(at)? + 1
+        } else {
+            1
         };
+        rules.push(args[at..at + count].join(&b' '));
+        at += count;
     }
-    open.map_or(Ok(rules), |(from, _)| Err(from))
+    Ok(rules)
 }
 
 /// Reads an ACL file. Returns its users, and whether it defines `default`.
@@ -210,24 +197,20 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
             continue;
         }
         seen.push(name);
-        match join_selectors(rules) {
-            Err(_) => {
-                errors.push(format!("{at}: Unmatched parenthesis in selector definition."));
+        let Ok(rules) = join_selectors(rules) else {
+            errors.push(format!("{at}: Unmatched parenthesis in selector definition."));
+            continue;
+        };
+        match users.define(name, &rules, all_channels, &TABLE) {
+            Ok(()) => {}
+            Err((rule, error @ RuleError::Unknown)) => {
+                let rule = redact_rule(rules.get(rule).map_or(&[], Vec::as_slice));
+                errors.push(format!(
+                    "{at}: Error in applying operation '{rule}': {}. ",
+                    error.text()
+                ));
             }
-            Ok(rules) => {
-                if let Err((rule, error)) = users.define(name, &rules, all_channels, &TABLE) {
-                    errors.push(match error {
-                        RuleError::Unknown => {
-                            let rule = redact_rule(rules.get(rule).map_or(&[], Vec::as_slice));
-                            format!(
-                                "{at}: Error in applying operation '{rule}': {}. ",
-                                error.text()
-                            )
-                        }
-                        _ => format!("{at}: {}. ", error.text()),
-                    });
-                }
-            }
+            Err((_, error)) => errors.push(format!("{at}: {}. ", error.text())),
         }
     }
     if errors.is_empty() {
@@ -242,16 +225,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
 /// An I/O error occurred. The file is never left partially written.
 pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
     let new = path.with_extension(format!("tmp-{}", std::process::id()));
-    let write = || {
-        let mut file = create_replacement(&new, path)?;
-        for line in lines {
-            file.write_all(line)?;
-            file.write_all(b"\n")?;
-        }
-        file.sync_all()?;
-        rename_durably(&new, path)
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&new)))
+    replace(path, &new, lines.iter().flat_map(|line| [line.as_slice(), b"\n"]))
 }
 
 #[cfg(test)]

@@ -42,9 +42,7 @@ pub(super) fn read_value<R: Read>(
         22 => {
             // This type stores absolute deadlines, which is equivalent to a base of 1.
             walker.begin_hash(HASH_WITH_DEADLINES, 1);
-            walker.each(|inner| {
-                inner.count().and_then(|_| inner.string()).and_then(|()| inner.string())
-            })?;
+            walker.each(ValueWalker::field_with_deadline)?;
         }
         23 => {
             walker.begin_hash(SMALL_HASH_WITH_DEADLINES, 0);
@@ -93,7 +91,7 @@ pub(crate) fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl<R: Read> ValueWalker<'_, R> {
-    fn keep(&mut self, bytes: &[u8]) {
+    pub(super) fn keep(&mut self, bytes: &[u8]) {
         if let Some(kept) = &mut self.kept {
             kept.extend_from_slice(bytes);
         }

@@ -113,27 +113,6 @@ impl<R: Read> InputReader<R> {
         Ok(self.fill_buffer()?.first().copied())
     }
 
-    /// Consumes up to `length` buffered bytes and passes them to `visit`. Returns the number of
-    /// bytes consumed.
-    fn consume_some(
-        &mut self,
-        length: u64,
-        visit: &mut dyn FnMut(&[u8]),
-    ) -> Result<u64, ReadError> {
-        let offset = self.offset;
-        let available = self.fill_buffer()?;
-        if available.is_empty() {
-            return Err(ReadError::Truncated { offset });
-        }
-        let length = usize::try_from(length).unwrap_or(usize::MAX).min(available.len());
-        let chunk = &self.buffer[self.start..self.start + length];
-        visit(chunk);
-        self.checksum = crc64(self.checksum, chunk);
-        self.start += length;
-        self.offset += length as u64;
-        Ok(length as u64)
-    }
-
     /// Consumes exactly `length` bytes and passes them to `visit` in chunks.
     ///
     /// # Errors
@@ -144,7 +123,17 @@ impl<R: Read> InputReader<R> {
         visit: &mut dyn FnMut(&[u8]),
     ) -> Result<(), ReadError> {
         while length > 0 {
-            length -= self.consume_some(length, visit)?;
+            let available = self.fill_buffer()?.len();
+            if available == 0 {
+                return Err(ReadError::Truncated { offset: self.offset });
+            }
+            let taken = usize::try_from(length).unwrap_or(usize::MAX).min(available);
+            let chunk = &self.buffer[self.start..self.start + taken];
+            visit(chunk);
+            self.checksum = crc64(self.checksum, chunk);
+            self.start += taken;
+            self.offset += taken as u64;
+            length -= taken as u64;
         }
         Ok(())
     }

@@ -158,13 +158,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
                 opcode::FREQ => usage = Some(KeyUsage::Frequency(self.input.byte()?)),
                 opcode::IDLE => usage = Some(KeyUsage::Idle(self.skipping().count()?)),
                 opcode::SELECT_DB => self.db = self.skipping().count()?,
-                opcode::RESIZE_DB => {
-                    self.skipping().count()?;
-                    self.skipping().count()?;
-                }
-                opcode::SLOT_INFO => {
-                    (0..3).try_for_each(|_| self.skipping().count().map(drop))?;
-                }
+                opcode::RESIZE_DB => self.skipping().counts(2)?,
+                opcode::SLOT_INFO => self.skipping().counts(3)?,
                 opcode::AUX => match &*self.text()? {
                     b"steadfast-setting" => return self.text().map(RdbItem::Setting).map(Some),
                     b"steadfast-user" => return self.text().map(RdbItem::User).map(Some),
@@ -178,8 +173,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
                 },
                 opcode::MODULE_AUX => {
                     let name = module_name(self.skipping().count()?);
-                    self.skipping().count()?;
-                    self.skipping().count()?;
+                    self.skipping().counts(2)?;
                     self.skipping().module_parts()?;
                     return Ok(Some(RdbItem::Skipped(format!("data of the module {name}"))));
                 }

@@ -58,11 +58,7 @@ impl<R: Read> ValueWalker<'_, R> {
             })?,
             24 => {
                 self.skip(8)?;
-                self.each(|walker| {
-                    walker.count()?;
-                    walker.string()?;
-                    walker.string()
-                })?;
+                self.each(Self::field_with_deadline)?;
             }
             25 => {
                 self.skip(8)?;
@@ -86,6 +82,13 @@ impl<R: Read> ValueWalker<'_, R> {
     /// Reads an element count, followed by `per_element` strings per element.
     fn strings(&mut self, per_element: u8) -> Result<(), ReadError> {
         self.each(|walker| (0..per_element).try_for_each(|_| walker.string()))
+    }
+
+    /// Reads the deadline, the name and the value of a hash field.
+    pub(super) fn field_with_deadline(&mut self) -> Result<(), ReadError> {
+        self.count()?;
+        self.string()?;
+        self.string()
     }
 
     /// Reads a module value, whose parts are tagged with their types. Only a JSON document is kept.
@@ -170,9 +173,7 @@ impl<R: Read> ValueWalker<'_, R> {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
         let array = self.input.array()?;
-        if let Some(kept) = &mut self.kept {
-            kept.extend_from_slice(&array);
-        }
+        self.keep(&array);
         Ok(array)
     }
 

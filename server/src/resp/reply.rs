@@ -51,6 +51,11 @@ impl Frame {
         }
     }
 
+    /// Like [`Self::text`], but as a string, which is empty if the reply has no text.
+    pub fn lossy_text(&self) -> String {
+        String::from_utf8_lossy(self.text().unwrap_or_default()).into_owned()
+    }
+
     /// The elements of an aggregate. The keys and values of a map alternate.
     pub fn into_elements(self) -> Vec<Self> {
         match self {

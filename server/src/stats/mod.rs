@@ -27,7 +27,7 @@ use steadfast_core::spec::Flags;
 
 pub(crate) use commands::{CommandStats, CommandStatsTable};
 pub(crate) use counters::{Counter, Counters};
-pub(crate) use latency::{LatencyMonitor, LatencySample};
+pub(crate) use latency::LatencyMonitor;
 pub(crate) use rates::{Rate, Traffic};
 pub(crate) use saves::SaveStats;
 pub(crate) use slowlog::Slowlog;
@@ -125,7 +125,7 @@ impl Stats {
 }
 
 /// The commands that run on a node, and how long they take.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// Statistics by command and by error code.
     pub(crate) commands: CommandStatsTable,
@@ -175,21 +175,7 @@ pub(crate) struct FinishedCommand<'a> {
 
 impl Activity {
     fn new(now: Duration, wall_ms: u64, settings: &StatsSettings) -> Self {
-        let mut activity = Self {
-            commands: CommandStatsTable::default(),
-            slowlog: Slowlog::default(),
-            latency: LatencyMonitor::default(),
-            traffic: Rc::default(),
-            saves: SaveStats::default(),
-            events: EventLog::default(),
-            monitors: Vec::new(),
-            began: now,
-            is_began_stale: false,
-            running: None,
-            wall_offset_us: 0,
-            detail_threshold_nanos: 0,
-            script_log: ScriptLog::default(),
-        };
+        let mut activity = Self { began: now, ..Self::default() };
         activity.sync_wall_clock(now, wall_ms);
         activity.configure(settings);
         activity
@@ -276,23 +262,15 @@ impl Activity {
 
     fn record_if_slow(&mut self, client: &Client, finished: &FinishedCommand<'_>, now: Duration) {
         let FinishedCommand { command, argv, took, .. } = *finished;
-        let second = self.wall_us(now) / 1_000_000;
         let event = if command.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
-        if took >= self.latency.threshold {
-            self.latency.record(event, took, second);
-        }
+        self.record_event(event, took, now);
         if !command.flags.contains(Flags::SKIP_SLOWLOG) && self.slowlog.is_slow(took) {
             let session = client.session.borrow();
             let first = argv.get(..redact::ARGS_MAX).unwrap_or(argv);
             let shown = redact::without_secrets(command, first, finished.has_failed);
             let args = redact::shortened(&shown, argv.len());
-            self.slowlog.add(
-                second,
-                took,
-                args,
-                session.endpoints.client.to_string(),
-                &session.name,
-            );
+            let address = session.endpoints.client.to_string();
+            self.slowlog.add(self.wall_us(now) / 1_000_000, took, args, address, &session.name);
         }
     }
 

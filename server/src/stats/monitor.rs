@@ -52,7 +52,7 @@ impl Activity {
         }
         let address = client.session.borrow().endpoints.client.to_string();
         let args = redact::without_secrets(finished.command, finished.argv, finished.has_failed);
-        self.send_monitor_line((finished.db, &address), args.iter().map(|arg| &**arg), now, limits);
+        self.send_monitor_line((finished.db, &address), args.iter().copied(), now, limits);
     }
 
     /// Sends monitors the commands that a script called. They follow the script's own line.

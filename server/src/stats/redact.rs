@@ -1,7 +1,5 @@
 //! Prepares a command's arguments for display: redacts secrets and shortens long commands.
 
-use std::borrow::Cow;
-
 use steadfast_core::spec::Flags;
 
 use super::RunningCommand;
@@ -18,7 +16,7 @@ pub(super) fn without_secrets<'a>(
     command: RunningCommand,
     argv: &[&'a [u8]],
     has_failed: bool,
-) -> Vec<Cow<'a, [u8]>> {
+) -> Vec<&'a [u8]> {
     let hides_all = command.flags.contains(Flags::SECRET_ARGUMENTS)
         || has_failed && command.flags.intersects(Flags::ADMIN | Flags::NO_AUTH);
     let is = |arg: Option<&&[u8]>, name: &str| {
@@ -42,15 +40,12 @@ pub(super) fn without_secrets<'a>(
 
         _ => false,
     };
-    let arg = |(at, value): (usize, &&'a [u8])| {
-        Cow::Borrowed(if is_hidden(at) { REDACTED } else { *value })
-    };
-    argv.iter().enumerate().map(arg).collect()
+    argv.iter().enumerate().map(|(at, arg)| if is_hidden(at) { REDACTED } else { *arg }).collect()
 }
 
 /// Truncates arguments to SLOWLOG's limits on number and length, and notes how much was omitted.
 /// `count` is the total number of arguments, and `args` may hold only a prefix of them.
-pub(super) fn shortened(args: &[Cow<'_, [u8]>], count: usize) -> Vec<Vec<u8>> {
+pub(super) fn shortened(args: &[&[u8]], count: usize) -> Vec<Vec<u8>> {
     let shown = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
     let mut short: Vec<Vec<u8>> = args
         .iter()
@@ -112,11 +107,11 @@ mod tests {
     #[test]
     fn args_are_shortened_as_in_redis() {
         let long = vec![b'x'; 130];
-        let args: Vec<Cow<'_, [u8]>> = vec![Cow::Borrowed(&long); 32];
+        let args = [long.as_slice(); 32];
         let short = shortened(&args, 32);
         assert_eq!(short.len(), 32);
         assert!(short[0].ends_with(b"x... (2 more bytes)") && short[0].len() == 146);
-        let more: Vec<Cow<'_, [u8]>> = vec![Cow::Borrowed(b"x"); 40];
+        let more = [b"x".as_slice(); 40];
         assert_eq!(shortened(&more, 40).len(), 32);
         assert_eq!(shortened(&more, 40)[31], b"... (9 more arguments)");
     }

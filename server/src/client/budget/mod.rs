@@ -350,11 +350,8 @@ impl Budget {
     /// Returns true if the used memory equals the sum of all charges. Visits every client, so use
     /// it only in debug assertions.
     pub(crate) fn is_balanced(&self) -> bool {
-        let clients = self.clients.borrow();
-        let charged: usize =
-            clients.values().filter_map(Weak::upgrade).map(|client| client.account.charged()).sum();
         self.used() + self.unauthenticated_bytes()
-            == charged + self.queue_bytes.get() + self.tracking_bytes.get()
+            == self.sum_of(Account::charged) + self.queue_bytes.get() + self.tracking_bytes.get()
     }
 
     /// Returns true if a request that can wait may be granted now. `is_next` is true if no other
@@ -411,14 +408,7 @@ impl Budget {
     /// slow receivers do not stall other clients. Clients with a larger backlog are disconnected
     /// first.
     fn try_reclaim_for_backlog(&self, extra: usize, size: usize) -> bool {
-        let total = || {
-            self.clients
-                .borrow()
-                .values()
-                .filter_map(Weak::upgrade)
-                .map(|client| client.account.backlog_bytes())
-                .sum()
-        };
+        let total = || self.sum_of(Account::backlog_bytes);
         let missing = |total: usize| (total + extra).saturating_sub(self.limit() / 2);
         if missing(self.used()) == 0 {
             return true;
@@ -427,6 +417,11 @@ impl Budget {
             |client: &Client| Some(client.account.backlog_bytes()).filter(|bytes| *bytes > size);
         evict(self.largest(|client| larger(client).unwrap_or(0)), missing(total()));
         missing(total()) == 0
+    }
+
+    /// Returns the sum of `size` over the accounts of all clients.
+    fn sum_of(&self, size: impl Fn(&Account) -> usize) -> usize {
+        self.clients.borrow().values().filter_map(Weak::upgrade).map(|it| size(&it.account)).sum()
     }
 
     /// Returns the evictable clients with their sizes, largest first.

@@ -77,9 +77,9 @@ fn parse_certificate<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<
     rest.is_empty().then_some(certificate)
 }
 
-/// Whether this is an X.509 v1 certificate, which `rustls` cannot parse.
-fn is_v1(presented: &CertificateDer<'_>) -> bool {
-    parse_certificate(presented).is_some_and(|certificate| certificate.version() == X509Version::V1)
+/// Parses an X.509 v1 certificate, which `rustls` cannot do. Returns `None` for any other kind.
+fn parse_v1<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    parse_certificate(der).filter(|certificate| certificate.version() == X509Version::V1)
 }
 
 fn bad_signature() -> Error {
@@ -109,7 +109,7 @@ impl ClientCertVerifier for LenientClientVerifier {
         // `rustls` reports both additional kinds as `Other`.
         let is_legacy =
             matches!(standard, Err(Error::InvalidCertificate(CertificateError::Other(_))))
-                && (is_v1(end_entity) || self.authorities.contains(end_entity));
+                && (parse_v1(end_entity).is_some() || self.authorities.contains(end_entity));
         if !is_legacy {
             return standard;
         }
@@ -123,10 +123,9 @@ impl ClientCertVerifier for LenientClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if !is_v1(cert) {
+        let Some(certificate) = parse_v1(cert) else {
             return self.standard.verify_tls12_signature(message, cert, dss);
-        }
-        let certificate = parse_certificate(cert).ok_or_else(bad_signature)?;
+        };
         let key = &certificate.public_key().subject_public_key.data;
         let mut schemes = self.algorithms.mapping.iter();
         let (_, algorithms) =
@@ -143,10 +142,9 @@ impl ClientCertVerifier for LenientClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if !is_v1(cert) {
+        let Some(certificate) = parse_v1(cert) else {
             return self.standard.verify_tls13_signature(message, cert, dss);
-        }
-        let certificate = parse_certificate(cert).ok_or_else(bad_signature)?;
+        };
         let key = SubjectPublicKeyInfoDer::from(certificate.public_key().raw);
         verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
     }

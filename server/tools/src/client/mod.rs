@@ -5,13 +5,14 @@ pub(crate) mod tls;
 pub(crate) mod uri;
 
 use std::io::{self, BufRead, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::net::sockopt;
+use socket2::Socket;
 use steadfast_server::config::address;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
@@ -39,6 +40,12 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Returns a TCP endpoint with one timeout for connecting and for each reply.
+    pub(crate) fn tcp(host: String, port: u16, tls: TlsArgs, timeout: Option<Duration>) -> Self {
+        let (connect_timeout, reply_timeout) = (timeout, timeout);
+        Self { host, port, socket: None, tls, connect_timeout, reply_timeout, prefers_ipv4: None }
+    }
+
     /// Formats the address for messages.
     pub(crate) fn display_address(&self) -> String {
         match &self.socket {
@@ -57,7 +64,7 @@ impl Endpoint {
 
     fn dial(&self) -> io::Result<Socket> {
         if let Some(path) = &self.socket {
-            return UnixStream::connect(path).map(Socket::Unix);
+            return Ok(OwnedFd::from(UnixStream::connect(path)?).into());
         }
         let mut addresses: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         if let Some(prefers_ipv4) = self.prefers_ipv4 {
@@ -76,7 +83,7 @@ impl Endpoint {
                     sockopt::set_tcp_keepidle(&stream, KEEPALIVE)?;
                     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE / 3)?;
                     sockopt::set_tcp_keepcnt(&stream, 3)?;
-                    return Ok(Socket::Tcp(stream));
+                    return Ok(stream.into());
                 }
                 Err(error) => last_error = error,
             }
@@ -103,80 +110,9 @@ pub(crate) fn is_no_password_error(error: &[u8]) -> bool {
     error.starts_with(b"ERR AUTH <password> called without any password configured")
 }
 
-/// A TCP or Unix socket.
-#[derive(Debug)]
-pub(crate) enum Socket {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Socket {
-    /// Duplicates the handle, for use by another thread.
-    pub(super) fn try_clone(&self) -> io::Result<Self> {
-        match self {
-            Self::Tcp(stream) => stream.try_clone().map(Self::Tcp),
-            Self::Unix(stream) => stream.try_clone().map(Self::Unix),
-        }
-    }
-
-    /// Shuts down both directions, which wakes a blocked reader.
-    pub(super) fn shutdown(&self) {
-        let _ = match self {
-            Self::Tcp(stream) => stream.shutdown(Shutdown::Both),
-            Self::Unix(stream) => stream.shutdown(Shutdown::Both),
-        }; // it may already be closed
-    }
-
-    pub(crate) fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => {
-                stream.set_read_timeout(timeout)?;
-                stream.set_write_timeout(timeout)
-            }
-            Self::Unix(stream) => {
-                stream.set_read_timeout(timeout)?;
-                stream.set_write_timeout(timeout)
-            }
-        }
-    }
-
-    pub(super) fn set_nonblocking(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => stream.set_nonblocking(true),
-            Self::Unix(stream) => stream.set_nonblocking(true),
-        }
-    }
-}
-
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Self::Tcp(stream) => stream.as_fd(),
-            Self::Unix(stream) => stream.as_fd(),
-        }
-    }
-}
-
-impl Read for Socket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.read(buffer),
-            Self::Unix(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Socket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.write(bytes),
-            Self::Unix(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+fn set_timeout(socket: &Socket, timeout: Option<Duration>) -> io::Result<()> {
+    socket.set_read_timeout(timeout)?;
+    socket.set_write_timeout(timeout)
 }
 
 /// A plain or TLS stream.
@@ -230,13 +166,13 @@ impl Connection {
         let socket = endpoint.dial().map_err(ConnectError::Socket)?;
         let stream = if endpoint.tls.tls {
             // A server without TLS treats the handshake as an incomplete command and never replies.
-            socket.set_timeout(Some(TLS_HANDSHAKE_TIMEOUT)).map_err(ConnectError::Socket)?;
+            set_timeout(&socket, Some(TLS_HANDSHAKE_TIMEOUT)).map_err(ConnectError::Socket)?;
             let session = endpoint.tls.session(&endpoint.host).map_err(ConnectError::Tls)?;
             Stream::Tls(Box::new(handshake(session, socket).map_err(ConnectError::Socket)?))
         } else {
             Stream::Plain(socket)
         };
-        stream.socket().set_timeout(endpoint.reply_timeout).map_err(ConnectError::Socket)?;
+        set_timeout(stream.socket(), endpoint.reply_timeout).map_err(ConnectError::Socket)?;
         Ok(Self(FrameReader::new(stream)))
     }
 

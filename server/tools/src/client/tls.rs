@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use socket2::Socket;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -20,8 +21,6 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, StreamOwned, crypto,
 };
-
-use super::Socket;
 
 /// The TLS flags.
 #[derive(Clone, Debug, Default, Args)]
@@ -118,15 +117,16 @@ impl TlsArgs {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?;
+        let algorithms = provider.signature_verification_algorithms;
         let verifier: Arc<dyn ServerCertVerifier> = if self.insecure {
-            Arc::new(LenientVerifier { policy: TrustPolicy::Insecure(provider) })
+            Arc::new(LenientVerifier { standard: None, algorithms })
         } else {
             let roots = Arc::new(self.roots()?);
             let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
             let strict = strict.map_err(io::Error::other)?;
             let has_custom_ca = self.cacert.is_some() || self.cacertdir.is_some();
             if has_custom_ca {
-                Arc::new(LenientVerifier { policy: TrustPolicy::Authority(strict) })
+                Arc::new(LenientVerifier { standard: Some(strict), algorithms })
             } else {
                 strict
             }
@@ -179,15 +179,10 @@ impl TlsArgs {
 /// A certificate verifier that skips some of the standard rustls checks.
 #[derive(Debug)]
 struct LenientVerifier {
-    policy: TrustPolicy,
-}
-
-#[derive(Debug)]
-enum TrustPolicy {
-    /// Accepts any certificate that a trusted CA has signed, regardless of its host name.
-    Authority(Arc<WebPkiServerVerifier>),
-    /// Accepts any certificate.
-    Insecure(Arc<crypto::CryptoProvider>),
+    /// Checks that a trusted CA has signed the certificate. Its check of the host name is ignored.
+    /// With `None`, any certificate is accepted.
+    standard: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: crypto::WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for LenientVerifier {
@@ -199,7 +194,7 @@ impl ServerCertVerifier for LenientVerifier {
         status: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let TrustPolicy::Authority(verifier) = &self.policy else {
+        let Some(verifier) = &self.standard else {
             return Ok(ServerCertVerified::assertion());
         };
         // The name is checked last, so a name mismatch implies that the chain is valid.
@@ -217,15 +212,7 @@ impl ServerCertVerifier for LenientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.policy {
-            TrustPolicy::Authority(verifier) => {
-                verifier.verify_tls12_signature(message, certificate, signed)
-            }
-            TrustPolicy::Insecure(provider) => {
-                let algorithms = &provider.signature_verification_algorithms;
-                crypto::verify_tls12_signature(message, certificate, signed, algorithms)
-            }
-        }
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -234,23 +221,10 @@ impl ServerCertVerifier for LenientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.policy {
-            TrustPolicy::Authority(verifier) => {
-                verifier.verify_tls13_signature(message, certificate, signed)
-            }
-            TrustPolicy::Insecure(provider) => {
-                let algorithms = &provider.signature_verification_algorithms;
-                crypto::verify_tls13_signature(message, certificate, signed, algorithms)
-            }
-        }
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        match &self.policy {
-            TrustPolicy::Authority(verifier) => verifier.supported_verify_schemes(),
-            TrustPolicy::Insecure(provider) => {
-                provider.signature_verification_algorithms.supported_schemes()
-            }
-        }
+        self.algorithms.supported_schemes()
     }
 }

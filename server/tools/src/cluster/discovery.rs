@@ -241,7 +241,6 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
             .parse()
             .map_err(|_| io::Error::other(format!("INFO field {name} is not a number")))
     };
-    let is = |name: &str, value: &str| info.text(name) == value;
     // Each member has the form `peer=host:port,link=up,votes=yes`.
     let members = info.numbered("raft_member_");
     let without_link = members.iter().filter(|(_, member)| member.contains(",link=down"));
@@ -260,7 +259,7 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
             .collect(),
         links_down: without_link.map(|(id, _)| *id).collect(),
         problems: info.health_problems(),
-        is_rejoining: is("raft_rejoining", "1"),
+        is_rejoining: info.text("raft_rejoining") == "1",
     })
 }
 
@@ -284,24 +283,15 @@ fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<Strin
     let reply = connection
         .call(command)
         .map_err(|error| io::Error::new(error.kind(), io_error_message(&error)))?;
-    let text = String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
     match reply {
-        Frame::Bulk(_) | Frame::Verbatim(..) => Ok(text),
-        Frame::Error(_) => Err(io::Error::other(text)),
+        Frame::Bulk(_) | Frame::Verbatim(..) => Ok(reply.lossy_text()),
+        Frame::Error(_) => Err(io::Error::other(reply.lossy_text())),
         _ => Err(io::Error::other("unexpected reply type")),
     }
 }
 
 fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> {
-    let endpoint = Endpoint {
-        host: host.to_owned(),
-        port,
-        socket: None,
-        tls: args.node.tls.clone(),
-        connect_timeout: Some(NODE_TIMEOUT),
-        reply_timeout: Some(NODE_TIMEOUT),
-        prefers_ipv4: None,
-    };
+    let endpoint = Endpoint::tcp(host.to_owned(), port, args.node.tls.clone(), Some(NODE_TIMEOUT));
     let mut connection = Connection::open(&endpoint)?;
     if let Some(password) = password(args.node.password.as_ref()) {
         let command = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];

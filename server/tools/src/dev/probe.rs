@@ -15,15 +15,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to the client port of a node.
 pub(super) fn connect(address: SocketAddr) -> io::Result<Connection> {
-    Ok(Connection::open(&Endpoint {
-        host: address.ip().to_string(),
-        port: address.port(),
-        socket: None,
-        tls: TlsArgs::default(),
-        connect_timeout: Some(TIMEOUT),
-        reply_timeout: Some(TIMEOUT),
-        prefers_ipv4: None,
-    })?)
+    let host = address.ip().to_string();
+    Ok(Connection::open(&Endpoint::tcp(host, address.port(), TlsArgs::default(), Some(TIMEOUT)))?)
 }
 
 /// Returns whether the node answers a read, which needs a leader and a majority. A node that asks
@@ -38,6 +31,5 @@ pub(super) fn is_serving(address: SocketAddr) -> bool {
 /// Returns whether the node reports that it is the leader.
 pub(super) fn is_leader(address: SocketAddr) -> bool {
     let info = connect(address).and_then(|mut node| node.call(&["INFO", "raft"]));
-    let text = info.as_ref().ok().and_then(Frame::text).unwrap_or_default();
-    Info::parse(&String::from_utf8_lossy(text)).text("raft_role") == "leader"
+    info.is_ok_and(|reply| Info::parse(&reply.lossy_text()).text("raft_role") == "leader")
 }

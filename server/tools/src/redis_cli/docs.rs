@@ -78,11 +78,9 @@ impl CommandDocs {
 
 /// Appends the commands and subcommands of a `COMMAND DOCS` reply to `entries`.
 fn add_entries(reply: Frame, entries: &mut Vec<CommandDoc>) {
-    let text =
-        |frame: &Frame| String::from_utf8_lossy(frame.text().unwrap_or_default()).into_owned();
     let mut all = reply.into_elements().into_iter();
     while let (Some(name), Some(docs)) = (all.next(), all.next()) {
-        let name = text(&name).to_ascii_uppercase();
+        let name = name.lossy_text().to_ascii_uppercase();
         let mut entry = CommandDoc {
             name: name.split('|').map(str::to_owned).collect(),
             syntax: Syntax::empty(),
@@ -92,10 +90,10 @@ fn add_entries(reply: Frame, entries: &mut Vec<CommandDoc>) {
         };
         let mut fields = docs.into_elements().into_iter();
         while let (Some(field), Some(value)) = (fields.next(), fields.next()) {
-            match &*text(&field) {
-                "summary" => entry.summary = text(&value),
-                "since" => entry.since = text(&value),
-                "group" => entry.group = text(&value),
+            match &*field.lossy_text() {
+                "summary" => entry.summary = value.lossy_text(),
+                "since" => entry.since = value.lossy_text(),
+                "group" => entry.group = value.lossy_text(),
                 "arguments" => entry.syntax = Syntax::from_docs(value),
                 "subcommands" => add_entries(value, entries),
                 _ => {}

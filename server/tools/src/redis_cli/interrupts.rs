@@ -2,12 +2,12 @@
 //! the scan and prints the partial results.
 
 use std::io;
+use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use socket2::Socket;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::client::Socket;
 
 /// A handle to the SIGINT handler.
 #[derive(Clone, Debug, Default)]
@@ -75,7 +75,8 @@ impl InterruptState {
             self.socket_to_close.lock().unwrap_or_else(PoisonError::into_inner).take();
         let interrupted = self.interrupted.swap(true, Ordering::SeqCst);
         match socket_to_close {
-            Some(socket) => socket.shutdown(),
+            // This wakes the blocked reader. The socket may already be closed.
+            Some(socket) => drop(socket.shutdown(Shutdown::Both)),
             None if self.defers_first && !interrupted => {}
             None => std::process::exit(1),
         }

@@ -95,7 +95,7 @@ fn print_header(session: &mut Session, adjective: &str) -> Result<u64, CliError>
     let total = match session.call(&["DBSIZE"])? {
         Frame::Int(total) => total.unsigned_abs(),
         reply => {
-            let error = String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
+            let error = reply.lossy_text();
             return Err(CliError::failed(format!("Couldn't determine DBSIZE: {error}")));
         }
     };
@@ -213,13 +213,10 @@ fn sizes(
     let types: Vec<_> = keys.iter().map(|key| vec![b"TYPE".to_vec(), key.clone()]).collect();
     let mut typed = Vec::new();
     for (key, reply) in keys.into_iter().zip(pipeline(session, &types)?) {
-        let name = match &reply {
-            Frame::Status(name) => String::from_utf8_lossy(name).into_owned(),
-            other => {
-                let error = String::from_utf8_lossy(other.text().unwrap_or_default());
-                return Err(CliError::failed(format!("TYPE returned an error: {error}")));
-            }
-        };
+        let name = reply.lossy_text();
+        if !matches!(reply, Frame::Status(_)) {
+            return Err(CliError::failed(format!("TYPE returned an error: {name}")));
+        }
         if name == "none" {
             continue;
         }
@@ -230,36 +227,27 @@ fn sizes(
         typed.push((key, at));
     }
     let samples = session.options.samples;
+    // There is no command for the length of an unknown type.
+    let command_name =
+        |at: usize| if by_memory { Some("MEMORY USAGE") } else { type_stats[at].length_command };
     let command = |(key, at): &(Vec<u8>, usize)| {
-        let length_command = type_stats.get(*at).and_then(|stats| stats.length_command);
-        let mut args = match length_command {
-            _ if by_memory => vec![b"MEMORY".to_vec(), b"USAGE".to_vec(), key.clone()],
-            Some(command_name) => vec![command_name.as_bytes().to_vec(), key.clone()],
-            None => return None, // unknown type
-        };
+        let mut args: Vec<Vec<u8>> = command_name(*at)?.split(' ').map(Vec::from).collect();
+        args.push(key.clone());
         if by_memory && samples > 0 {
             args.extend([b"SAMPLES".to_vec(), samples.to_string().into_bytes()]);
         }
         Some(args)
     };
-    let commands: Vec<_> = typed.iter().map(command).collect();
-    let requests: Vec<_> = commands.iter().flatten().cloned().collect();
-    let mut replies = pipeline(session, &requests)?.into_iter();
+    let commands: Vec<_> = typed.iter().filter_map(command).collect();
+    let mut replies = pipeline(session, &commands)?.into_iter();
     let mut sized = Vec::new();
-    for ((key, at), command) in typed.into_iter().zip(commands) {
-        let size = match command.map(|command| (replies.next(), command)) {
+    for (key, at) in typed {
+        let size = match command_name(at).map(|name| (name, replies.next())) {
             None => 0,
-            Some((Some(Frame::Int(size)), _)) => size.unsigned_abs(),
-            Some((_, command)) => {
-                let command_name = String::from_utf8_lossy(
-                    command.first().map_or(b"", |display_name| &**display_name),
-                )
-                .into_owned();
-                let display_name = if by_memory { "MEMORY USAGE".to_owned() } else { command_name };
+            Some((_, Some(Frame::Int(size)))) => size.unsigned_abs(),
+            Some((name, _)) => {
                 let key = String::from_utf8_lossy(&key);
-                print_error(&format!(
-                    "Warning:  {display_name} on '{key}' failed (may have changed type)"
-                ));
+                print_error(&format!("Warning:  {name} on '{key}' failed (may have changed type)"));
                 0
             }
         };

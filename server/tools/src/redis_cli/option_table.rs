@@ -12,7 +12,15 @@ use super::quote::{leading_number, unquoted};
 use super::{CliError, version};
 use crate::client::uri;
 
-pub(super) type Setter = fn(&mut Options, &[u8]) -> Result<(), CliError>;
+pub(super) type CheckedSetter = fn(&mut Options, &[u8]) -> Result<(), CliError>;
+
+/// The function that applies an option.
+enum Setter {
+    Flag(fn(&mut Options)),
+    Value(fn(&mut Options, &[u8])),
+    /// May fail or end the tool.
+    Checked(CheckedSetter),
+}
 
 /// The definition of a command-line option.
 pub(super) struct OptionSpec {
@@ -22,16 +30,45 @@ pub(super) struct OptionSpec {
     pub(super) value: &'static str,
     /// The help text. Empty for unsupported options, which are hidden.
     pub(super) help: &'static str,
-    pub(super) set: Setter,
+    set: Setter,
+}
+
+impl OptionSpec {
+    /// Applies the option. `value` is empty if the option takes no value.
+    pub(super) fn apply(&self, options: &mut Options, value: &[u8]) -> Result<(), CliError> {
+        match self.set {
+            Setter::Flag(set) => set(options),
+            Setter::Value(set) => set(options, value),
+            Setter::Checked(set) => set(options, value)?,
+        }
+        Ok(())
+    }
+}
+
+const fn flag(
+    names: &'static [&'static str],
+    help: &'static str,
+    set: fn(&mut Options),
+) -> OptionSpec {
+    OptionSpec { names, value: "", help, set: Setter::Flag(set) }
 }
 
 const fn option(
     names: &'static [&'static str],
     value: &'static str,
     help: &'static str,
-    set: Setter,
+    set: fn(&mut Options, &[u8]),
 ) -> OptionSpec {
-    OptionSpec { names, value, help, set }
+    OptionSpec { names, value, help, set: Setter::Value(set) }
+}
+
+const fn checked(
+    names: &'static [&'static str],
+    value: &'static str,
+    help: &'static str,
+    set: CheckedSetter,
+) -> OptionSpec {
+    OptionSpec { names, value, help, set: Setter::Checked(set) }
 }
 
 pub(super) fn text(bytes: &[u8]) -> String {
@@ -67,25 +104,25 @@ fn set_json_format(options: &mut Options, format: OutputFormat) {
 }
 
 /// Rejects the `--cluster` options.
-pub(super) const NO_CLUSTER: Setter = |_, _| {
+pub(super) const NO_CLUSTER: CheckedSetter = |_, _| {
     Err(CliError::failed(
         "Redis Cluster management is not supported. Use `steadfast cluster` to show the cluster's \
          status or change its members.",
     ))
 };
-const NO_REPLICA: Setter = |_, _| {
+const NO_REPLICA: CheckedSetter = |_, _| {
     Err(CliError::failed(
         "Replica mode is not supported. Use MONITOR to see the commands of a node's clients, or \
          PSUBSCRIBE '__keyevent@*__:*' to see changes.",
     ))
 };
-const NO_DEBUGGER: Setter = |_, _| {
+const NO_DEBUGGER: CheckedSetter = |_, _| {
     Err(CliError::failed(
         "The Lua debugger is not supported. Use redis.log() to write to the node's log, or return \
          values from the script.",
     ))
 };
-const NO_CIPHERS: Setter = |_, _| {
+const NO_CIPHERS: CheckedSetter = |_, _| {
     Err(CliError::failed(
         "Cipher selection is not supported, because only secure ciphers are offered. Remove this \
          option.",
@@ -98,16 +135,13 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         &["-h", "--host"],
         "hostname",
         "Host to connect to (default: 127.0.0.1).",
-        |options, value| {
-            options.endpoint.host = text(value);
-            Ok(())
-        },
+        |options, value| options.endpoint.host = text(value),
     ),
-    option(&["-p", "--port"], "port", "Port to connect to (default: 6379).", |options, value| {
+    checked(&["-p", "--port"], "port", "Port to connect to (default: 6379).", |options, value| {
         options.endpoint.port = port(number(value))?;
         Ok(())
     }),
-    option(
+    checked(
         &["-t"],
         "timeout",
         "Connection timeout in seconds. Use 0 for the system default.",
@@ -123,30 +157,20 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         &["-s"],
         "socket",
         "Connect to this Unix socket instead of a host and port.",
-        |options, value| {
-            options.endpoint.socket = Some(path(value));
-            Ok(())
-        },
+        |options, value| options.endpoint.socket = Some(path(value)),
     ),
     option(
         &["-a", "--pass"],
         "password",
         "Password to authenticate with. Other users of this machine may be able to see it, so \
          prefer setting REDISCLI_AUTH or REDIS_PASSWORD.",
-        |options, value| {
-            options.password = Some(value.into());
-            Ok(())
-        },
+        |options, value| options.password = Some(value.into()),
     ),
     option(&["--user"], "username", "ACL user to authenticate as.", |options, value| {
         options.user = Some(value.into());
-        Ok(())
     }),
-    option(&["--askpass"], "", "Prompt for the password.", |options, _| {
-        options.asks_password = true;
-        Ok(())
-    }),
-    option(
+    flag(&["--askpass"], "Prompt for the password.", |options| options.asks_password = true),
+    checked(
         &["-u", "--uri"],
         "uri",
         "Connect with a URI: redis://user:password@host:port/db, or rediss:// for TLS.",
@@ -165,10 +189,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         &["-r"],
         "repeat",
         "Run the command this many times. -1 repeats it forever.",
-        |options, value| {
-            options.repeat = number(value);
-            Ok(())
-        },
+        |options, value| options.repeat = number(value),
     ),
     option(
         &["-i"],
@@ -177,22 +198,14 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
          after every 100 steps of --bigkeys, --memkeys and --hotkeys.",
         |options, value| {
             options.interval = seconds(value).unwrap_or_default(); // like atof in redis-cli
-            Ok(())
         },
     ),
     option(&["-n"], "db", "Database to select (default: 0).", |options, value| {
         options.db = number(value);
-        Ok(())
     }),
-    option(&["-2"], "", "Use the RESP2 protocol.", |options, _| {
-        options.resp2 = true;
-        Ok(())
-    }),
-    option(&["-3"], "", "Use the RESP3 protocol.", |options, _| {
-        options.resp3 = Resp3::Yes;
-        Ok(())
-    }),
-    option(&["-x"], "", "Append standard input as the last argument.", |options, _| {
+    flag(&["-2"], "Use the RESP2 protocol.", |options| options.resp2 = true),
+    flag(&["-3"], "Use the RESP3 protocol.", |options| options.resp3 = Resp3::Yes),
+    checked(&["-x"], "", "Append standard input as the last argument.", |options, _| {
         options.input = match options.input {
             StdinArg::Named(_) => {
                 return Err(CliError::failed("Options -x and -X are mutually exclusive."));
@@ -201,7 +214,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         };
         Ok(())
     }),
-    option(
+    checked(
         &["-X"],
         "tag",
         "Replace the argument that equals this tag with standard input.",
@@ -219,179 +232,112 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         &["-d"],
         "delimiter",
         "Separator between elements in raw output (default: \\n).",
-        |options, value| {
-            options.printer.element_delimiter = value.into();
-            Ok(())
-        },
+        |options, value| options.printer.element_delimiter = value.into(),
     ),
     option(
         &["-D"],
         "delimiter",
         "Terminator after each reply in raw output (default: \\n).",
-        |options, value| {
-            options.printer.reply_delimiter = value.into();
-            Ok(())
-        },
+        |options, value| options.printer.reply_delimiter = value.into(),
     ),
-    option(&["-c"], "", "Follow Redis Cluster redirects (MOVED and ASK).", |options, _| {
+    flag(&["-c"], "Follow Redis Cluster redirects (MOVED and ASK).", |options| {
         options.follows_redirects = true;
-        Ok(())
     }),
-    option(&["-e"], "", "Exit with status 1 if the server replies with an error.", |options, _| {
+    flag(&["-e"], "Exit with status 1 if the server replies with an error.", |options| {
         options.fails_on_errors = true;
-        Ok(())
     }),
-    option(&["-4"], "", "Try the host's IPv4 addresses first.", |options, _| {
+    flag(&["-4"], "Try the host's IPv4 addresses first.", |options| {
         options.endpoint.prefers_ipv4 = Some(true);
-        Ok(())
     }),
-    option(&["-6"], "", "Try the host's IPv6 addresses first.", |options, _| {
+    flag(&["-6"], "Try the host's IPv6 addresses first.", |options| {
         options.endpoint.prefers_ipv4 = Some(false);
-        Ok(())
     }),
-    option(&["--tls"], "", "Connect with TLS.", |options, _| {
-        options.endpoint.tls.tls = true;
-        Ok(())
-    }),
+    flag(&["--tls"], "Connect with TLS.", |options| options.endpoint.tls.tls = true),
     option(&["--sni"], "host", "Server name to request in the TLS handshake.", |options, value| {
         options.endpoint.tls.sni = Some(text(value));
-        Ok(())
     }),
     option(
         &["--cacert"],
         "file",
         "File of trusted CA certificates (default: the system's trust store).",
-        |options, value| {
-            options.endpoint.tls.cacert = Some(path(value));
-            Ok(())
-        },
+        |options, value| options.endpoint.tls.cacert = Some(path(value)),
     ),
     option(&["--cacertdir"], "dir", "Directory of trusted CA certificates.", |options, value| {
         options.endpoint.tls.cacertdir = Some(path(value));
-        Ok(())
     }),
-    option(&["--insecure"], "", "Do not verify the server's certificate.", |options, _| {
+    flag(&["--insecure"], "Do not verify the server's certificate.", |options| {
         options.endpoint.tls.insecure = true;
-        Ok(())
     }),
     option(
         &["--cert"],
         "file",
         "Client certificate to present to the server.",
-        |options, value| {
-            options.endpoint.tls.cert = Some(path(value));
-            Ok(())
-        },
+        |options, value| options.endpoint.tls.cert = Some(path(value)),
     ),
     option(&["--key"], "file", "Private key of the client certificate.", |options, value| {
         options.endpoint.tls.key = Some(path(value));
-        Ok(())
     }),
-    option(&["--tls-ciphers"], "list", "", NO_CIPHERS),
-    option(&["--tls-ciphersuites"], "list", "", NO_CIPHERS),
-    option(
+    checked(&["--tls-ciphers"], "list", "", NO_CIPHERS),
+    checked(&["--tls-ciphersuites"], "list", "", NO_CIPHERS),
+    flag(
         &["--raw"],
-        "",
         "Print replies without formatting (the default for pipes and files).",
-        |options, _| {
-            options.printer.format = OutputFormat::Raw;
-            Ok(())
-        },
+        |options| options.printer.format = OutputFormat::Raw,
     ),
-    option(
+    flag(
         &["--no-raw"],
-        "",
         "Use terminal-style formatting even when writing to a pipe or file.",
-        |options, _| {
-            options.printer.format = OutputFormat::Standard;
-            Ok(())
-        },
+        |options| options.printer.format = OutputFormat::Standard,
     ),
-    option(
+    flag(
         &["--quoted-input"],
-        "",
         "Parse arguments as quoted strings, as the prompt does.",
-        |options, _| {
-            options.quoted_input = true;
-            Ok(())
-        },
+        |options| options.quoted_input = true,
     ),
-    option(&["--csv"], "", "Print replies as CSV.", |options, _| {
-        options.printer.format = OutputFormat::Csv;
-        Ok(())
+    flag(&["--csv"], "Print replies as CSV.", |options| options.printer.format = OutputFormat::Csv),
+    flag(&["--json"], "Print replies as JSON. Uses RESP3 unless -2 is given.", |options| {
+        set_json_format(options, OutputFormat::Json);
     }),
-    option(
-        &["--json"],
-        "",
-        "Print replies as JSON. Uses RESP3 unless -2 is given.",
-        |options, _| {
-            set_json_format(options, OutputFormat::Json);
-            Ok(())
-        },
-    ),
-    option(
-        &["--quoted-json"],
-        "",
-        "Print replies as JSON, escaping all non-ASCII bytes.",
-        |options, _| {
-            set_json_format(options, OutputFormat::QuotedJson);
-            Ok(())
-        },
-    ),
+    flag(&["--quoted-json"], "Print replies as JSON, escaping all non-ASCII bytes.", |options| {
+        set_json_format(options, OutputFormat::QuotedJson);
+    }),
     option(
         &["--show-pushes"],
         "yn",
         "Show or hide push messages (default: yes on a terminal).",
-        |options, value| {
-            match value.first().map(u8::to_ascii_lowercase) {
-                Some(b'y') => options.shows_pushes = true,
-                Some(b'n') => options.shows_pushes = false,
-                _ => print_error(&format!(
-                    "Unknown --show-pushes value '{}' (valid: '[y]es', '[n]o')",
-                    text(value)
-                )),
-            }
-            Ok(())
+        |options, value| match value.first().map(u8::to_ascii_lowercase) {
+            Some(b'y') => options.shows_pushes = true,
+            Some(b'n') => options.shows_pushes = false,
+            _ => print_error(&format!(
+                "Unknown --show-pushes value '{}' (valid: '[y]es', '[n]o')",
+                text(value)
+            )),
         },
     ),
-    option(&["--stat"], "", "Print server statistics at regular intervals.", |options, _| {
+    flag(&["--stat"], "Print server statistics at regular intervals.", |options| {
         mode(options, Mode::Stat);
-        Ok(())
     }),
-    option(
+    flag(
         &["--latency"],
-        "",
         "Measure PING latency. On a terminal, runs until interrupted. Otherwise, runs for one \
          second or for the interval set by -i.",
-        |options, _| {
-            mode(options, Mode::Latency);
-            Ok(())
-        },
+        |options| mode(options, Mode::Latency),
     ),
-    option(
+    flag(
         &["--latency-history"],
-        "",
         "Measure PING latency, starting a new line every 15 seconds or at the interval set by -i.",
-        |options, _| {
+        |options| {
             options.keeps_history = true;
             mode(options, Mode::Latency);
-            Ok(())
         },
     ),
-    option(
+    flag(
         &["--latency-dist"],
-        "",
         "Draw the PING latency distribution in 256 colors, every second or at the interval set by \
          -i.",
-        |options, _| {
-            mode(options, Mode::LatencyDist);
-            Ok(())
-        },
+        |options| mode(options, Mode::LatencyDist),
     ),
-    option(&["--mono"], "", "Use shades of gray for --latency-dist.", |options, _| {
-        options.is_mono = true;
-        Ok(())
-    }),
+    flag(&["--mono"], "Use shades of gray for --latency-dist.", |options| options.is_mono = true),
     option(
         &["--lru-test"],
         "keys",
@@ -400,10 +346,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         |options, value| {
             options.lru_keys = number(value);
             mode(options, Mode::LruTest);
-            Ok(())
         },
     ),
-    option(&["--replica", "--slave"], "", "", NO_REPLICA),
+    checked(&["--replica", "--slave"], "", "", NO_REPLICA),
     option(
         &["--rdb"],
         "filename",
@@ -411,7 +356,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         |options, value| {
             options.dump = Some(path(value));
             mode(options, Mode::Dump);
-            Ok(())
         },
     ),
     option(
@@ -421,36 +365,26 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         |options, value| {
             options.dump = Some(path(value));
             mode(options, Mode::Functions);
-            Ok(())
         },
     ),
-    option(
+    flag(
         &["--pipe"],
-        "",
         "Stream RESP commands from standard input, and count the replies.",
-        |options, _| {
-            mode(options, Mode::Pipe);
-            Ok(())
-        },
+        |options| mode(options, Mode::Pipe),
     ),
     option(
         &["--pipe-timeout"],
         "n",
         "Once --pipe has sent all input, fail if no reply arrives for this many seconds (default: \
          30). 0 waits forever.",
-        |options, value| {
-            options.pipe_timeout = number(value);
-            Ok(())
-        },
+        |options, value| options.pipe_timeout = number(value),
     ),
-    option(&["--bigkeys"], "", "Find the keys with the most elements.", |options, _| {
+    flag(&["--bigkeys"], "Find the keys with the most elements.", |options| {
         mode(options, Mode::BigKeys);
-        Ok(())
     }),
-    option(&["--memkeys"], "", "Find the keys that use the most memory.", |options, _| {
+    flag(&["--memkeys"], "Find the keys that use the most memory.", |options| {
         options.samples = 0;
         mode(options, Mode::MemKeys);
-        Ok(())
     }),
     option(
         &["--memkeys-samples"],
@@ -459,42 +393,30 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         |options, value| {
             options.samples = number(value);
             mode(options, Mode::MemKeys);
-            Ok(())
         },
     ),
-    option(
+    flag(
         &["--hotkeys"],
-        "",
         "Find the most frequently used keys. Requires an LFU maxmemory-policy.",
-        |options, _| {
-            mode(options, Mode::HotKeys);
-            Ok(())
-        },
+        |options| mode(options, Mode::HotKeys),
     ),
-    option(&["--scan"], "", "Print every key name, iterating with SCAN.", |options, _| {
+    flag(&["--scan"], "Print every key name, iterating with SCAN.", |options| {
         mode(options, Mode::Scan);
-        Ok(())
     }),
     option(
         &["--pattern"],
         "pat",
         "Limit --scan, --bigkeys, --memkeys and --hotkeys to keys that match this pattern \
          (default: *).",
-        |options, value| {
-            options.pattern = Some(value.into());
-            Ok(())
-        },
+        |options, value| options.pattern = Some(value.into()),
     ),
     option(
         &["--count"],
         "count",
         "Number of keys to examine in each SCAN call (default: 10).",
-        |options, value| {
-            options.count = number(value);
-            Ok(())
-        },
+        |options, value| options.count = number(value),
     ),
-    option(
+    checked(
         &["--quoted-pattern"],
         "pat",
         "Like --pattern, but parsed as a quoted string.",
@@ -512,33 +434,25 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         |options, value| {
             options.intrinsic_seconds = number(value);
             mode(options, Mode::IntrinsicLatency);
-            Ok(())
         },
     ),
     option(
         &["--eval"],
         "file",
         "Run the Lua script in this file. Pass its keys, then a comma, then its arguments.",
-        |options, value| {
-            options.script = Some(path(value));
-            Ok(())
-        },
+        |options, value| options.script = Some(path(value)),
     ),
-    option(&["--ldb"], "", "", NO_DEBUGGER),
-    option(&["--ldb-sync-mode"], "", "", NO_DEBUGGER),
-    option(&["--cluster"], "command", "", NO_CLUSTER),
-    option(&["--verbose"], "", "Accepted for compatibility, and ignored.", |_, _| Ok(())),
-    option(
+    checked(&["--ldb"], "", "", NO_DEBUGGER),
+    checked(&["--ldb-sync-mode"], "", "", NO_DEBUGGER),
+    checked(&["--cluster"], "command", "", NO_CLUSTER),
+    flag(&["--verbose"], "Accepted for compatibility, and ignored.", |_| {}),
+    flag(
         &["--no-auth-warning"],
-        "",
         "Suppress the warning about passwords on the command line.",
-        |options, _| {
-            options.warns_about_password = false;
-            Ok(())
-        },
+        |options| options.warns_about_password = false,
     ),
-    option(&["--help"], "", "Print this help.", |_, _| help()),
-    option(&["--version", "-v"], "", "Print the version.", |_, _| {
+    checked(&["--help"], "", "Print this help.", |_, _| help()),
+    checked(&["--version", "-v"], "", "Print the version.", |_, _| {
         write_stdout(format!("redis-cli {}\n", version()))?;
         Err(CliError::silent(0))
     }),

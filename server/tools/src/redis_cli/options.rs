@@ -97,15 +97,7 @@ impl Default for Options {
         let is_terminal = std::io::stdout().is_terminal() || std::env::var_os("FAKETTY").is_some();
         let format = if is_terminal { OutputFormat::Standard } else { OutputFormat::Raw };
         Self {
-            endpoint: Endpoint {
-                host: "127.0.0.1".to_owned(),
-                port: 6379,
-                socket: None,
-                tls: TlsArgs::default(),
-                connect_timeout: None,
-                reply_timeout: None,
-                prefers_ipv4: None,
-            },
+            endpoint: Endpoint::tcp("127.0.0.1".to_owned(), 6379, TlsArgs::default(), None),
             user: None,
             password: None,
             asks_password: false,
@@ -158,11 +150,11 @@ pub(super) fn parse(args: &[OsString]) -> Result<Options, CliError> {
             .find(|spec| spec.names.iter().any(|candidate| candidate.as_bytes() == name));
         rest = match (found, others) {
             (Some(spec), _) if spec.value.is_empty() => {
-                (spec.set)(&mut options, b"")?;
+                spec.apply(&mut options, b"")?;
                 others
             }
             (Some(spec), [value, others @ ..]) => {
-                (spec.set)(&mut options, value.as_bytes())?;
+                spec.apply(&mut options, value.as_bytes())?;
                 others
             }
             (Some(_), []) if name == b"-h" => return help().map(|()| options),

@@ -32,7 +32,7 @@ pub(super) fn run(session: Session) -> Result<(), CliError> {
     let timeout = u64::try_from(session.options.pipe_timeout).unwrap_or(0);
     let not_connected = || CliError::failed("not connected");
     let stream = session.into_connection().ok_or_else(not_connected)?.into_stream();
-    stream.socket().set_nonblocking().map_err(|error| CliError::connection_lost(&error))?;
+    stream.socket().set_nonblocking(true).map_err(|error| CliError::connection_lost(&error))?;
     let end_marker = format!("{:010x}{:010x}", random_seed() >> 24, random_seed() >> 24);
     let pipe = PipeStream {
         stream,

@@ -91,22 +91,14 @@ impl Printer {
             Frame::Bool(value) => out.extend(format!("({value})").into_bytes()),
             Frame::Int(value) => out.extend(value.to_string().into_bytes()),
             Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
-                for (at, reply) in elements.iter().enumerate() {
-                    if at > 0 {
-                        out.extend(&self.element_delimiter);
-                    }
-                    self.raw(reply, out);
-                }
+                separated(elements, &self.element_delimiter, out, |it, out| self.raw(it, out));
             }
             Frame::Map(pairs) => {
-                for (at, (key, value)) in pairs.iter().enumerate() {
-                    if at > 0 {
-                        out.extend(&self.element_delimiter);
-                    }
+                separated(pairs, &self.element_delimiter, out, |(key, value), out| {
                     self.raw(key, out);
                     out.push(b' ');
                     self.raw(value, out);
-                }
+                });
             }
         }
     }
@@ -126,9 +118,9 @@ fn standard(reply: &Frame, indent: &str, out: &mut Vec<u8>) {
         Frame::Set(all) if all.is_empty() => b"(empty set)".into(),
         Frame::Push(all) if all.is_empty() => b"(empty push)".into(),
         Frame::Map(pairs) if pairs.is_empty() => b"(empty hash)".into(),
-        Frame::Array(all) | Frame::Push(all) => return numbered(all, ')', indent, out),
-        Frame::Set(all) => return numbered(all, '~', indent, out),
-        Frame::Map(pairs) => return fields(pairs, indent, out),
+        Frame::Array(all) | Frame::Push(all) => return numbered(all, ')', indent, out, standard),
+        Frame::Set(all) => return numbered(all, '~', indent, out, standard),
+        Frame::Map(pairs) => return numbered(pairs, '#', indent, out, field),
     };
     out.extend(line);
     out.push(b'\n');
@@ -136,46 +128,38 @@ fn standard(reply: &Frame, indent: &str, out: &mut Vec<u8>) {
 
 /// Prints elements with right-aligned numbers. Nested elements are indented past their parent's
 /// number.
-fn numbered(elements: &[Frame], mark: char, indent: &str, out: &mut Vec<u8>) {
+fn numbered<T>(
+    elements: &[T],
+    mark: char,
+    indent: &str,
+    out: &mut Vec<u8>,
+    print: fn(&T, &str, &mut Vec<u8>),
+) {
     let width = elements.len().to_string().len();
     let inner = format!("{indent}{:1$}", "", width + 2);
-    for (at, reply) in elements.iter().enumerate() {
+    for (at, element) in elements.iter().enumerate() {
         let before = if at == 0 { "" } else { indent };
         out.extend(format!("{before}{:width$}{mark} ", at + 1).into_bytes());
-        standard(reply, &inner, out);
+        print(element, &inner, out);
     }
 }
 
-fn fields(pairs: &[(Frame, Frame)], indent: &str, out: &mut Vec<u8>) {
-    let width = pairs.len().to_string().len();
-    let inner = format!("{indent}{:1$}", "", width + 2);
-    for (at, (key, value)) in pairs.iter().enumerate() {
-        let before = if at == 0 { "" } else { indent };
-        out.extend(format!("{before}{:width$}# ", at + 1).into_bytes());
-        standard(key, &inner, out);
-        out.pop(); // remove the newline
-        out.extend(b" => ");
-        if has_several_lines(value) {
-            out.extend(format!("\n{inner}").into_bytes());
-        }
-        standard(value, &inner, out);
+fn field((key, value): &(Frame, Frame), indent: &str, out: &mut Vec<u8>) {
+    standard(key, indent, out);
+    out.pop(); // remove the newline
+    out.extend(b" => ");
+    if has_several_lines(value) {
+        out.extend(format!("\n{indent}").into_bytes());
     }
+    standard(value, indent, out);
 }
 
 fn has_several_lines(reply: &Frame) -> bool {
     match reply {
-        Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
-            match &**elements {
-                [] => false,
-                [item] => has_several_lines(item),
-                _ => true,
-            }
+        Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
+            all.len() > 1 || all.iter().any(has_several_lines)
         }
-        Frame::Map(pairs) => match &**pairs {
-            [] => false,
-            [(_, item)] => has_several_lines(item),
-            _ => true,
-        },
+        Frame::Map(pairs) => pairs.len() > 1 || pairs.iter().any(|(_, it)| has_several_lines(it)),
         _ => false,
     }
 }
@@ -194,9 +178,9 @@ fn csv(reply: &Frame, out: &mut Vec<u8>) {
             scalar(reply, out);
         }
         Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
-            separated(elements, out, csv);
+            separated(elements, b",", out, csv);
         }
-        Frame::Map(pairs) => separated(pairs, out, |(key, value), out| {
+        Frame::Map(pairs) => separated(pairs, b",", out, |(key, value), out| {
             csv(key, out);
             out.push(b',');
             csv(value, out);
@@ -221,12 +205,12 @@ fn as_json(reply: &Frame, escape: Escape, out: &mut Vec<u8>) {
         }
         Frame::Array(elements) | Frame::Set(elements) | Frame::Push(elements) => {
             out.push(b'[');
-            separated(elements, out, |reply, out| as_json(reply, escape, out));
+            separated(elements, b",", out, |reply, out| as_json(reply, escape, out));
             out.push(b']');
         }
         Frame::Map(pairs) => {
             out.push(b'{');
-            separated(pairs, out, |(key, value), out| {
+            separated(pairs, b",", out, |(key, value), out| {
                 let mut name = Vec::new();
                 as_json(key, escape, &mut name);
                 let is_string = key.text().is_some() || name.starts_with(b"\"");
@@ -249,10 +233,15 @@ fn scalar(reply: &Frame, out: &mut Vec<u8>) {
     }
 }
 
-fn separated<T>(elements: &[T], out: &mut Vec<u8>, each: impl Fn(&T, &mut Vec<u8>)) {
+fn separated<T>(
+    elements: &[T],
+    delimiter: &[u8],
+    out: &mut Vec<u8>,
+    each: impl Fn(&T, &mut Vec<u8>),
+) {
     for (at, item) in elements.iter().enumerate() {
         if at > 0 {
-            out.push(b',');
+            out.extend(delimiter);
         }
         each(item, out);
     }

@@ -187,12 +187,14 @@ impl Session {
         }
     }
 
+    fn connection(&mut self) -> Result<&mut Connection, CliError> {
+        let lost = || CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into());
+        self.connection.as_mut().ok_or_else(lost)
+    }
+
     /// Sends a command without waiting for its reply.
     pub(crate) fn send<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<(), CliError> {
-        let connection = self
-            .connection
-            .as_mut()
-            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))?;
+        let connection = self.connection()?;
         connection.send(args).map_err(|error| {
             // A server that rejects a client sends an error before it closes the connection.
             let reply = connection.receive().ok();
@@ -203,10 +205,7 @@ impl Session {
 
     /// Returns a reader for raw input, such as an RDB transfer.
     pub(crate) fn raw(&mut self) -> Result<&mut impl BufRead, CliError> {
-        let connection = self.connection.as_mut();
-        connection
-            .map(Connection::raw)
-            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))
+        self.connection().map(Connection::raw)
     }
 
     /// Returns the next reply. Push messages are printed or skipped, depending on the options.
@@ -223,11 +222,7 @@ impl Session {
     }
 
     fn receive_any(&mut self) -> Result<Frame, CliError> {
-        let connection = self
-            .connection
-            .as_mut()
-            .ok_or_else(|| CliError::connection_lost(&io::ErrorKind::UnexpectedEof.into()))?;
-        connection.receive().map_err(|error| CliError::connection_lost(&error))
+        self.connection()?.receive().map_err(|error| CliError::connection_lost(&error))
     }
 
     /// Consumes the session and returns its connection. There must be no outstanding replies.

@@ -23,10 +23,6 @@ impl Syntax {
         Self::Sequence(Vec::new())
     }
 
-    fn is_empty(&self) -> bool {
-        matches!(self, Self::Sequence(parts) if parts.is_empty())
-    }
-
     /// Formats the syntax for display.
     pub(super) fn to_notation(&self) -> String {
         let join = |parts: &[Self], mark| {
@@ -89,7 +85,7 @@ impl Syntax {
 
     /// Parses the `arguments` field of `COMMAND DOCS`.
     pub(super) fn from_docs(arguments: Frame) -> Self {
-        let mut arguments: Vec<Argument> =
+        let arguments: Vec<Argument> =
             arguments.into_elements().into_iter().map(Argument::from_reply).collect();
         // Steadfast splits the syntax notation into tokens and returns each token as an argument
         // name. Reassemble the notation and parse it.
@@ -97,7 +93,7 @@ impl Syntax {
             let tokens: Vec<String> = arguments.into_iter().map(|it| it.name).collect();
             return Self::from_notation(&tokens.join(" "));
         }
-        Self::Sequence(arguments.drain(..).map(Argument::syntax).collect())
+        Self::Sequence(arguments.into_iter().map(Argument::syntax).collect())
     }
 
     /// Parses the notation of the Redis documentation.
@@ -152,7 +148,6 @@ impl Syntax {
 /// Returns the parts of a sequence. If `syntax` is not a sequence, it is returned as the only part.
 fn flatten(syntax: Syntax) -> impl Iterator<Item = Syntax> {
     let parts = match syntax {
-        empty if empty.is_empty() => Vec::new(),
         Syntax::Sequence(parts) => parts,
         other => vec![other],
     };
@@ -175,21 +170,20 @@ struct Argument {
 impl Argument {
     fn from_reply(map: Frame) -> Self {
         let mut argument = Self::default();
-        let text =
-            |reply: &Frame| String::from_utf8_lossy(reply.text().unwrap_or_default()).into_owned();
         let mut fields = map.into_elements().into_iter();
         while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
-            match &*text(&name) {
-                "name" if argument.name.is_empty() => argument.name = text(&value),
-                "display_text" | "display" => argument.name = text(&value),
-                "token" => argument.token = Some(text(&value)),
-                "type" => argument.kind = text(&value),
+            match &*name.lossy_text() {
+                "name" if argument.name.is_empty() => argument.name = value.lossy_text(),
+                "display_text" | "display" => argument.name = value.lossy_text(),
+                "token" => argument.token = Some(value.lossy_text()),
+                "type" => argument.kind = value.lossy_text(),
                 "arguments" => {
                     argument.inner =
                         value.into_elements().into_iter().map(Self::from_reply).collect();
                 }
                 "flags" => {
-                    let flags: Vec<String> = value.into_elements().iter().map(text).collect();
+                    let flags: Vec<String> =
+                        value.into_elements().iter().map(Frame::lossy_text).collect();
                     let has = |flag: &str| flags.iter().any(|candidate| candidate == flag);
                     argument.is_optional = has("optional");
                     argument.is_multiple = has("multiple");
