@@ -164,7 +164,7 @@ fn cat(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
         }
         _ => Err(too_many_args("cat")),
     };
-    names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())).into()
+    names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect()))
 }
 
 fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Argv> {
@@ -179,7 +179,7 @@ fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Argv> {
 fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (name, args) = (argv[2], &argv[3..]);
     let Some(user) = node.machine().users().get(name) else {
-        return Err(ReplyError::new([b"ERR User '", name, b"' not found"].concat())).into();
+        return Err(ReplyError::new([b"ERR User '", name, b"' not found"].concat()));
     };
     let called_name = args[0];
     let real_name = node.config().real_name(called_name);
@@ -188,14 +188,13 @@ fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
         std::iter::once(real).chain(args.iter().skip(1).copied()).collect();
     let found = match find(&resolved_argv) {
         Ok(found) => found,
-        Err(error) if error.text().starts_with(b"ERR wrong number") => return Err(error).into(),
+        Err(error) if error.text().starts_with(b"ERR wrong number") => return Err(error),
         Err(_) => {
-            return Err(ReplyError::new([b"ERR Command '", called_name, b"' not found"].concat()))
-                .into();
+            return Err(ReplyError::new([b"ERR Command '", called_name, b"' not found"].concat()));
         }
     };
     let request = found.acl_request(&resolved_argv);
-    LocalOutcome::Reply(match user.check(&request) {
+    Ok(match user.check(&request) {
         Ok(()) => Reply::Ok,
         Err(denied) => Reply::bulk_owned(request.dry_run_message(name, denied)),
     })
@@ -203,31 +202,28 @@ fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
 
 fn genpass(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let bits = match argv {
-        [_, _] => Ok(PASSWORD_BITS),
-        [_, _, bits] => parse_int(bits).ok_or(ReplyError::NOT_AN_INTEGER),
-        _ => Err(too_many_args("genpass")),
+        [_, _] => PASSWORD_BITS,
+        [_, _, bits] => parse_int(bits).ok_or(ReplyError::NOT_AN_INTEGER)?,
+        _ => return Err(too_many_args("genpass")),
     };
-    let password = bits.and_then(|bits| {
-        if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
-            let text = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
-            return Err(ReplyError::from_static(text));
-        }
-        let mut random_bytes = [0; PASSWORD_BITS_MAX as usize / 8];
-        node.front.env.process().fill_entropy(&mut random_bytes).map_err(|error| {
-            let text = "ERR failed to get random bytes from the operating system";
-            ReplyError::new(format!("{text}: {error}"))
-        })?;
-        let mut password: Vec<u8> = random_bytes.as_chunks().0.iter().flat_map(hex).collect();
-        password.truncate((bits as usize).div_ceil(4));
-        Ok(Reply::bulk_owned(password))
-    });
-    password.into()
+    if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
+        let text = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
+        return Err(ReplyError::from_static(text));
+    }
+    let mut random_bytes = [0; PASSWORD_BITS_MAX as usize / 8];
+    node.front.env.process().fill_entropy(&mut random_bytes).map_err(|error| {
+        let text = "ERR failed to get random bytes from the operating system";
+        ReplyError::new(format!("{text}: {error}"))
+    })?;
+    let mut password: Vec<u8> = random_bytes.as_chunks().0.iter().flat_map(hex).collect();
+    password.truncate((bits as usize).div_ceil(4));
+    Ok(Reply::bulk_owned(password))
 }
 
 fn getuser(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let name = argv[2];
     let user = node.machine().users().get(name);
-    LocalOutcome::Reply(user.map_or(Reply::Nil, |user| describe_user(user)))
+    Ok(user.map_or(Reply::Nil, |user| describe_user(user)))
 }
 
 fn describe_user(user: &User) -> Reply<'static> {
@@ -250,9 +246,7 @@ fn acl_file_lines(node: &Context<'_>) -> Vec<Vec<u8>> {
 }
 
 fn list(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Array(
-        acl_file_lines(node).into_iter().map(Reply::bulk_owned).collect(),
-    ))
+    Ok(Reply::Array(acl_file_lines(node).into_iter().map(Reply::bulk_owned).collect()))
 }
 
 fn load(config: &Config, _: &[&[u8]]) -> Result<Argv> {
@@ -270,26 +264,23 @@ fn log(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
         [_, _] => DEFAULT_LOG_COUNT,
         [_, _, arg] if arg.eq_ignore_ascii_case(b"RESET") => {
             node.front.stats.acl_log.get_mut().clear();
-            return LocalOutcome::Reply(Reply::Ok);
+            return Ok(Reply::Ok);
         }
-        [_, _, arg] => match parse_int(arg) {
-            Some(count) => count.max(0),
-            None => return Err(ReplyError::NOT_AN_INTEGER).into(),
-        },
-        _ => return Err(too_many_args("log")).into(),
+        [_, _, arg] => parse_int(arg).ok_or(ReplyError::NOT_AN_INTEGER)?.max(0),
+        _ => return Err(too_many_args("log")),
     };
     let now = Now { time: node.view().log_time(), ..node.machine().last_stamp().now() };
-    LocalOutcome::Reply(node.front.stats.acl_log.get_mut().to_reply(count as usize, now))
+    Ok(node.front.stats.acl_log.get_mut().to_reply(count as usize, now))
 }
 
 fn save(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let Some(path) = node.config().acl_path() else { return Err(NO_ACL_FILE).into() };
+    let Some(path) = node.config().acl_path() else { return Err(NO_ACL_FILE) };
     let written = users::write(&path, &acl_file_lines(node)).map(|()| Reply::Ok).map_err(|error| {
         tracing::warn!("ACL SAVE could not write {}: {error}", path.display());
         let text = "ERR There was an error trying to save the ACLs. Please check the server logs for more information";
         ReplyError::from_static(text)
     });
-    written.inspect(|_| node.record_file_saved()).into()
+    written.inspect(|_| node.record_file_saved())
 }
 
 /// Rewrites ACL SETUSER for the log. Passwords are replaced by their hashes. Invalid rules are
@@ -327,9 +318,9 @@ fn setuser(config: &Config, argv: &[&[u8]]) -> Result<Argv> {
 
 fn usernames(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let usernames = node.machine().users().iter().map(|(name, _)| Reply::bulk_owned(name));
-    LocalOutcome::Reply(Reply::Array(usernames.collect()))
+    Ok(Reply::Array(usernames.collect()))
 }
 
 fn whoami(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::bulk_owned(session.login.name()))
+    Ok(Reply::bulk_owned(session.login.name()))
 }

@@ -11,7 +11,7 @@ use steadfast_core::spec::{
 use super::LocalHandler::{self, Plain};
 use super::config::{config_change, configure, listen_error_reply};
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::{Closing, Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::config::users::UNKNOWN_PASSWORD;
@@ -134,7 +134,7 @@ fn bgrewriteaof(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
     let state = if node.replica.is_saving() { "scheduled" } else { "started" };
     node.replica.request_snapshot();
     let text = format!("Background append only file rewriting {state}");
-    LocalOutcome::Reply(Reply::Status(text.into_bytes().into()))
+    Ok(Reply::Status(text.into_bytes().into()))
 }
 
 /// <https://redis.io/docs/latest/commands/bgsave/>. Durability does not depend on the RDB file,
@@ -145,20 +145,16 @@ fn bgsave(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
         // In Redis, SCHEDULE defers the save until an AOF rewrite ends. Here it is a no-op, because
         // a save always waits for any snapshot in progress.
         [arg] if arg.eq_ignore_ascii_case(b"SCHEDULE") => {}
-        _ => return Err(ReplyError::SYNTAX).into(),
+        _ => return Err(ReplyError::SYNTAX),
     }
-    node.rdb_saves
-        .request(node.replica, node.front)
-        .map(|_| Reply::status("Background saving started"))
-        .into()
+    node.rdb_saves.request(node.replica, node.front)?;
+    Ok(Reply::status("Background saving started"))
 }
 
 fn config_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let replicated_settings = node.machine().settings();
     let patterns = &argv[2..];
-    if let Err(error) = patterns.iter().try_for_each(|pattern| glob::check(pattern)) {
-        return Err(error).into();
-    }
+    patterns.iter().try_for_each(|pattern| glob::check(pattern))?;
     let mut found = node.config().matching(replicated_settings, patterns);
     if let Some((_, value)) = found.iter_mut().find(|(name, _)| *name == "requirepass") {
         let password = node.config().known_password(node.machine().users());
@@ -172,14 +168,14 @@ fn config_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
             Reply::bulk_owned(value),
         )
     };
-    LocalOutcome::Reply(Reply::Map(found.into_iter().map(pair).collect()))
+    Ok(Reply::Map(found.into_iter().map(pair).collect()))
 }
 
 fn config_resetstat(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.reset(node.front.env.now());
     node.replica.reset_statistics();
     node.rdb_saves.reset_statistics();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn config_rewrite(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -194,20 +190,16 @@ fn config_rewrite(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Local
         }
         Err(error) => Err(ReplyError::new(format!("ERR Rewriting config file: {error}"))),
     }
-    .into()
 }
 
 /// Atomically applies the node-local settings of a CONFIG SET. Any replicated settings in the
 /// command have already been applied through the log.
 fn config_set(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let change = config_change(node.config(), argv);
-    let set = change.and_then(|(changed, _)| {
-        configure(node, changed).map_err(|error| {
-            tracing::warn!("CONFIG SET: {error}");
-            listen_error_reply(&error, argv)
-        })
-    });
-    set.map(|()| Reply::Ok).into()
+    let (changed, _) = config_change(node.config(), argv)?;
+    configure(node, changed).map(|()| Reply::Ok).map_err(|error| {
+        tracing::warn!("CONFIG SET: {error}");
+        listen_error_reply(&error, argv)
+    })
 }
 
 /// An import sends FENCEFLOOR with the highest token in the imported file, so that tokens keep
@@ -222,11 +214,11 @@ fn fence_floor(_: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
 
 fn info(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let text = crate::info::sections(node.view(), Some(session), &argv[1..]);
-    LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
+    Ok(Reply::Verbatim(text.into_bytes().into()))
 }
 
 fn lastsave(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int(node.rdb_saves.last_save_seconds() as i64))
+    Ok(Reply::Int(node.rdb_saves.last_save_seconds() as i64))
 }
 
 /// SAVE and NOSAVE affect only the RDB file, because every acknowledged write is in the log.
@@ -238,14 +230,15 @@ fn shutdown(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
         options.iter().any(|option| arg.eq_ignore_ascii_case(option.as_bytes()))
     };
     if args.len() == 1 && has("ABORT") {
-        return Err(ReplyError::from_static("ERR No shutdown in progress.")).into();
+        return Err(ReplyError::from_static("ERR No shutdown in progress."));
     }
     if !args.iter().all(is_known_option) || has("SAVE") && has("NOSAVE") {
-        return Err(ReplyError::SYNTAX).into();
+        return Err(ReplyError::SYNTAX);
     }
     node.rdb_saves.set_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
     tracing::info!("shutdown requested by a client: finishing requests in progress");
     node.front.lifecycle.request_shutdown();
     node.front.env.request_flush();
-    LocalOutcome::Close(None) // clients treat the closed connection as success
+    node.closing = Some(Closing::WithoutReply); // clients treat that as success
+    Ok(Reply::Ok)
 }

@@ -11,7 +11,7 @@ use steadfast_core::state::pubsub::SubscriptionCounts;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::{Context, LocalOutcome};
+use super::{Closing, Context, LocalOutcome};
 use crate::client::PauseMode;
 use crate::client::session::{ReplyMode, Session};
 use crate::replica::wait::timeout;
@@ -86,17 +86,13 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// The old syntax takes one address, which may be the caller's. The new syntax takes filters and
 /// returns the number of closed connections.
 fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let parsed = match argv {
-        [_, _, address] => Ok(KillFilter {
+    let filter = match argv {
+        [_, _, address] => KillFilter {
             address: Some(text(address)),
             includes_caller: true,
             ..KillFilter::default()
-        }),
-        _ => kill_filter(node.machine().users(), &argv[2..]),
-    };
-    let filter = match parsed {
-        Ok(valid_filter) => valid_filter,
-        Err(error) => return Err(error).into(),
+        },
+        _ => kill_filter(node.machine().users(), &argv[2..])?,
     };
     let now_ms = node.view().wall_us() / 1000;
     let matches = |other: &Session, counts| filter.matches(other, counts, now_ms);
@@ -113,12 +109,12 @@ fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
         .filter(|client| client.session.try_borrow().is_ok_and(|other| is_selected(&other)));
     let killed =
         others.inspect(|client| node.front.clients.kill(client)).count() + usize::from(kills_self);
-    let reply = match (argv.len(), killed) {
-        (3, 0) => Reply::Error(ReplyError::from_static("ERR No such client")),
-        (3, _) => Reply::Ok,
-        _ => Reply::Int(killed as i64),
-    };
-    if kills_self { LocalOutcome::Close(Some(reply)) } else { LocalOutcome::Reply(reply) }
+    node.closing = kills_self.then_some(Closing::AfterReply);
+    match (argv.len(), killed) {
+        (3, 0) => Err(ReplyError::from_static("ERR No such client")),
+        (3, _) => Ok(Reply::Ok),
+        _ => Ok(Reply::Int(killed as i64)),
+    }
 }
 
 /// If `argv` is a `CLIENT KILL` that filters only by user, returns that user. Operators use this
@@ -245,22 +241,16 @@ fn pause(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcom
         (None | Some(b"ALL"), 3 | 4) => PauseMode::All,
         (Some(b"WRITE"), 4) => PauseMode::Writes,
         (_, 4) => {
-            return Err(ReplyError::from_static("ERR CLIENT PAUSE mode must be WRITE or ALL"))
-                .into();
+            return Err(ReplyError::from_static("ERR CLIENT PAUSE mode must be WRITE or ALL"));
         }
         _ => {
             let text =
                 "ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP.";
-            return Err(ReplyError::from_static(text)).into();
+            return Err(ReplyError::from_static(text));
         }
     };
-    let duration = timeout(argv.get(2));
-    duration
-        .map(|duration| {
-            node.front.clients.pause(mode, node.front.env.now(), duration);
-            Reply::Ok
-        })
-        .into()
+    node.front.clients.pause(mode, node.front.env.now(), timeout(argv.get(2))?);
+    Ok(Reply::Ok)
 }
 
 /// Only CLIENT REPLY ON gets a reply. OFF and SKIP take effect immediately and suppress their own
@@ -271,12 +261,12 @@ fn reply(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
         (Some(b"ON"), _) => ReplyMode::On,
         (Some(b"OFF"), _) | (Some(b"SKIP"), ReplyMode::Off) => ReplyMode::Off,
         (Some(b"SKIP"), _) => ReplyMode::SkipNext,
-        _ => return Err(ReplyError::SYNTAX).into(),
+        _ => return Err(ReplyError::SYNTAX),
     };
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn unpause(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.clients.unpause();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }

@@ -139,7 +139,7 @@ pub(crate) fn check_enabled(
 }
 
 fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 /// Parses the slot argument. Fails with `error_text` if the slot is out of range.
@@ -150,39 +150,35 @@ fn slot(argv: &[&[u8]], error_text: &'static str) -> Result<usize, ReplyError> {
 }
 
 fn count_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    slot(argv, "ERR Invalid slot")
-        .map(|slot| integer(node.machine().keys_of_slot(slot, 0).1))
-        .into()
+    Ok(integer(node.machine().keys_of_slot(slot(argv, "ERR Invalid slot")?, 0).1))
 }
 
 fn get_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let keys = slot(argv, "ERR Invalid slot or number of keys").and_then(|slot| {
-        let count = argv.get(3).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
-        let count = usize::try_from(count)
-            .map_err(|_| ReplyError::from_static("ERR Invalid slot or number of keys"))?;
-        let (keys, _) = node.machine().keys_of_slot(slot, count);
-        Ok(Reply::Array(keys.into_iter().map(Reply::bulk_owned).collect()))
-    });
-    keys.into()
+    const INVALID: &str = "ERR Invalid slot or number of keys";
+    let slot = slot(argv, INVALID)?;
+    let count = parse_int(argv[3]).ok_or(ReplyError::NOT_AN_INTEGER)?;
+    let count = usize::try_from(count).map_err(|_| ReplyError::from_static(INVALID))?;
+    let (keys, _) = node.machine().keys_of_slot(slot, count);
+    Ok(Reply::Array(keys.into_iter().map(Reply::bulk_owned).collect()))
 }
 
 fn info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let node_count = topology::nodes(node.view(), session).len();
     let state = if node.status().leader_id() == 0 { "fail" } else { "ok" };
     let term = node.status().term();
-    LocalOutcome::Reply(Reply::bulk_owned(format!(
+    Ok(Reply::bulk_owned(format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{node_count}\r\ncluster_size:1\r\ncluster_current_epoch:{term}\r\ncluster_my_epoch:{term}\r\n"
     )))
 }
 
 fn keyslot(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let key = argv[2];
-    LocalOutcome::Reply(Reply::Int(i64::from(slot_of(key))))
+    Ok(Reply::Int(i64::from(slot_of(key))))
 }
 
 pub(super) fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let name = topology::cluster_name(node.view(), node.replica.node_id());
-    LocalOutcome::Reply(Reply::bulk_owned(name))
+    Ok(Reply::bulk_owned(name))
 }
 
 /// Returns one line per node: `name host:port@bus-port flags master ping-sent pong-received epoch
@@ -208,7 +204,7 @@ pub(super) fn nodes(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) 
         );
         line.expect("writing to a string does not fail");
     }
-    LocalOutcome::Reply(Reply::bulk_owned(lines))
+    Ok(Reply::bulk_owned(lines))
 }
 
 fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -231,7 +227,7 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
     });
     let slots = Reply::Array(vec![Reply::Int(0), integer(LAST_SLOT)]);
     let shard = map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))]);
-    LocalOutcome::Reply(Reply::Array(vec![shard]))
+    Ok(Reply::Array(vec![shard]))
 }
 
 /// Omits unreachable nodes other than the leader, so that clients do not try to connect to them.
@@ -248,5 +244,5 @@ fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     };
     let nodes = nodes.iter().filter(|member| member.is_up || member.is_leader).map(node_of);
     let range = [Reply::Int(0), integer(LAST_SLOT)].into_iter().chain(nodes);
-    LocalOutcome::Reply(Reply::Array(vec![Reply::Array(range.collect())]))
+    Ok(Reply::Array(vec![Reply::Array(range.collect())]))
 }

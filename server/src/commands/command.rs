@@ -301,17 +301,17 @@ fn enabled_commands(node: &Context<'_>) -> Vec<CommandInfo> {
 }
 
 fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(info_reply(&enabled_commands(node), &[]))
+    Ok(info_reply(&enabled_commands(node), &[]))
 }
 
 fn command_count(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int(top_level_names(&enabled_commands(node)).len() as i64))
+    Ok(Reply::Int(top_level_names(&enabled_commands(node)).len() as i64))
 }
 
 fn command_docs(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let args = resolve_renamed_args(node, argv);
     let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    LocalOutcome::Reply(docs_reply(&enabled_commands(node), &argv))
+    Ok(docs_reply(&enabled_commands(node), &argv))
 }
 
 /// Returns the COMMAND DOCS reply. Does not require a running server.
@@ -376,7 +376,7 @@ fn describe_keys(
     let real_name = node.config().real_name(args[0]);
     let args = [&[real_name.as_deref().unwrap_or(args[0])], &args[1..]].concat();
     let key = |(at, flags): (usize, KeyFlags)| Some(describe(args.get(at)?, flags));
-    find_keys(&args).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect())).into()
+    find_keys(&args).map(|keys| Reply::Array(keys.into_iter().filter_map(key).collect()))
 }
 
 /// Returns the position and the flags of each key in a command.
@@ -400,7 +400,7 @@ fn find_keys(args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
 fn command_info(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let args = resolve_renamed_args(node, argv);
     let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    LocalOutcome::Reply(info_reply(&enabled_commands(node), &argv))
+    Ok(info_reply(&enabled_commands(node), &argv))
 }
 
 fn info_reply(all: &[CommandInfo], argv: &[&[u8]]) -> Reply<'static> {
@@ -417,7 +417,7 @@ fn command_list(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
         _ => Err(ReplyError::SYNTAX),
     };
     let names = filter.map(|filter| filter.matching_names(&enabled_commands(node)));
-    names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect())).into()
+    names.map(|names| Reply::Array(names.into_iter().map(Reply::bulk_owned).collect()))
 }
 
 /// The FILTERBY argument of COMMAND LIST.

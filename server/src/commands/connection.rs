@@ -11,7 +11,7 @@ use steadfast_core::state::settings::DATABASES_MAX;
 
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, parse_client_type};
-use super::{Context, LocalOutcome};
+use super::{Closing, Context, LocalOutcome};
 use crate::client::session::{Consistency, Session};
 use crate::frontend::Access;
 use crate::info::topology;
@@ -188,7 +188,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 };
 
 fn auth(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    authenticate(session, node.view().access(), argv).into()
+    authenticate(session, node.view().access(), argv)
 }
 
 /// Runs AUTH.
@@ -217,47 +217,45 @@ fn client_consistency(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]
     session.consistency = match arg.as_deref() {
         Some(b"LINEARIZABLE") => Consistency::Linearizable,
         Some(b"STALE") => Consistency::Stale,
-        _ => return Err(ReplyError::SYNTAX).into(),
+        _ => return Err(ReplyError::SYNTAX),
     };
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn client_getname(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let name = session.name.clone();
-    LocalOutcome::Reply(if name.is_empty() { Reply::Nil } else { Reply::bulk_owned(name) })
+    Ok(if name.is_empty() { Reply::Nil } else { Reply::bulk_owned(name) })
 }
 
 fn client_id(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Int(session.id as i64))
+    Ok(Reply::Int(session.id as i64))
 }
 
 fn client_info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let line = node.describe_client(session);
-    LocalOutcome::Reply(Reply::Verbatim(line.into_bytes().into()))
+    Ok(Reply::Verbatim(line.into_bytes().into()))
 }
 
 fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let clients = &node.front.clients;
-    let listed = parse_list_filter(&argv[2..]).map(|filter| {
-        let mut lines = String::new();
-        for client in clients.iter() {
-            // The caller's own session is already borrowed.
-            let other = client.session.try_borrow();
-            let session = other.as_deref().unwrap_or(session);
-            let is_listed = match &filter {
-                ClientListFilter::All => true,
-                ClientListFilter::Type(kind) => {
-                    kind.matches(!clients.subscriptions(node.machine(), session).is_empty())
-                }
-                ClientListFilter::Ids(ids) => ids.contains(&(session.id as i64)),
-            };
-            if is_listed {
-                lines += &node.describe_client(session);
+    let filter = parse_list_filter(&argv[2..])?;
+    let mut lines = String::new();
+    for client in clients.iter() {
+        // The caller's own session is already borrowed.
+        let other = client.session.try_borrow();
+        let session = other.as_deref().unwrap_or(session);
+        let is_listed = match &filter {
+            ClientListFilter::All => true,
+            ClientListFilter::Type(kind) => {
+                kind.matches(!clients.subscriptions(node.machine(), session).is_empty())
             }
+            ClientListFilter::Ids(ids) => ids.contains(&(session.id as i64)),
+        };
+        if is_listed {
+            lines += &node.describe_client(session);
         }
-        Reply::Verbatim(lines.into_bytes().into())
-    });
-    listed.into()
+    }
+    Ok(Reply::Verbatim(lines.into_bytes().into()))
 }
 
 /// The filter of CLIENT LIST.
@@ -281,11 +279,13 @@ fn parse_list_filter(filter: &[&[u8]]) -> Result<ClientListFilter> {
 }
 
 fn client_no_evict(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    parse_on_off(argv).map(|is_on| session.no_evict = is_on).map(|()| Reply::Ok).into()
+    session.no_evict = parse_on_off(argv)?;
+    Ok(Reply::Ok)
 }
 
 fn client_no_touch(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    parse_on_off(argv).map(|is_on| session.no_touch = is_on).map(|()| Reply::Ok).into()
+    session.no_touch = parse_on_off(argv)?;
+    Ok(Reply::Ok)
 }
 
 /// Parses the ON or OFF argument that follows the subcommand.
@@ -298,32 +298,30 @@ fn parse_on_off(argv: &[&[u8]]) -> Result<bool> {
 }
 
 fn client_setinfo(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let (Some(name), Some(value)) = (argv.get(2), argv.get(3)) else {
-        return Err(ReplyError::SYNTAX).into();
-    };
+    let (name, value) = (argv[2], argv[3]);
     if !is_printable(value) {
         let text =
             "ERR lib-name and lib-ver cannot contain spaces, newlines or special characters.";
-        return Err(ReplyError::from_static(text)).into();
+        return Err(ReplyError::from_static(text));
     }
     match name.to_ascii_uppercase().as_slice() {
         b"LIB-NAME" => session.library = value.to_vec(),
         b"LIB-VER" => session.library_version = value.to_vec(),
         _ => {
-            let text = [b"ERR Unrecognized option '", *name, b"'"].concat();
-            return Err(ReplyError::new(text)).into();
+            let text = [b"ERR Unrecognized option '", name, b"'"].concat();
+            return Err(ReplyError::new(text));
         }
     }
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn client_setname(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let name = argv[2];
     if !is_printable(name) {
-        return Err(UNPRINTABLE_NAME).into();
+        return Err(UNPRINTABLE_NAME);
     }
     session.name = name.to_vec();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn is_printable(arg: &[u8]) -> bool {
@@ -331,7 +329,7 @@ fn is_printable(arg: &[u8]) -> bool {
 }
 
 fn hello(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    run_hello(session, node.view().access(), argv).into()
+    run_hello(session, node.view().access(), argv)
 }
 
 /// Runs HELLO.
@@ -398,8 +396,9 @@ fn hello_syntax_error(option: &[u8]) -> ReplyError {
     ReplyError::new([b"ERR Syntax error in HELLO option '", option, b"'"].concat())
 }
 
-fn quit(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Close(Some(Reply::Ok))
+fn quit(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    node.closing = Some(Closing::AfterReply);
+    Ok(Reply::Ok)
 }
 
 fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -408,7 +407,7 @@ fn reset(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
     }
     node.front.set_tracking(session, None);
     session.reset(node.view().access().initial_login());
-    LocalOutcome::Reply(Reply::status("RESET"))
+    Ok(Reply::status("RESET"))
 }
 
 fn select(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
@@ -417,13 +416,8 @@ fn select(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
         // the log has not been applied yet
         count = count.max(node.config().replicated_settings().databases());
     }
-    let selected = parse_database(argv[1], count);
-    selected
-        .map(|db| {
-            session.db = db;
-            Reply::Ok
-        })
-        .into()
+    session.db = parse_database(argv[1], count)?;
+    Ok(Reply::Ok)
 }
 
 /// Parses the argument of SELECT. `count` is the number of databases.

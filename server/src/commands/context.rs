@@ -21,6 +21,15 @@ pub struct Context<'a> {
     pub(crate) listeners: &'a mut dyn Reconfigure,
     pub(crate) waits: &'a DeferredCommands,
     pub(crate) sandbox: &'a LuaSandbox,
+    /// Set by a handler that closes the caller's connection.
+    pub(crate) closing: Option<Closing>,
+}
+
+/// How a command closes its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Closing {
+    AfterReply,
+    WithoutReply,
 }
 
 impl Context<'_> {

@@ -42,9 +42,9 @@ const HELP: [&str; 17] = [
 
 pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     if !node.config().mode.debug_command.allows(session.endpoints.client.is_local()) {
-        return Err(NOT_ALLOWED).into();
+        return Err(NOT_ALLOWED);
     }
-    let [_, name, arguments @ ..] = argv else { return Err(ReplyError::SYNTAX).into() };
+    let [_, name, arguments @ ..] = argv else { return Err(ReplyError::SYNTAX) };
     match (&*name.to_ascii_uppercase(), arguments) {
         (b"ERROR", [text]) => Err(ReplyError::new(one_line(text))),
         (b"HELP", []) => Ok(Reply::Array(HELP.map(Reply::status).into())),
@@ -73,7 +73,6 @@ pub(super) fn debug(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]
             one_line(name)
         ))),
     }
-    .into()
 }
 
 fn one_line(bytes: &[u8]) -> String {

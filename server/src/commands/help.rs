@@ -38,5 +38,5 @@ fn help_reply(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutc
         lines.push(["    ", spec.summary].concat());
     }
     let lines = lines.into_iter().map(|line| Reply::Status(line.into_bytes().into()));
-    LocalOutcome::Reply(Reply::Array(lines.collect()))
+    Ok(Reply::Array(lines.collect()))
 }

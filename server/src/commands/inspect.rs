@@ -112,13 +112,13 @@ fn events(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome 
         map(common.into_iter().chain(numbers))
     };
     let events = node.front.stats.activity.events.recent();
-    LocalOutcome::Reply(Reply::Array(events.into_iter().map(describe).collect()))
+    Ok(Reply::Array(events.into_iter().map(describe).collect()))
 }
 
 fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let usage = node.machine().key_usage(session.db, argv[2]);
     let now = node.replica.log_time(&node.front.env);
-    LocalOutcome::Reply(map([
+    Ok(map([
         ("type", Reply::bulk_owned(usage.type_name.map_or("none", |it| it.name()))),
         ("ttl", usage.expires_at.map_or(Reply::Nil, |at| integer(at.0.saturating_sub(now.0)))),
         ("token", usage.fencing_token.map_or(Reply::Nil, integer)),
@@ -137,7 +137,7 @@ fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     // A new leader assumes index 0 for every member that has not responded to it yet.
     let known = indexes.iter().filter(|(_, index)| *index > 0);
     let lags = known.map(|(id, index)| (integer(*id), integer(newest - index)));
-    LocalOutcome::Reply(Reply::Map(lags.collect()))
+    Ok(Reply::Map(lags.collect()))
 }
 
 fn scan(

@@ -97,7 +97,7 @@ const CLIENT_BYTES_THRESHOLD: u64 = 200 << 10;
 
 fn lolwut(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = format!("Redis ver. {}\n", steadfast_core::commands::REDIS_VERSION);
-    LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
+    Ok(Reply::Verbatim(text.into_bytes().into()))
 }
 
 fn doctor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -129,18 +129,18 @@ fn doctor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
         () if issues.is_empty() => HEALTHY_REPORT.to_owned(),
         () => [ISSUES_HEADER, &issues, "Run MEMORY STATS for details.\n"].concat(),
     };
-    LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
+    Ok(Reply::Verbatim(text.into_bytes().into()))
 }
 
 /// The C library's allocator has no useful statistics. Redis gives the same reply when it uses that
 /// allocator.
 fn malloc_stats(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::bulk(b"Stats not supported for the current allocator"))
+    Ok(Reply::bulk(b"Stats not supported for the current allocator"))
 }
 
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.env.process().release_memory();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -192,7 +192,7 @@ fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
         (name("fragmentation"), Reply::Double(memory.fragmentation())),
         (name("fragmentation.bytes"), Reply::Int(memory.fragmented_bytes())),
     ]);
-    LocalOutcome::Reply(Reply::Map(fields))
+    Ok(Reply::Map(fields))
 }
 
 fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -204,5 +204,5 @@ fn modules(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
             ("args", Reply::Array(Vec::new())),
         ])
     };
-    LocalOutcome::Reply(Reply::Array(MODULES.map(module).into()))
+    Ok(Reply::Array(MODULES.map(module).into()))
 }

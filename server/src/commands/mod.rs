@@ -41,6 +41,7 @@ pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
 pub(crate) use connection::{authenticate, planned_select, run_hello, selected_database};
+pub(crate) use context::Closing;
 pub use context::Context;
 pub(crate) use once::{ONCE, asks_if_blocked, parse_once_id, unwrap_once};
 
@@ -81,20 +82,8 @@ pub type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcom
 /// Rewrites a client's command into the arguments that are written to the log.
 pub type RewriteFn = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;
 
-/// The result of a node-local command.
-#[derive(Debug)]
-pub enum LocalOutcome {
-    /// Send this reply.
-    Reply(Reply<'static>),
-    /// Send the reply, if any, and then close the connection.
-    Close(Option<Reply<'static>>),
-}
-
-impl From<Result<Reply<'static>, ReplyError>> for LocalOutcome {
-    fn from(result: Result<Reply<'static>, ReplyError>) -> Self {
-        Self::Reply(result.unwrap_or_else(Reply::Error))
-    }
-}
+/// The reply of a node-local command.
+pub type LocalOutcome = Result<Reply<'static>, ReplyError>;
 
 /// All families of node-local commands.
 pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
@@ -198,7 +187,7 @@ const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
 /// already taken the keys.
 fn unwatch(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     session.transaction.unwatch();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 /// A command from either the core table or the node-local table.

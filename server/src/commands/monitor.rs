@@ -120,7 +120,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 const DEFAULT_SLOWLOG_COUNT: usize = 10;
 
 fn text(text: String) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Verbatim(text.into_bytes().into()))
+    Ok(Reply::Verbatim(text.into_bytes().into()))
 }
 
 fn latency_doctor(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -156,14 +156,14 @@ fn latency_histogram(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
             [("calls", integer(command.calls)), ("histogram_usec", Reply::Map(buckets.collect()))];
         (Reply::bulk_owned(command.name.to_ascii_lowercase()), map(fields))
     };
-    LocalOutcome::Reply(Reply::Map(selected.map(histogram_entry).collect()))
+    Ok(Reply::Map(selected.map(histogram_entry).collect()))
 }
 
 fn latency_history(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let event = node.front.stats.activity.latency.event(argv[2]);
     let samples = event.into_iter().flat_map(|(_, event)| event.samples());
     let samples = samples.map(|it| Reply::Array(vec![integer(it.second), integer(it.millis)]));
-    LocalOutcome::Reply(Reply::Array(samples.collect()))
+    Ok(Reply::Array(samples.collect()))
 }
 
 fn latency_latest(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -177,12 +177,12 @@ fn latency_latest(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Local
             integer(event.max_millis),
         ])
     });
-    LocalOutcome::Reply(Reply::Array(events.collect()))
+    Ok(Reply::Array(events.collect()))
 }
 
 fn latency_reset(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let count = node.front.stats.activity.latency.reset(&argv[2..]);
-    LocalOutcome::Reply(integer(count))
+    Ok(integer(count))
 }
 
 fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -190,7 +190,7 @@ fn monitor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalO
     session.is_monitor = true;
     session.monitor_login = Some(PastLogin::new(&session.login, MONITOR, node.view().log_time()));
     node.set_monitor(session, true);
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
@@ -203,13 +203,11 @@ fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Local
         _ => {
             let text =
                 "ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.";
-            return Err(ReplyError::from_static(text)).into();
+            return Err(ReplyError::from_static(text));
         }
     };
-    let Some(count) = count else {
-        return Err(ReplyError::from_static("ERR count should be greater than or equal to -1"))
-            .into();
-    };
+    let count =
+        count.ok_or(ReplyError::from_static("ERR count should be greater than or equal to -1"))?;
     let entries = node.front.stats.activity.slowlog.entries().take(count).map(|entry| {
         let args = entry.args.iter().map(|arg| Reply::bulk_owned(arg.clone()));
         Reply::Array(vec![
@@ -221,14 +219,14 @@ fn slowlog_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Local
             Reply::bulk_owned(entry.name.clone()),
         ])
     });
-    LocalOutcome::Reply(Reply::Array(entries.collect()))
+    Ok(Reply::Array(entries.collect()))
 }
 
 fn slowlog_len(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(integer(node.front.stats.activity.slowlog.entries().len()))
+    Ok(integer(node.front.stats.activity.slowlog.entries().len()))
 }
 
 fn slowlog_reset(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.activity.slowlog.reset();
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }

@@ -81,7 +81,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// Runs after the log entry that erases the ONCE replies, so the new snapshot has none of them.
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.activity.slowlog.reset();
-    LocalOutcome::Reply(integer(node.replica.raft().purge_history()))
+    Ok(integer(node.replica.raft().purge_history()))
 }
 
 /// Parses a node id.
@@ -91,81 +91,75 @@ fn id(arg: Option<&&[u8]>) -> Result<u64, ReplyError> {
 }
 
 fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_is_leader(node).and_then(|()| {
-        let endpoint = argv.get(3).and_then(|arg| core::str::from_utf8(arg).ok());
-        let host_port =
-            endpoint.and_then(parse_address).filter(|(host, _)| host.len() <= HOST_BYTES_MAX);
-        let (id, (host, port)) = (id(argv.get(2))?, host_port.ok_or(errors::INVALID_MEMBER)?);
-        let option = argv.get(4).map(|arg| arg.to_ascii_uppercase());
-        let goal = match (option.as_deref(), argv.get(5..).unwrap_or_default()) {
-            (None, _) => LearnerGoal::Voter,
-            (Some(b"LEARNER"), []) => LearnerGoal::Learner,
-            (Some(b"REPLACES"), [other]) => LearnerGoal::Replacement(member(node, Some(other))?.id),
-            _ => return Err(ReplyError::SYNTAX),
-        };
-        if goal == LearnerGoal::Replacement(id) {
-            return Err(errors::REPLACES_ITSELF);
+    check_is_leader(node)?;
+    let endpoint = argv.get(3).and_then(|arg| core::str::from_utf8(arg).ok());
+    let host_port =
+        endpoint.and_then(parse_address).filter(|(host, _)| host.len() <= HOST_BYTES_MAX);
+    let (id, (host, port)) = (id(argv.get(2))?, host_port.ok_or(errors::INVALID_MEMBER)?);
+    let option = argv.get(4).map(|arg| arg.to_ascii_uppercase());
+    let goal = match (option.as_deref(), argv.get(5..).unwrap_or_default()) {
+        (None, _) => LearnerGoal::Voter,
+        (Some(b"LEARNER"), []) => LearnerGoal::Learner,
+        (Some(b"REPLACES"), [other]) => LearnerGoal::Replacement(member(node, Some(other))?.id),
+        _ => return Err(ReplyError::SYNTAX),
+    };
+    if goal == LearnerGoal::Replacement(id) {
+        return Err(errors::REPLACES_ITSELF);
+    }
+    if node.config().persistence.is_off() {
+        return Err(errors::NO_CLUSTER_WITHOUT_DISK);
+    }
+    if node.config().members.is_empty() {
+        return Err(errors::NO_PEER_ADDRESS);
+    }
+    if node.status().is_former_member(id) {
+        return Err(errors::former_member(id));
+    }
+    match node.status().members().into_iter().find(|member| member.id == id) {
+        Some(existing) if (&existing.host, existing.port) != (&host, port) => {
+            Err(errors::member_at_other_address(id, &address(&existing.host, existing.port)))
         }
-        if node.config().persistence.is_off() {
-            return Err(errors::NO_CLUSTER_WITHOUT_DISK);
+        Some(existing) if existing.is_voter && goal == LearnerGoal::Learner => {
+            Err(errors::already_voter(id))
         }
-        if node.config().members.is_empty() {
-            return Err(errors::NO_PEER_ADDRESS);
+        Some(_) => Ok(Reply::Ok),
+        None => {
+            let (member, required_bytes) =
+                (Member { id, host, port }, node.replica.required_capacity());
+            let change = MembershipChange::Add { member, goal, required_bytes };
+            Ok(integer(node.replica.raft().change_members(change)))
         }
-        if node.status().is_former_member(id) {
-            return Err(errors::former_member(id));
-        }
-        match node.status().members().into_iter().find(|member| member.id == id) {
-            Some(existing) if (&existing.host, existing.port) != (&host, port) => {
-                Err(errors::member_at_other_address(id, &address(&existing.host, existing.port)))
-            }
-            Some(existing) if existing.is_voter && goal == LearnerGoal::Learner => {
-                Err(errors::already_voter(id))
-            }
-            Some(_) => Ok(Reply::Ok),
-            None => {
-                let (member, required_bytes) =
-                    (Member { id, host, port }, node.replica.required_capacity());
-                let change = MembershipChange::Add { member, goal, required_bytes };
-                Ok(integer(node.replica.raft().change_members(change)))
-            }
-        }
-    });
-    result.into()
+    }
 }
 
 fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_is_leader(node).and_then(|()| {
-        let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
-        if is_voter {
-            return Ok(Reply::Ok);
-        }
-        let machine = node.replica.machine();
-        if machine.gateways().is_too_small(id) {
-            let (capacity, required) =
-                (machine.gateways().capacity_of(id), node.replica.required_capacity());
-            let error = ChangeError::TooSmall { id, capacity, required };
-            return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
-        }
-        Ok(integer(node.replica.raft().change_members(MembershipChange::Promote { id })))
-    });
-    result.into()
+    check_is_leader(node)?;
+    let MemberInfo { id, is_voter, .. } = member(node, argv.get(2))?;
+    if is_voter {
+        return Ok(Reply::Ok);
+    }
+    let machine = node.replica.machine();
+    if machine.gateways().is_too_small(id) {
+        let (capacity, required) =
+            (machine.gateways().capacity_of(id), node.replica.required_capacity());
+        let error = ChangeError::TooSmall { id, capacity, required };
+        return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
+    }
+    Ok(integer(node.replica.raft().change_members(MembershipChange::Promote { id })))
 }
 
 /// A leader that is asked to remove itself transfers leadership and then rejects the change. The
 /// command must be sent again to the new leader.
 fn remove(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_is_leader(node).and_then(|()| {
-        if node.status().is_former_member(id(argv.get(2))?) {
-            return Ok(Reply::Ok);
-        }
-        let MemberInfo { id, .. } = member(node, argv.get(2))?;
-        if node.status().members().len() == 1 {
-            return Err(errors::CANNOT_REMOVE_LAST_NODE);
-        }
-        Ok(integer(node.replica.raft().change_members(MembershipChange::Remove { id })))
-    });
-    result.into()
+    check_is_leader(node)?;
+    if node.status().is_former_member(id(argv.get(2))?) {
+        return Ok(Reply::Ok);
+    }
+    let MemberInfo { id, .. } = member(node, argv.get(2))?;
+    if node.status().members().len() == 1 {
+        return Err(errors::CANNOT_REMOVE_LAST_NODE);
+    }
+    Ok(integer(node.replica.raft().change_members(MembershipChange::Remove { id })))
 }
 
 /// Returns the member with the given id.

@@ -133,41 +133,37 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 };
 
 fn failover(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    Err(errors::NO_FAILOVER).into()
+    Err(errors::NO_FAILOVER)
 }
 
 /// OK means only that the transfer was requested. `INFO raft` shows the new leader.
 fn stepdown(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let result = check_is_leader(node).and_then(|()| {
-        if node.status().members().len() <= 1 {
-            return Err(errors::NO_OTHER_NODE);
-        }
-        node.replica.raft().transfer_leadership(None);
-        Ok(Reply::Ok)
-    });
-    result.into()
+    check_is_leader(node)?;
+    if node.status().members().len() <= 1 {
+        return Err(errors::NO_OTHER_NODE);
+    }
+    node.replica.raft().transfer_leadership(None);
+    Ok(Reply::Ok)
 }
 
 fn transfer(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let id = argv.get(2).and_then(|arg| parse_int(arg)).and_then(|id| u64::try_from(id).ok());
     let members = node.status().members();
     let target = id.and_then(|id| members.iter().find(|member| member.id == id));
-    let result = check_is_leader(node).and_then(|()| {
-        let Some(MemberInfo { id, is_voter, .. }) = target.cloned() else {
-            return Err(errors::NO_SUCH_NODE);
-        };
-        if !is_voter {
-            return Err(errors::LEARNER_CANNOT_LEAD);
+    check_is_leader(node)?;
+    let Some(MemberInfo { id, is_voter, .. }) = target.cloned() else {
+        return Err(errors::NO_SUCH_NODE);
+    };
+    if !is_voter {
+        return Err(errors::LEARNER_CANNOT_LEAD);
+    }
+    if id != node.replica.node_id() {
+        if !node.status().is_connected(id) {
+            return Err(errors::NODE_UNREACHABLE);
         }
-        if id != node.replica.node_id() {
-            if !node.status().is_connected(id) {
-                return Err(errors::NODE_UNREACHABLE);
-            }
-            node.replica.raft().transfer_leadership(Some(id));
-        }
-        Ok(Reply::Ok)
-    });
-    result.into()
+        node.replica.raft().transfer_leadership(Some(id));
+    }
+    Ok(Reply::Ok)
 }
 
 pub(super) fn check_is_leader(node: &Context<'_>) -> Result<(), ReplyError> {
@@ -182,23 +178,23 @@ pub(super) fn check_is_leader(node: &Context<'_>) -> Result<(), ReplyError> {
 fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (pairs, rest) = argv[1..].as_chunks::<2>();
     if !rest.is_empty() {
-        return Err(ReplyError::SYNTAX).into();
+        return Err(ReplyError::SYNTAX);
     }
     for [option, value] in pairs {
         if option.eq_ignore_ascii_case(b"rdb-only") {
             session.rdb_only = *value == b"1";
         }
         if option.eq_ignore_ascii_case(b"rdb-filter-only") && !value.is_empty() {
-            return Err(errors::FILTERED_DUMP_UNSUPPORTED).into();
+            return Err(errors::FILTERED_DUMP_UNSUPPORTED);
         }
     }
-    LocalOutcome::Reply(Reply::Ok)
+    Ok(Reply::Ok)
 }
 
 /// Every node already accepts writes, so `NO ONE` has no effect, as on a Redis master.
 fn replicaof(_: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let is_no_one = matches!(argv, [_, host, port] if host.eq_ignore_ascii_case(b"NO") && port.eq_ignore_ascii_case(b"ONE"));
-    if is_no_one { Ok(Reply::Ok) } else { Err(errors::NO_REPLICAOF) }.into()
+    if is_no_one { Ok(Reply::Ok) } else { Err(errors::NO_REPLICAOF) }
 }
 
 /// Reports the role `sentinel` on the Sentinel port. For the other roles, the offset is the applied
@@ -207,11 +203,11 @@ fn role(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutc
     let text = |text: &str| Reply::bulk_owned(text);
     if session.endpoints.is_sentinel_port {
         let masters = Reply::Array(vec![text(&node.config().sentinel_master)]);
-        return LocalOutcome::Reply(Reply::Array(vec![text("sentinel"), masters]));
+        return Ok(Reply::Array(vec![text("sentinel"), masters]));
     }
     let index = node.machine().applied_index();
     let offset = integer(index);
-    LocalOutcome::Reply(Reply::Array(match topology::role(node.view(), Some(session)) {
+    Ok(Reply::Array(match topology::role(node.view(), Some(session)) {
         ReportedRole::Master(replicas) => {
             let replicas = replicas.into_iter().map(|replica| {
                 let fields = [replica.host, replica.port.to_string(), index.to_string()];

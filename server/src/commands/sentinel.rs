@@ -64,20 +64,17 @@ fn check_name(node: &Context<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
 }
 
 fn ckquorum(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_name(node, argv).and_then(|()| {
-        let nodes = topology::nodes(node.view(), session);
-        let up = nodes.iter().filter(|node| node.is_up).count();
-        if node.status().leader_id() != 0 && up * 2 > nodes.len() {
-            let text = format!(
-                "OK {up} usable Sentinels. Quorum and failover authorization can be reached"
-            );
-            return Ok(Reply::Status(text.into_bytes().into()));
-        }
-        Err(ReplyError::new(format!(
-            "NOQUORUM {up} usable Sentinels. This node has no leader or cannot reach a majority"
-        )))
-    });
-    result.into()
+    check_name(node, argv)?;
+    let nodes = topology::nodes(node.view(), session);
+    let up = nodes.iter().filter(|node| node.is_up).count();
+    if node.status().leader_id() != 0 && up * 2 > nodes.len() {
+        let text =
+            format!("OK {up} usable Sentinels. Quorum and failover authorization can be reached");
+        return Ok(Reply::Status(text.into_bytes().into()));
+    }
+    Err(ReplyError::new(format!(
+        "NOQUORUM {up} usable Sentinels. This node has no leader or cannot reach a majority"
+    )))
 }
 
 fn get_master_addr_by_name(
@@ -87,11 +84,11 @@ fn get_master_addr_by_name(
 ) -> LocalOutcome {
     if check_name(node, argv).is_err() {
         // matches Sentinel, which is what clients expect
-        return LocalOutcome::Reply(Reply::NilArray);
+        return Ok(Reply::NilArray);
     }
     let nodes = topology::nodes(node.view(), session);
     let leader = nodes.into_iter().find(|node| node.is_leader);
-    LocalOutcome::Reply(leader.map_or(Reply::NilArray, |leader| {
+    Ok(leader.map_or(Reply::NilArray, |leader| {
         Reply::Array(vec![
             Reply::bulk_owned(leader.host),
             Reply::bulk_owned(leader.port.to_string()),
@@ -100,15 +97,13 @@ fn get_master_addr_by_name(
 }
 
 fn master(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let leader = check_name(node, argv).and_then(|()| {
-        let leader = master_entries(session, node).into_iter().next();
-        leader.ok_or(ReplyError::from_static("ERR internal error: the node list has no leader"))
-    });
-    leader.into()
+    check_name(node, argv)?;
+    let leader = master_entries(session, node).into_iter().next();
+    leader.ok_or(ReplyError::from_static("ERR internal error: the node list has no leader"))
 }
 
 fn masters(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(Reply::Array(master_entries(session, node)))
+    Ok(Reply::Array(master_entries(session, node)))
 }
 
 fn master_entries(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> {
@@ -128,36 +123,32 @@ fn master_entries(session: &Session, node: &Context<'_>) -> Vec<Reply<'static>> 
 }
 
 fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_name(node, argv).map(|()| {
-        let nodes = topology::nodes(node.view(), session);
-        let leader = nodes.iter().find(|node| node.is_leader);
-        let index = node.machine().applied_index().to_string();
-        let replicas = nodes.iter().filter(|node| !node.is_leader).map(|replica| {
-            let mut fields = node_fields(node, replica, replica.address(), "slave");
-            fields.push(("role-reported", "slave".to_owned()));
-            let link = if replica.is_up { "ok" } else { "err" };
-            fields.push(("master-link-status", link.to_owned()));
-            fields.extend(leader.map(|leader| ("master-host", leader.host.clone())));
-            fields.extend(leader.map(|leader| ("master-port", leader.port.to_string())));
-            fields.push(("slave-priority", "100".to_owned()));
-            fields.push(("slave-repl-offset", index.clone()));
-            map(fields)
-        });
-        Reply::Array(replicas.collect())
+    check_name(node, argv)?;
+    let nodes = topology::nodes(node.view(), session);
+    let leader = nodes.iter().find(|node| node.is_leader);
+    let index = node.machine().applied_index().to_string();
+    let replicas = nodes.iter().filter(|node| !node.is_leader).map(|replica| {
+        let mut fields = node_fields(node, replica, replica.address(), "slave");
+        fields.push(("role-reported", "slave".to_owned()));
+        let link = if replica.is_up { "ok" } else { "err" };
+        fields.push(("master-link-status", link.to_owned()));
+        fields.extend(leader.map(|leader| ("master-host", leader.host.clone())));
+        fields.extend(leader.map(|leader| ("master-port", leader.port.to_string())));
+        fields.push(("slave-priority", "100".to_owned()));
+        fields.push(("slave-repl-offset", index.clone()));
+        map(fields)
     });
-    result.into()
+    Ok(Reply::Array(replicas.collect()))
 }
 
 fn sentinels(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let result = check_name(node, argv).map(|()| {
-        let nodes = topology::nodes(node.view(), session);
-        let others = nodes.iter().filter(|other| !other.is_self).map(|other| {
-            let name = topology::cluster_name(node.view(), other.id);
-            map(node_fields(node, other, name, "sentinel"))
-        });
-        Reply::Array(others.collect())
+    check_name(node, argv)?;
+    let nodes = topology::nodes(node.view(), session);
+    let others = nodes.iter().filter(|other| !other.is_self).map(|other| {
+        let name = topology::cluster_name(node.view(), other.id);
+        map(node_fields(node, other, name, "sentinel"))
     });
-    result.into()
+    Ok(Reply::Array(others.collect()))
 }
 
 /// Returns the fields that Sentinel reports for every kind of node.

@@ -86,10 +86,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 };
 
 fn caching(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let arg = argv[2];
-    let result =
-        session.tracking.as_mut().ok_or(NO_TRACKING).and_then(|mode| mode.set_caching(arg));
-    result.map(|()| Reply::Ok).into()
+    session.tracking.as_mut().ok_or(NO_TRACKING)?.set_caching(argv[2])?;
+    Ok(Reply::Ok)
 }
 
 /// Returns the id of the client that receives the invalidations: 0 without a redirect, and -1 if
@@ -99,28 +97,21 @@ fn redirect(session: &Session) -> Reply<'static> {
 }
 
 fn getredir(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    LocalOutcome::Reply(redirect(session))
+    Ok(redirect(session))
 }
 
 fn tracking(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     const TRACKING_ON: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON"];
-    let old = session.tracking.as_deref();
-    let new = tracking_options(node, &argv[3..]).and_then(|options| {
-        match argv.get(2).map(|arg| arg.to_ascii_uppercase()).as_deref() {
-            Some(b"ON") => TrackingMode::with_options(old, options).map(Some),
-            Some(b"OFF") => Ok(None),
-            _ => Err(ReplyError::SYNTAX),
-        }
-    });
-    new.map(|new| {
-        node.front.set_tracking(session, new);
-        session.tracking_login = session
-            .tracking
-            .is_some()
-            .then(|| PastLogin::new(&session.login, TRACKING_ON, node.view().log_time()));
-        Reply::Ok
-    })
-    .into()
+    let options = tracking_options(node, &argv[3..])?;
+    let mode = match argv[2].to_ascii_uppercase().as_slice() {
+        b"ON" => Some(TrackingMode::with_options(session.tracking.as_deref(), options)?),
+        b"OFF" => None,
+        _ => return Err(ReplyError::SYNTAX),
+    };
+    node.front.set_tracking(session, mode);
+    let login = || PastLogin::new(&session.login, TRACKING_ON, node.view().log_time());
+    session.tracking_login = session.tracking.is_some().then(login);
+    Ok(Reply::Ok)
 }
 
 /// Parses the options of CLIENT TRACKING. They are validated even with OFF.
@@ -166,7 +157,7 @@ fn trackinginfo(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> Loca
     let flags = mode.map_or_else(|| vec!["off"], TrackingMode::flags);
     let flags = flags.into_iter().map(|flag| Reply::bulk(flag.as_bytes())).collect();
     let prefixes = mode.into_iter().flat_map(|mode| mode.prefixes.iter().cloned());
-    LocalOutcome::Reply(map([
+    Ok(map([
         ("flags", Reply::Set(flags)),
         ("redirect", redirect(session)),
         ("prefixes", Reply::Array(prefixes.map(Reply::bulk_owned).collect())),

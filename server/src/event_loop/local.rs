@@ -16,7 +16,7 @@ use super::dispatch::{CallState, send_reply};
 use super::reads::waiting_read;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{
-    LocalHandler, LocalOutcome, ResolvedCommand, RewriteFn, asks_if_blocked, check_enabled,
+    Closing, LocalHandler, ResolvedCommand, RewriteFn, asks_if_blocked, check_enabled,
     config_change, find, killed_user, parse_once_id,
 };
 use crate::config::Config;
@@ -142,48 +142,44 @@ impl EventLoop {
         spec: &'static CommandSpec<LocalHandler>,
         argv: &[&[u8]],
     ) {
-        let (reply, close) = self.call_local(client, spec, argv);
+        let (reply, closing) = self.call_local(client, spec, argv);
         let protocol = client.session.borrow().reply_protocol(); // HELLO replies in the new protocol
         let mut replies = client.replies.borrow_mut();
-        if let Some(reply) = &reply {
-            replies.reply(protocol, reply);
+        if closing != Some(Closing::WithoutReply) {
+            replies.reply(protocol, &reply);
         }
-        if close {
+        if closing.is_some() {
             replies.close_after_replies();
         }
     }
 
-    /// Calls a node-local handler. Returns its reply, if any, and whether to close the connection
-    /// afterwards.
+    /// Calls a node-local handler. Returns its reply, and whether it closes the connection.
     pub(super) fn call_local(
         &mut self,
         client: &Rc<Client>,
         spec: &'static CommandSpec<LocalHandler>,
         argv: &[&[u8]],
-    ) -> (Option<Reply<'static>>, bool) {
-        let run = match spec.handler {
-            LocalHandler::Plain(run) => run,
-            LocalHandler::Await(parse) => {
-                let reply = parse(argv).and_then(|command| {
-                    self.deferred_commands.reply_now(&self.replica, self.config(), client, command)
-                });
-                return (Some(reply.unwrap_or_else(Reply::Error)), false);
-            }
-            LocalHandler::Unblock => return (Some(self.unblock_locally(argv)), false),
+    ) -> (Reply<'static>, Option<Closing>) {
+        let mut closing = None;
+        let reply = match spec.handler {
+            LocalHandler::Plain(run) => check_enabled(self.config(), spec).and_then(|()| {
+                let mut context = self.command_context();
+                let reply = run(&mut client.session.borrow_mut(), &mut context, argv);
+                closing = context.closing;
+                reply
+            }),
+            LocalHandler::Await(parse) => parse(argv).and_then(|command| {
+                self.deferred_commands.reply_now(&self.replica, self.config(), client, command)
+            }),
+            // The target is not blocked on a key, or the command would have gone through the log.
+            LocalHandler::Unblock => parse_unblock(argv)
+                .map(|(target, mode)| Reply::flag(self.unblock_wait(target, mode))),
             LocalHandler::Logged(rewrite) => {
-                let error = self.rewrite_for_log(rewrite, argv).err();
-                return (Some(Reply::Error(error.unwrap_or(ReplyError::SYNTAX))), false);
+                self.rewrite_for_log(rewrite, argv).and(Err(ReplyError::SYNTAX))
             }
-            _ => return (Some(Reply::Error(ReplyError::SYNTAX)), false),
+            _ => Err(ReplyError::SYNTAX),
         };
-        if let Err(error) = check_enabled(self.config(), spec) {
-            return (Some(Reply::Error(error)), false);
-        }
-        let outcome = run(&mut client.session.borrow_mut(), &mut self.command_context(), argv);
-        match outcome {
-            LocalOutcome::Reply(reply) => (Some(reply), false),
-            LocalOutcome::Close(reply) => (reply, true),
-        }
+        (reply.unwrap_or_else(Reply::Error), closing)
     }
 
     /// Returns the command to propose in place of a node-local command.
@@ -329,15 +325,6 @@ impl EventLoop {
         let mode_name = if mode == UnblockMode::Error { "ERROR" } else { "TIMEOUT" };
         let args = ["CLIENT", "UNBLOCK", &client.id.to_string(), mode_name];
         Some(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
-    }
-
-    /// Runs a CLIENT UNBLOCK that was queued in a transaction and does not need to go through the
-    /// log.
-    fn unblock_locally(&mut self, argv: &[&[u8]]) -> Reply<'static> {
-        let parsed = parse_unblock(argv);
-        parsed.map_or_else(Reply::Error, |(target, mode)| {
-            Reply::Int(i64::from(self.unblock_wait(target, mode)))
-        })
     }
 
     /// Unblocks a client that is in WAIT or WAITAOF. Returns true if the client was waiting.

@@ -140,6 +140,7 @@ impl EventLoop {
             listeners: &mut *self.listeners,
             waits: &self.deferred_commands,
             sandbox: self.scripts.sandbox(),
+            closing: None,
         }
     }
 

@@ -273,9 +273,8 @@ impl EventLoop {
             {
                 return Reply::Error(error);
             }
-            let (reply, close) = self.call_local(client, spec, &argv);
-            closes |= close;
-            let reply = reply.unwrap_or(Reply::Ok);
+            let (reply, closing) = self.call_local(client, spec, &argv);
+            closes |= closing.is_some();
             reply_bytes += LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, Protocol::Resp2);
             if reply_bytes as u64 > self.budget().read_bytes() {
                 // the transaction was applied, so its remaining commands still run

@@ -3,7 +3,6 @@
 //! is the memory of the whole process.
 
 use super::NodeView;
-use super::eviction::EvictionInfo;
 use super::{InfoValue, SectionContext, SectionFields, human_bytes};
 use crate::client::session::Session;
 use crate::ports::ProcessUsage;
@@ -97,8 +96,7 @@ fn percent(part: u64, whole: u64) -> InfoValue {
 
 pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     let SectionContext { node, session, .. } = context;
-    let (memory, eviction) =
-        (MemoryInfo::of(node, session, context.usage()), EvictionInfo::of(node));
+    let memory = MemoryInfo::of(node, session, context.usage());
     out.put_bytes("used_memory", memory.used);
     out.put_bytes("used_memory_rss", memory.resident);
     out.put_bytes("used_memory_peak", memory.peak);
@@ -127,16 +125,7 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put_bytes("used_memory_vm_total", memory.lua);
     out.put("used_memory_functions", memory.libraries);
     out.put_bytes("used_memory_scripts", memory.scripts + memory.libraries);
-    out.put_bytes("maxmemory", eviction.maxmemory);
-    out.put("maxmemory_policy", eviction.policy);
-    out.put("maxmemory_effective", eviction.effective);
-    out.put("maxmemory_protected", eviction.protects);
-    out.put("evict_protection_lifted", eviction.is_lock_protection_lifted);
-    out.put("evict_protection_refusing", eviction.is_full_of_protected_keys);
-    let (spilled, spilled_peak) = node.front.env.process().spilled_bytes();
-    out.put("used_memory_spilled", spilled);
-    out.put("used_memory_spilled_peak", spilled_peak);
-    out.put("used_memory_lock_like", eviction.lock_like_bytes);
+    limit(node, out);
     let ratio = InfoValue::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());
     out.put("allocator_frag_bytes", memory.fragmented_bytes());
@@ -158,4 +147,26 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("active_defrag_running", 0);
     out.put("lazyfree_pending_objects", node.machine().unfreed() as u64);
     out.put("lazyfreed_objects", 0);
+}
+
+/// Adds the memory limit and its effects.
+fn limit(node: NodeView<'_>, out: &mut SectionFields) {
+    let machine = node.machine();
+    let setting = |wanted: &str| {
+        let found = machine.settings().all().find(|(name, _)| *name == wanted);
+        found.expect("the state has this setting").1
+    };
+    out.put_bytes("maxmemory", machine.settings().maxmemory());
+    out.put("maxmemory_policy", setting("maxmemory-policy"));
+    out.put("maxmemory_effective", machine.memory_limit().unwrap_or(0));
+    out.put("maxmemory_protected", setting("evict-protect") == "yes");
+    out.put(
+        "evict_protection_lifted",
+        machine.lock_like_protection_limit().is_some_and(|bytes| machine.lock_like_bytes() > bytes),
+    );
+    out.put("evict_protection_refusing", machine.is_full_of_protected_keys());
+    let (spilled, spilled_peak) = node.front.env.process().spilled_bytes();
+    out.put("used_memory_spilled", spilled);
+    out.put("used_memory_spilled_peak", spilled_peak);
+    out.put("used_memory_lock_like", machine.lock_like_bytes());
 }

@@ -6,7 +6,6 @@
 //! `server/cli/tests/node/info.rs`.
 
 mod commands;
-mod eviction;
 pub(crate) mod health;
 mod memory;
 mod node;

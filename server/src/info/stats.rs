@@ -3,7 +3,6 @@
 use steadfast_core::state::local::stats::Statistics;
 use steadfast_core::state::pubsub::SubscriptionKind;
 
-use super::eviction::EvictionInfo;
 use super::{InfoValue, SectionContext, SectionFields};
 use crate::stats::Counter;
 
@@ -32,11 +31,12 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     out.put("expired_keys", machine.expired_keys);
     out.put("expired_stale_perc", InfoValue::Float(0.0, 2)); // keys are deleted when they expire
     zeros(out, &["expired_time_cap_reached_count", "expire_cycle_cpu_milliseconds"]);
-    let eviction = EvictionInfo::of(node);
-    out.put("evicted_keys", eviction.evicted_keys);
-    out.put("refused_out_of_memory", eviction.refused);
-    out.put("evicted_lock_like_keys", eviction.evicted_lock_like_keys);
-    out.put("refused_by_evict_protection", eviction.refused_protected);
+    out.put("evicted_keys", machine.evicted_keys);
+    let refused = machine.rejected_oom + counters.get(Counter::RefusedOutOfMemory);
+    out.put("refused_out_of_memory", refused);
+    out.put("evicted_lock_like_keys", machine.evicted_lock_like_keys);
+    let refused = machine.rejected_protected + counters.get(Counter::RefusedByProtection);
+    out.put("refused_by_evict_protection", refused);
     out.put("evicted_clients", counters.get(Counter::EvictedClients));
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
 
