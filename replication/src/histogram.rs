@@ -23,15 +23,13 @@ impl LatencyHistogram {
     pub fn record(&self, elapsed: Duration) {
         let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.partition_point(|bound| *bound < micros);
-        if let Some(count) = self.counts.get(bucket) {
-            count.fetch_add(1, Ordering::Relaxed);
-        }
+        self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
     /// Returns the count of each bucket, with the unbounded bucket last.
     pub fn counts(&self) -> [u64; BOUNDS_US.len() + 1] {
-        std::array::from_fn(|index| self.counts.get(index).map_or(0, |n| n.load(Ordering::Relaxed)))
+        self.counts.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns the sum of all samples.

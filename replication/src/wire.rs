@@ -91,21 +91,19 @@ impl ConfChange {
     /// Converts to the raft-rs type. Returns `None` for an unknown enum value.
     pub(crate) fn to_raft(&self) -> Option<eraftpb::ConfChangeV2> {
         use eraftpb::{ConfChangeTransition as Transition, ConfChangeType as Type};
-        let position_of =
-            |number, kinds: [i32; 3]| kinds.into_iter().position(|kind| kind == number);
         let transitions = [Transition::Auto, Transition::Implicit, Transition::Explicit];
         let types = [Type::AddNode, Type::RemoveNode, Type::AddLearnerNode];
-        let mut change = eraftpb::ConfChangeV2::default();
-        let index = position_of(self.transition, transitions.map(|transition| transition as i32))?;
-        change.set_transition(*transitions.get(index)?);
-        for single in &self.changes {
-            let mut native = eraftpb::ConfChangeSingle::default();
-            let index = position_of(single.change_type, types.map(|kind| kind as i32))?;
-            native.set_change_type(*types.get(index)?);
-            native.node_id = single.node_id;
-            change.mut_changes().push(native);
+        let transition = transitions.into_iter().find(|it| *it as i32 == self.transition)?;
+        let context = self.context.clone();
+        let mut change = eraftpb::ConfChangeV2 { transition, context, ..Default::default() };
+        for &ConfChangeSingle { change_type, node_id } in &self.changes {
+            let change_type = types.into_iter().find(|it| *it as i32 == change_type)?;
+            change.changes.push(eraftpb::ConfChangeSingle {
+                change_type,
+                node_id,
+                ..Default::default()
+            });
         }
-        change.context.clone_from(&self.context);
         Some(change)
     }
 }
@@ -414,7 +412,7 @@ impl StateDigest {
 }
 
 /// The `slack_ms` value that means there is no upper bound.
-pub const SLACK_UNKNOWN: u64 = u64::MAX;
+const SLACK_UNKNOWN: u64 = u64::MAX;
 
 impl RaftMessage {
     /// Converts from the raft-rs type.
@@ -600,14 +598,9 @@ pub(crate) fn raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
 }
 
 impl PeerFrame {
-    /// Encodes the frame.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
     /// Returns a frame that carries only the time sample, if any. `echo_us` is filled in when the
     /// frame is sent.
-    pub fn with_time_sample(time_sample: Option<TimeSample>) -> Self {
+    fn with_time_sample(time_sample: Option<TimeSample>) -> Self {
         let Some(sample) = time_sample else { return Self::default() };
         let whole_ms = |slack: Duration| u64::try_from(slack.as_micros().div_ceil(1000)).ok();
         let slack_ms = sample.slack.and_then(whole_ms).unwrap_or(SLACK_UNKNOWN);

@@ -114,7 +114,7 @@ pub enum DriverRequest {
     /// Opens the latest snapshot for reading. The `DriverEvent::SnapshotRead` responses arrive in
     /// request order.
     ReadSnapshot,
-    /// Changes the session timeout (`ReplicationConfig::session_time`).
+    /// Changes the session timeout (`NodeConfig::session_time`).
     SetSessionTimeout(Duration),
     /// Changes the limits of the retained history.
     SetHistoryLimits(HistoryLimits),

@@ -7,9 +7,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::{Driver, PEER_REPORT_TTL, members, open};
 use crate::api::{DriverRequest, FatalError, Status};
-use crate::membership::MemberList;
 use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrapper};
 use crate::membership::voters::VoterSet;
+use crate::membership::{MemberList, Membership};
 use crate::secret::ClusterSecret;
 use crate::storage::RejoinState;
 use crate::transport::{Links, LogLimit, PeerEvent};
@@ -98,7 +98,7 @@ impl Driver {
             self.meta.rejoin = RejoinState::InProgress;
         }
         if !is_injected(Canary::NewDiskKeepsIncarnation) {
-            self.meta.incarnation = open::incarnation(run.into(), self.config.seed);
+            self.meta.incarnation = open::incarnation(run.into(), self.config.node.seed);
         }
     }
 
@@ -109,7 +109,7 @@ impl Driver {
         record: &BootstrapRecord,
         peer_list: &MemberList,
     ) -> Result<(), FatalError> {
-        let initial_members = open::bootstrap_membership(record, &self.config.members, peer_list);
+        let initial_members = Membership::initial(record, &self.config.members, peer_list);
         self.member_list = if peer_list.version() > 0 {
             peer_list.clone()
         } else {

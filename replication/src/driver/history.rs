@@ -42,12 +42,8 @@ impl RunningDriver {
             let digests = RecordedDigests { state: Some(checkpoint.into()), flush: None };
             self.log.submit(LogRequest::RecordDigests(digests))?;
         }
-        if self
-            .history
-            .purge_index
-            .take_if(|index| *index <= self.node.raft().applied_index())
-            .is_some()
-        {
+        let applied = self.node.raft().applied_index();
+        if self.history.purge_index.take_if(|index| *index <= applied).is_some() {
             self.step(Input::SnapshotRequested);
         }
         if self.clock.monotonic() >= self.history.next_trim { self.trim_history() } else { Ok(()) }

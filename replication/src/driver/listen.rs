@@ -71,7 +71,9 @@ impl Driver {
         loop {
             match requests.recv().await {
                 Some(DriverRequest::Shutdown) | None => return,
-                Some(DriverRequest::SetSessionTimeout(time)) => self.config.session_time = time,
+                Some(DriverRequest::SetSessionTimeout(time)) => {
+                    self.config.node.session_time = time;
+                }
                 Some(_) => {}
             }
         }

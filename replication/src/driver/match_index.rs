@@ -11,10 +11,8 @@ impl RunningDriver {
     pub(super) fn request_match_indexes(&mut self, query_id: u64) {
         let leader = self.node.raft().leader_id();
         if self.node.raft().role() == Role::Leader {
-            self.emit(DriverEvent::MatchIndexes {
-                query_id,
-                match_indexes: self.node.raft().match_indexes(),
-            });
+            let match_indexes = self.node.raft().match_indexes();
+            self.emit(DriverEvent::MatchIndexes { query_id, match_indexes });
         } else if leader != 0 {
             let frame = PeerFrame { match_index_query: query_id, ..PeerFrame::default() };
             self.links.send(leader, &frame);
@@ -24,13 +22,10 @@ impl RunningDriver {
     /// Handles a query from a peer. If this node is not the leader, it sends nothing and the peer
     /// retries.
     pub(super) fn send_match_indexes(&self, to: u64, query_id: u64) {
-        if self.node.raft().role() == Role::Leader {
-            let members = self
-                .node
-                .raft()
-                .match_indexes()
-                .into_iter()
-                .map(|(id, index)| MatchIndex { id, index });
+        let raft = self.node.raft();
+        if raft.role() == Role::Leader {
+            let members =
+                raft.match_indexes().into_iter().map(|(id, index)| MatchIndex { id, index });
             let match_indexes = Some(MatchIndexReply { query_id, members: members.collect() });
             self.links.send(to, &PeerFrame { match_indexes, ..PeerFrame::default() });
         }

@@ -303,24 +303,19 @@ impl RunningDriver {
     /// Handles the completion of a metadata save.
     pub(super) fn meta_saved(&mut self) -> Result<(), FatalError> {
         self.member_state.pending_saves = self.member_state.pending_saves.saturating_sub(1);
-        if self.member_state.pending_saves == 0
-            && let Some(error) = self.member_state.stop_with.take()
-        {
+        if self.member_state.pending_saves > 0 {
+            return Ok(());
+        }
+        if let Some(error) = self.member_state.stop_with.take() {
             return Err(error);
         }
-        match self.meta.fenced {
-            Some(reason) if self.member_state.pending_saves == 0 => {
-                Err(FatalError::Fenced(FencedError::new(self.meta.node_id, reason)))
-            }
-            _ => {
-                if self.member_state.pending_saves == 0
-                    && self.meta.rejoin == RejoinState::NotNeeded
-                {
-                    self.step(Input::RejoinPersisted);
-                }
-                Ok(())
-            }
+        if let Some(reason) = self.meta.fenced {
+            return Err(FatalError::Fenced(FencedError::new(self.meta.node_id, reason)));
         }
+        if self.meta.rejoin == RejoinState::NotNeeded {
+            self.step(Input::RejoinPersisted);
+        }
+        Ok(())
     }
 
     /// Applies membership changes from the log to the metadata, the links and the status.

@@ -53,7 +53,7 @@ use crate::histogram::LatencyHistogram;
 use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::{Member, MemberList};
 use crate::node::io::{Input, Output};
-use crate::node::{InitialState, Node, NodeConfig};
+use crate::node::{InitialState, Node, NodeConfig, NodeError};
 use crate::ports::{Clock, Listener, LocalBoxFuture, Net};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
@@ -61,7 +61,7 @@ use crate::storage::{
     SnapshotStream, StateChunk,
 };
 use crate::transport::{Admission, Links, NodeIdentity, PeerEvent};
-use crate::types::{Hold, PROPOSAL_BYTES_MAX, Role};
+use crate::types::{PROPOSAL_BYTES_MAX, Role};
 use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
 
 /// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
@@ -79,10 +79,9 @@ const FORWARD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX;
 
 /// Replication settings.
 #[derive(Debug, Clone)]
-#[allow(clippy::struct_excessive_bools)] // the flags are independent settings
 pub struct ReplicationConfig {
-    /// This node's id; 1 for a standalone node.
-    pub node_id: u64,
+    /// The settings of the Raft node.
+    pub node: NodeConfig,
     /// The initial members, including this node. Empty for a standalone node, which does not listen
     /// for peers. After bootstrap, the log determines the membership, and this list only overrides
     /// addresses.
@@ -97,47 +96,13 @@ pub struct ReplicationConfig {
     /// The configured cluster secret. If it is empty, the node uses the stored one, which is
     /// generated when the cluster forms.
     pub secret: ClusterSecret,
-    /// The `host:port` announced to clients; empty for none. It is replicated to all nodes.
-    pub announced: String,
     /// Settings of the write-ahead log.
     pub log: LogConfig,
     /// Whether a member of a multi-node cluster may start from a copy of its data directory.
     pub adopt_copy: bool,
-    /// Bytes of log after which a snapshot is taken.
-    pub snapshot_log_bytes: u64,
-    /// Whether `snapshot_log_bytes` grows to the size of the last snapshot, provided that the disk
-    /// has enough free space.
-    pub snapshot_log_grows: bool,
-    /// Bytes of entries retained before the snapshot index, for slow followers.
-    pub tail_bytes: u64,
-    /// Maximum bytes of applied entries that a member of a multi-node cluster keeps in memory for
-    /// lagging followers. Older entries are read from disk. With `snapshot_log_grows`, a separate
-    /// limit applies.
-    pub held_bytes: u64,
     /// How many bytes of data this node can hold; 0 for no limit. A leader compares it with the
     /// data before it adds this node.
     pub capacity_bytes: u64,
-    /// The tick interval.
-    pub tick: Duration,
-    /// Ticks in the election timeout, see `NodeConfig`.
-    pub election_ticks: usize,
-    /// How long a leader may be silent before this node tries to replace it.
-    pub failover_timeout: Duration,
-    /// Ticks between heartbeats.
-    pub heartbeat_ticks: usize,
-    /// Whether the leader serves reads without a quorum round while its lease is valid.
-    pub lease_reads: bool,
-    /// How long a node may be silent before the leader expires its session, which cancels its
-    /// clients' blocking commands and subscriptions.
-    pub session_time: Duration,
-    /// The encoded settings to put in the first log entry, if this node bootstraps the cluster.
-    pub settings: Vec<u8>,
-    /// The encoded ACL users to put in the first log entry.
-    pub users: Vec<u8>,
-    /// The highest semantics level that this release supports.
-    pub level: u32,
-    /// The seed for all pseudo-random choices.
-    pub seed: u64,
 }
 
 /// The Raft driver. It must run inside a `LocalSet`.
@@ -147,10 +112,8 @@ pub struct Driver {
     random: SecureRng,
     /// The member list recovered from disk.
     member_list: MemberList,
+    /// `start_node` adds the fields that come from `meta`, which bootstrap may change.
     start: InitialState,
-    /// See the fields of `NodeConfig` with these names.
-    hold: Option<Hold>,
-    cancelled_at: u64,
     /// The index of the last state digest in the log, or 0.
     recorded_index: u64,
     /// The chunks of the latest snapshot. `replay` holds the subsequent entries, which are applied
@@ -250,9 +213,8 @@ impl Driver {
         }
         let _ = status.set_wait_reason(""); // not worth a log line
         status.set_sync_latency(Arc::clone(&self.syncs));
-        let node_config = self.node_config();
         let restored_index = self.start.snapshot.as_ref().map_or(0, |meta| meta.index);
-        let node = Node::new(node_config, self.start)?;
+        let node = self.start_node()?;
         let mut running = RunningDriver {
             node,
             meta: self.meta,
@@ -270,14 +232,14 @@ impl Driver {
             snapshot_messages: BTreeMap::new(),
             chunks: None,
             shutdown_ticks: None,
-            election_ticks: self.config.election_ticks,
+            election_ticks: self.config.node.election_ticks,
             has_wait_reason: false,
             stopped: false,
         };
         let state = self.restore.map(|chunks| (restored_index, chunks));
         running.outbound.begin(state, self.replay);
         let mut sources =
-            InputSources::new(self.log_done, requests, peer_events, events, self.config.tick);
+            InputSources::new(self.log_done, requests, peer_events, events, self.config.node.tick);
         running.publish_members();
         running.finish_iteration()?; // a sole voter becomes the leader immediately
         while !running.stopped {
@@ -301,30 +263,14 @@ impl Driver {
         Ok(())
     }
 
-    fn node_config(&self) -> NodeConfig {
-        NodeConfig {
-            node_id: self.meta.node_id,
+    fn start_node(&mut self) -> Result<Node, NodeError> {
+        let start = InitialState {
             incarnation: self.meta.incarnation,
-            announced_address: self.config.announced.clone(),
-            election_ticks: self.config.election_ticks,
-            failover_timeout: self.config.failover_timeout,
-            heartbeat_ticks: self.config.heartbeat_ticks,
-            tick: self.config.tick,
-            lease_reads: self.config.lease_reads,
-            session_time: self.config.session_time,
-            settings: self.config.settings.clone(),
-            users: self.config.users.clone(),
-            level: self.config.level,
             rejoin: open::rejoin_info(&self.meta),
             winning_checkpoint: self.meta.diverged_from,
-            hold: self.hold,
-            cancelled_at: self.cancelled_at,
-            snapshot_log_bytes: self.config.snapshot_log_bytes,
-            snapshot_log_grows: self.config.snapshot_log_grows,
-            tail_bytes: self.config.tail_bytes,
-            held_bytes: self.config.held_bytes,
-            seed: self.config.seed,
-        }
+            ..std::mem::take(&mut self.start)
+        };
+        Node::new(self.config.node.clone(), start)
     }
 
     fn identity(&self) -> NodeIdentity {
@@ -336,7 +282,7 @@ impl Driver {
             member_list: self.member_list.clone(),
             peer_list: MemberList::default(),
             voters: Vec::new(), // filled in later from the log
-            level: self.config.level,
+            level: self.config.node.level,
             level_reached: 0,
             capacity_bytes: self.config.capacity_bytes,
         }
@@ -400,8 +346,11 @@ impl RunningDriver {
                 }
             }
             DriverInput::Peer(event) => return self.handle_peer_event(event),
-            DriverInput::Request(message) => return self.handle_request(message),
-            DriverInput::Log(done) => return self.handle_log_event(done),
+            DriverInput::Request(Some(message)) => return self.handle_request(message),
+            DriverInput::Request(None) => self.stopped = true,
+            DriverInput::Log(done) => {
+                return self.handle_log_event(done.unwrap_or(LogEvent::Closed));
+            }
         }
         Ok(())
     }
@@ -447,13 +396,10 @@ impl RunningDriver {
                     self.step(Input::Peer { message, time_sample });
                 }
             }
-            PeerEvent::PartialFrame { from } => self.step(Input::PartialFrame { from }),
+            PeerEvent::Input(input) => self.step(input),
             PeerEvent::Handshake { peer, incarnation, level, capacity_bytes } => {
                 self.check_new_member(peer, capacity_bytes);
                 self.step(Input::PeerLevel { peer, incarnation, level });
-            }
-            PeerEvent::EmptyDisk { peer, storage_id } => {
-                self.step(Input::EmptyDisk { peer, storage_id });
             }
             PeerEvent::Claimed { peer, claim, was_dialled } => {
                 return self.handle_claim(peer, &claim, was_dialled);
@@ -470,42 +416,36 @@ impl RunningDriver {
             PeerEvent::SnapshotIncoming(arrival) => {
                 self.log.submit(LogRequest::Receive(arrival))?;
             }
-            PeerEvent::SnapshotReceived { message, meta, received } => {
-                self.step(Input::SnapshotReceived { message, meta, received });
-            }
-            PeerEvent::SnapshotSent { to, arrived } => {
-                self.step(Input::SnapshotSent { to, arrived });
-            }
         }
         Ok(())
     }
 
-    fn handle_request(&mut self, message: Option<DriverRequest>) -> Result<(), FatalError> {
+    fn handle_request(&mut self, message: DriverRequest) -> Result<(), FatalError> {
         match message {
-            Some(DriverRequest::Proposal { sequence, op }) => {
+            DriverRequest::Proposal { sequence, op } => {
                 self.commit_latency.submitted(sequence);
                 self.step(Input::Proposal { sequence, op });
             }
-            Some(DriverRequest::Read { round }) => self.step(Input::Read { round }),
-            Some(DriverRequest::Tick) => self.step(Input::TickRequested),
-            Some(DriverRequest::MatchIndexes { query_id }) => self.request_match_indexes(query_id),
-            Some(DriverRequest::Sync { index }) => self.log.submit(LogRequest::Sync { index })?,
-            Some(DriverRequest::Applied { index, applied_sequence, registered }) => {
+            DriverRequest::Read { round } => self.step(Input::Read { round }),
+            DriverRequest::Tick => self.step(Input::TickRequested),
+            DriverRequest::MatchIndexes { query_id } => self.request_match_indexes(query_id),
+            DriverRequest::Sync { index } => self.log.submit(LogRequest::Sync { index })?,
+            DriverRequest::Applied { index, applied_sequence, registered } => {
                 self.outbound.set_applied(index);
                 self.step(Input::Applied { index, applied_sequence, registered });
             }
-            Some(DriverRequest::Checkpoint(checkpoint)) => self.step(Input::Checkpoint(checkpoint)),
-            Some(DriverRequest::HoldEnded) => self.step(Input::HoldEnded),
-            Some(DriverRequest::SetHasClosedClients(it)) => self.step(Input::HasClosedClients(it)),
-            Some(DriverRequest::Flushed(flush)) => self.record_flush(flush)?,
-            Some(DriverRequest::SetHistoryLimits(limits)) => {
+            DriverRequest::Checkpoint(checkpoint) => self.step(Input::Checkpoint(checkpoint)),
+            DriverRequest::HoldEnded => self.step(Input::HoldEnded),
+            DriverRequest::SetHasClosedClients(it) => self.step(Input::HasClosedClients(it)),
+            DriverRequest::Flushed(flush) => self.record_flush(flush)?,
+            DriverRequest::SetHistoryLimits(limits) => {
                 self.history.limits = limits;
                 self.trim_history()?;
             }
-            Some(DriverRequest::PurgeHistory { ticket }) => {
+            DriverRequest::PurgeHistory { ticket } => {
                 self.log.submit(LogRequest::PurgeHistory { ticket })?;
             }
-            Some(DriverRequest::Restored { index, stamp, level, gateways }) => {
+            DriverRequest::Restored { index, stamp, level, gateways } => {
                 // Record these now, even if replay continues, so that an old copy of a member is
                 // rejected.
                 self.links.record_incarnations(
@@ -515,30 +455,29 @@ impl RunningDriver {
                 self.links.record_incarnations(self.node.incarnations());
             }
             // A failure is expected if the log was closed during the restore.
-            Some(DriverRequest::RestoreFailed { error: reason }) if !self.log.is_closed() => {
+            DriverRequest::RestoreFailed { error: reason } if !self.log.is_closed() => {
                 return Err(FatalError::Restore(reason));
             }
-            Some(DriverRequest::RestoreFailed { .. }) => {}
-            Some(DriverRequest::SnapshotStarted { index, state_bytes }) => {
+            DriverRequest::RestoreFailed { .. } => {}
+            DriverRequest::SnapshotStarted { index, state_bytes } => {
                 self.history.state_bytes = state_bytes;
                 self.trim_history()?;
                 self.step(Input::SnapshotStarted { index });
             }
-            Some(DriverRequest::Save) => self.step(Input::SnapshotRequested),
-            Some(DriverRequest::ReadSnapshot) => {
+            DriverRequest::Save => self.step(Input::SnapshotRequested),
+            DriverRequest::ReadSnapshot => {
                 self.log.submit(LogRequest::LoadSnapshot { to: self.meta.node_id })?;
             }
-            Some(DriverRequest::SetSessionTimeout(time)) => self.step(Input::SessionTime(time)),
-            Some(DriverRequest::TransferLeadership { to }) => {
+            DriverRequest::SetSessionTimeout(time) => self.step(Input::SessionTime(time)),
+            DriverRequest::TransferLeadership { to } => {
                 self.step(Input::TransferLeadership { to });
             }
-            Some(DriverRequest::Change { ticket, change }) => self.handle_change(ticket, change),
-            Some(DriverRequest::Shutdown) => {
+            DriverRequest::Change { ticket, change } => self.handle_change(ticket, change),
+            DriverRequest::Shutdown => {
                 // Without a transfer, the other nodes would first have to detect a failure.
                 self.step(Input::TransferLeadership { to: None });
                 self.shutdown_ticks = Some(0);
             }
-            None => self.stopped = true,
         }
         Ok(())
     }
@@ -546,75 +485,71 @@ impl RunningDriver {
     /// During shutdown, closes the log once leadership has been transferred or the transfer has
     /// timed out.
     fn continue_shutdown(&mut self) -> Result<(), FatalError> {
-        let alone = self.node.raft().is_sole_leader();
         let Some(ticks) = self.shutdown_ticks else { return Ok(()) };
-        let timeouts = if self.node.raft().is_transferring_leadership() {
-            SHUTDOWN_TRANSFER_TIMEOUTS
-        } else {
-            1
-        };
+        let raft = self.node.raft();
+        let timeouts =
+            if raft.is_transferring_leadership() { SHUTDOWN_TRANSFER_TIMEOUTS } else { 1 };
         let has_given_up = ticks >= timeouts * self.election_ticks;
-        if !self.log.is_closed()
-            && (alone || has_given_up || self.node.raft().role() != Role::Leader)
-        {
+        let is_done = raft.is_sole_leader() || has_given_up || raft.role() != Role::Leader;
+        if is_done && !self.log.is_closed() {
             self.log.submit(LogRequest::Close)?;
         }
         Ok(())
     }
 
-    fn handle_log_event(&mut self, done: Option<LogEvent>) -> Result<(), FatalError> {
+    fn handle_log_event(&mut self, done: LogEvent) -> Result<(), FatalError> {
         match done {
-            Some(LogEvent::Appended { number }) => self.step(Input::Persisted { number }),
-            Some(LogEvent::Installed { number, meta, chunks }) => {
+            LogEvent::Appended { number } => self.step(Input::Persisted { number }),
+            LogEvent::Installed { number, meta, chunks } => {
                 self.emit(DriverEvent::Restore { index: meta.index, chunks });
                 self.step(Input::Persisted { number });
             }
-            Some(LogEvent::SnapshotsReplaced(snapshot)) => self.snapshots_replaced(snapshot),
-            Some(LogEvent::NoSpace) => self.set_disk_full(true),
-            Some(LogEvent::SpaceAvailable) => self.set_disk_full(false),
-            Some(LogEvent::SnapshotSaved { meta, compacted_to, free_bytes }) => {
+            LogEvent::SnapshotsReplaced(snapshot) => self.snapshots_replaced(snapshot),
+            LogEvent::NoSpace => self.set_disk_full(true),
+            LogEvent::SpaceAvailable => self.set_disk_full(false),
+            LogEvent::SnapshotSaved { meta, compacted_to, free_bytes } => {
                 self.step(Input::FreeBytes(free_bytes));
                 self.status.set_last_save_ms(self.clock.wall_ms());
                 self.step(Input::SnapshotSaved { meta, compacted_to });
             }
-            Some(LogEvent::SnapshotFailed { error: reason }) => {
+            LogEvent::SnapshotFailed { error: reason } => {
                 tracing::error!("failed to save a snapshot, keeping the log: {reason}");
                 self.step(Input::SnapshotFailed);
             }
-            Some(LogEvent::SnapshotAbandoned) => self.step(Input::SnapshotAbandoned),
-            Some(LogEvent::SnapshotLoading { to, snapshot }) if to == self.meta.node_id => {
+            LogEvent::SnapshotAbandoned => self.step(Input::SnapshotAbandoned),
+            LogEvent::SnapshotLoading { to, snapshot } if to == self.meta.node_id => {
                 self.emit(DriverEvent::SnapshotRead(snapshot));
             }
-            Some(LogEvent::SnapshotLoading { to, snapshot }) => self.send_snapshot(to, snapshot),
-            Some(LogEvent::SnapshotUnreadable) => self.step(Input::SnapshotUnreadable),
-            Some(LogEvent::EntriesRead { first, entries }) => {
+            LogEvent::SnapshotLoading { to, snapshot } => self.send_snapshot(to, snapshot),
+            LogEvent::SnapshotUnreadable => self.step(Input::SnapshotUnreadable),
+            LogEvent::EntriesRead { first, entries } => {
                 self.step(Input::EntriesRead { first, entries });
             }
-            Some(LogEvent::Scrubbed { needs_snapshot }) => {
+            LogEvent::Scrubbed { needs_snapshot } => {
                 self.status.add_disk_scrub_round();
                 if needs_snapshot {
                     self.step(Input::SnapshotRequested);
                 }
             }
-            Some(LogEvent::Synced { index }) => {
+            LogEvent::Synced { index } => {
                 self.status.set_synced_index(index);
                 self.emit(DriverEvent::StatusChanged);
             }
-            Some(LogEvent::History(summary)) => {
+            LogEvent::History(summary) => {
                 self.status.set_history_bytes(summary.bytes);
                 self.status.set_disk_space_low(summary.is_space_low);
                 self.status.set_history_oldest_ms(summary.oldest_ms);
             }
-            Some(LogEvent::PurgeStarted { index }) => self.begin_purge(index),
-            Some(LogEvent::Purged { ticket }) => self.status.set_purged_ticket(ticket),
-            Some(LogEvent::MetaSaved) => return self.meta_saved(),
-            Some(LogEvent::MetaNoSpace) => self.meta_save_deferred(),
-            Some(LogEvent::Fatal(error)) => return Err(FatalError::Log(error)),
-            Some(LogEvent::Closed) | None if self.log.is_closed() => {
+            LogEvent::PurgeStarted { index } => self.begin_purge(index),
+            LogEvent::Purged { ticket } => self.status.set_purged_ticket(ticket),
+            LogEvent::MetaSaved => return self.meta_saved(),
+            LogEvent::MetaNoSpace => self.meta_save_deferred(),
+            LogEvent::Fatal(error) => return Err(FatalError::Log(error)),
+            LogEvent::Closed if self.log.is_closed() => {
                 self.emit(DriverEvent::Stopped);
                 self.stopped = true;
             }
-            Some(LogEvent::Closed) | None => return Err(FatalError::WriterStopped),
+            LogEvent::Closed => return Err(FatalError::WriterStopped),
         }
         Ok(())
     }

@@ -11,11 +11,9 @@ use super::wal_queue::LOG_MESSAGES_MAX;
 use super::{Driver, ReplicationConfig};
 use crate::api::FencedError;
 use crate::membership::bootstrap::BootstrapRecord;
-use crate::membership::voters::VoterSet;
-use crate::membership::{LearnerGoal, Member, MemberList, Membership};
+use crate::membership::{LearnerGoal, MemberList, Membership};
 use crate::node::dedup::GatewaySessions;
-use crate::node::io::KnownVoters;
-use crate::node::{InitialState, ReplayedEntries};
+use crate::node::{InitialState, KnownVoters, NodeConfig, ReplayedEntries};
 use crate::ports::{Disk, LocalBoxFuture};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
@@ -140,7 +138,7 @@ async fn recover_node(
         log.damage = damage_policy(&meta);
         // A member of a multi-node cluster may become the leader before replay ends, so it keeps
         // the log in memory unless memory is limited.
-        let holds_log = meta.has_peers() && config.held_bytes == u64::MAX;
+        let holds_log = meta.has_peers() && config.node.held_bytes == u64::MAX;
         log.cached_entry_bytes = if holds_log { u64::MAX } else { 0 };
     }
     log.keep_snapshot_in_memory = false;
@@ -155,18 +153,18 @@ async fn recover_node(
         meta.rejoin = RejoinState::NotNeeded; // a quarantined log was empty
     }
     // `check_owner` allows the id to change until the node belongs to a cluster
-    meta.node_id = config.node_id;
+    meta.node_id = config.node.node_id;
     meta.fenced.take_if(|reason| is_fence_lifted(&config, *reason));
     let (is_new, kept) = (meta.incarnation == 0, is_injected(Canary::IncarnationReused));
     if is_new || !kept {
-        meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.seed);
+        meta.incarnation = incarnation((meta.incarnation >> 32) + 1, config.node.seed);
     }
     // Only a standalone node forms its cluster here. Peers may know a networked node from before it
     // lost its disk, so such a node must go through bootstrap.
     if config.members.is_empty() && !config.joins && meta.formation.is_empty() {
-        form_standalone_cluster(&mut meta, &config);
+        meta.form_standalone_cluster();
     }
-    let random = SecureRng::new(entropy, config.seed, meta.incarnation);
+    let random = SecureRng::new(entropy, config.node.seed, meta.incarnation);
     update_secret(&mut meta, &config, &random);
     meta.diverged_from =
         meta.diverged_from.or_else(|| snapshot_with_cancelled_requests(&recovered));
@@ -214,10 +212,10 @@ async fn recover_node(
 fn new_meta(config: &ReplicationConfig, random_id: Option<u128>) -> NodeMeta {
     // Anyone who knows the storage id can impersonate this node. The id should therefore not be
     // derived from the seed, which clients can infer from the cluster id.
-    let from_seed =
-        || (u128::from(config.seed) << 64) | u128::from(config.seed.rotate_left(17) ^ 0xA5A5);
+    let NodeConfig { node_id, seed, .. } = config.node;
+    let from_seed = || (u128::from(seed) << 64) | u128::from(seed.rotate_left(17) ^ 0xA5A5);
     let storage_id = random_id.unwrap_or_else(from_seed);
-    NodeMeta { node_id: config.node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
+    NodeMeta { node_id, storage_id: storage_id.max(1), ..NodeMeta::default() }
 }
 
 /// Checks whether the node has run requests and taken a snapshot before it learned that they were
@@ -225,15 +223,6 @@ fn new_meta(config: &ReplicationConfig, random_id: Option<u128>) -> NodeMeta {
 fn snapshot_with_cancelled_requests(recovered: &Recovered) -> Option<Checkpoint> {
     let (_, index) = recovered.cancellations.covering(recovered.snapshot.as_ref()?.0.index)?;
     Some(Checkpoint { index, digest: 0 })
-}
-
-/// Records in `meta` a new cluster whose only member is this node.
-fn form_standalone_cluster(meta: &mut NodeMeta, config: &ReplicationConfig) {
-    let record = BootstrapRecord::single_node(meta.node_id, meta.storage_id);
-    meta.formation = record.encode();
-    let initial_membership = bootstrap_membership(&record, &config.members, &MemberList::default());
-    (meta.member_list, meta.voter_set) =
-        (initial_membership.member_list.encode(), VoterSet::from_membership(&initial_membership));
 }
 
 /// Ensures that every member has a stored secret, so that even a single or recovered node can later
@@ -318,8 +307,8 @@ fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), OpenEr
     if meta.formation.is_empty() {
         return Ok(());
     }
-    if meta.node_id != config.node_id {
-        return Err(OpenError::OtherNode { stored: meta.node_id, configured: config.node_id });
+    if meta.node_id != config.node.node_id {
+        return Err(OpenError::OtherNode { stored: meta.node_id, configured: config.node.node_id });
     }
     // Treating the list as empty would make a member of a multi-node cluster act as a single node.
     let has_bad_member_list =
@@ -365,16 +354,6 @@ fn check_owner(config: &ReplicationConfig, meta: &NodeMeta) -> Result<(), OpenEr
 /// `check_owner` rejects a list that cannot be decoded.
 fn member_list_of(meta: &NodeMeta) -> MemberList {
     MemberList::decode(&meta.member_list).unwrap_or_default()
-}
-
-/// Returns the membership with which the cluster was bootstrapped.
-pub(super) fn bootstrap_membership(
-    record: &BootstrapRecord,
-    members: &[Member],
-    stored_list: &MemberList,
-) -> Membership {
-    let member_list = MemberList::initial(record, members, stored_list);
-    Membership { member_list, ..Membership::with_voters(&record.voters()) }
 }
 
 impl RecoveredNode {
@@ -440,7 +419,7 @@ impl RecoveredNode {
         let mut membership = snapshot.as_ref().map_or_else(
             || {
                 let record = BootstrapRecord::decode(&self.meta.formation).unwrap_or_default();
-                bootstrap_membership(&record, &self.config.members, &stored_list)
+                Membership::initial(&record, &self.config.members, &stored_list)
             },
             |meta| meta.membership.clone(),
         );
@@ -450,25 +429,29 @@ impl RecoveredNode {
         let member_list =
             if listed.is_newer_than(&stored_list) { listed.clone() } else { stored_list };
         let (replayed, replay) = self.replayed.unzip();
-        let (hard_state, entries) = (self.hard_state, self.entries);
-        let start = InitialState { hard_state, membership, snapshot, replayed, entries };
-        let (config, meta) = (self.config, self.meta);
-        let syncs = self.store.sync_durations();
+        let start = InitialState {
+            hard_state: self.hard_state,
+            membership,
+            snapshot,
+            replayed,
+            entries: self.entries,
+            hold: self.hold,
+            cancelled_at: self.cancellations.last_index(),
+            ..InitialState::default()
+        };
         let driver = Driver {
-            config,
-            meta,
+            config: self.config,
+            meta: self.meta,
             random: self.random,
             member_list,
             start,
-            hold: self.hold,
-            cancelled_at: self.cancellations.last_index(),
             recorded_index: self.digests.state.map_or(0, |digest| digest.index),
             restore,
             replay,
             incarnations: self.incarnations,
             log,
             log_done,
-            syncs,
+            syncs: self.store.sync_durations(),
         };
         (worker, LogWriterTask { store: self.store, worker: link, requests, done }, driver)
     }
@@ -484,7 +467,9 @@ impl LogWriterTask {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Member;
     use crate::membership::MemberEntry;
+    use crate::membership::voters::VoterSet;
 
     fn meta(voters: &[u64], outgoing: &[u64]) -> NodeMeta {
         let (voters, outgoing) = (voters.to_vec(), outgoing.to_vec());

@@ -29,37 +29,34 @@ impl RunningDriver {
 
     /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.
     pub(super) fn publish(&self) -> bool {
-        let (node, status) = (&self.node, &self.status);
-        let changed = node.raft().role() != status.role()
-            || node.raft().leader_id() != status.leader_id()
-            || node.raft().is_sole_leader() != status.sole_voter();
-        assert!(node.raft().term() >= status.term(), "the published term never decreases");
+        let (node, raft, status) = (&self.node, self.node.raft(), &self.status);
+        let changed = raft.role() != status.role()
+            || raft.leader_id() != status.leader_id()
+            || raft.is_sole_leader() != status.sole_voter();
+        assert!(raft.term() >= status.term(), "the published term never decreases");
         assert!(
-            node.raft().commit_index() >= status.commit_index(),
+            raft.commit_index() >= status.commit_index(),
             "the published commit index never decreases"
         );
-        status.set_role(node.raft().role());
-        status.set_leader_id(node.raft().leader_id());
-        if node.raft().leader_id() != 0 {
-            status.set_last_leader_id(node.raft().leader_id());
+        status.set_role(raft.role());
+        status.set_leader_id(raft.leader_id());
+        if raft.leader_id() != 0 {
+            status.set_last_leader_id(raft.leader_id());
         }
-        status.set_term(node.raft().term());
-        status.set_commit_index(node.raft().commit_index());
+        status.set_term(raft.term());
+        status.set_commit_index(raft.commit_index());
         // During a repair, the node must accept a snapshot even if its commit index is already
         // higher.
-        self.links.set_commit_index(if node.winning_checkpoint().is_some() {
-            0
-        } else {
-            node.raft().commit_index()
-        });
-        status.set_last_index(node.raft().last_index());
-        status.set_snapshot_index(node.raft().snapshot_index());
-        status.set_snapshot_bytes(node.raft().snapshot_bytes());
+        let is_diverged = node.winning_checkpoint().is_some();
+        self.links.set_commit_index(if is_diverged { 0 } else { raft.commit_index() });
+        status.set_last_index(raft.last_index());
+        status.set_snapshot_index(raft.snapshot_index());
+        status.set_snapshot_bytes(raft.snapshot_bytes());
         status.set_log_bytes(node.log_bytes());
         status.set_checked_index(node.checked_index());
         status.set_saving(node.is_taking_snapshot());
-        status.set_sole_voter(node.raft().is_sole_leader());
-        status.set_rejoining(node.raft().is_rejoining());
+        status.set_sole_voter(raft.is_sole_leader());
+        status.set_rejoining(raft.is_rejoining());
         if let Some(level) = node.level().filter(|level| *level != status.level()) {
             status.set_level(level);
             self.links.set_level(level);
@@ -67,12 +64,8 @@ impl RunningDriver {
         status.set_lease(node.lease_until());
         let now = self.clock.monotonic();
         status.set_time(now, node.log_time_us(now), node.wall_offset());
-        if changed && node.raft().role() == Role::Leader {
-            tracing::info!(
-                "node {} is the leader in term {}",
-                self.meta.node_id,
-                node.raft().term()
-            );
+        if changed && raft.role() == Role::Leader {
+            tracing::info!("node {} is the leader in term {}", self.meta.node_id, raft.term());
         }
         changed
     }

@@ -61,6 +61,16 @@ impl Membership {
         Self { voters: voters.to_vec(), ..Self::default() }
     }
 
+    /// Returns the membership with which a cluster was bootstrapped. See [`MemberList::initial`].
+    pub(crate) fn initial(
+        record: &BootstrapRecord,
+        members: &[Member],
+        reported: &MemberList,
+    ) -> Self {
+        let member_list = MemberList::initial(record, members, reported);
+        Self { voters: record.voters(), member_list, ..Self::default() }
+    }
+
     /// Returns the ids of all voters and learners, sorted.
     pub fn ids(&self) -> Vec<u64> {
         let all = [&self.voters, &self.learners, &self.outgoing, &self.learners_next];

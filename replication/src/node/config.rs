@@ -15,11 +15,10 @@ const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 /// The settings of a Raft node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// This node's id.
+    /// This node's id; 1 for a standalone node.
     pub node_id: u64,
-    /// The incarnation of this run.
-    pub incarnation: u64,
-    /// The `host:port` at which clients reach this node. Empty if none is announced.
+    /// The `host:port` at which clients reach this node. Empty if none is announced. It is
+    /// replicated to all nodes.
     pub announced_address: String,
     /// The election timeout in ticks, at least 3. A node without a leader campaigns at random
     /// intervals between `election_ticks + 2` and `2 * election_ticks`. It is also the longest vote
@@ -33,15 +32,19 @@ pub struct NodeConfig {
     pub tick: Duration,
     /// Whether a leader serves reads without a quorum round while its lease is valid.
     pub lease_reads: bool,
-    /// See `ReplicationConfig::session_time`.
+    /// How long a node may be silent before the leader expires its session, which cancels its
+    /// clients' blocking commands and subscriptions.
     pub session_time: Duration,
     /// Bytes of log after which a snapshot is taken.
     pub snapshot_log_bytes: u64,
-    /// See `ReplicationConfig::snapshot_log_grows`.
+    /// Whether `snapshot_log_bytes` grows to the size of the last snapshot, provided that the disk
+    /// has enough free space.
     pub snapshot_log_grows: bool,
     /// How many bytes of log to keep before the snapshot index, for slow followers.
     pub tail_bytes: u64,
-    /// See `ReplicationConfig::held_bytes`.
+    /// Maximum bytes of applied entries that a member of a multi-node cluster keeps in memory for
+    /// lagging followers. Older entries are read from disk. With `snapshot_log_grows`, a separate
+    /// limit applies.
     pub held_bytes: u64,
     /// The encoded settings to put in the first entry, if this node bootstraps the cluster.
     pub settings: Vec<u8>,
@@ -49,17 +52,8 @@ pub struct NodeConfig {
     pub users: Vec<u8>,
     /// The highest semantics level that this release supports.
     pub level: u32,
-    /// Set if the log was lost and the node must rejoin. Contains the voters that were stored
-    /// separately from the log.
-    pub rejoin: Option<KnownVoters>,
-    /// Set if the node's state had diverged when it last stopped. Contains the checkpoint that won
-    /// the comparison.
-    pub winning_checkpoint: Option<Checkpoint>,
-    /// Set if the node starts on hold, because it cannot apply a request.
-    pub hold: Option<Hold>,
-    /// The index of the last committed cancellation in the log, or 0 if there is none.
-    pub cancelled_at: u64,
-    /// The seed for election timeouts, the cluster id, the hash key and stamp seeds.
+    /// The seed for all pseudo-random choices, such as election timeouts, the cluster id, the hash
+    /// key and stamp seeds.
     pub seed: u64,
 }
 
@@ -106,8 +100,10 @@ pub struct KnownVoters {
 }
 
 /// The recovered state from which a node starts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct InitialState {
+    /// The incarnation of this run.
+    pub incarnation: u64,
     /// Raft's hard state.
     pub hard_state: HardState,
     /// The membership in the snapshot, or the initial membership if there is no snapshot.
@@ -119,6 +115,16 @@ pub struct InitialState {
     pub replayed: Option<ReplayedEntries>,
     /// The remaining entries.
     pub entries: Vec<LogEntry>,
+    /// Set if the log was lost and the node must rejoin. Contains the voters that were stored
+    /// separately from the log.
+    pub rejoin: Option<KnownVoters>,
+    /// Set if the node's state had diverged when it last stopped. Contains the checkpoint that won
+    /// the comparison.
+    pub winning_checkpoint: Option<Checkpoint>,
+    /// Set if the node starts on hold, because it cannot apply a request.
+    pub hold: Option<Hold>,
+    /// The index of the last committed cancellation in the log, or 0 if there is none.
+    pub cancelled_at: u64,
 }
 
 /// A summary of the entries replayed at startup. Raft gets only their end position.

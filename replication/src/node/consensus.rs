@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use raft::eraftpb::{self, MessageType};
 use raft::{ProgressTracker, RaftLog, RawNode, StateRole};
+use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
-use super::config::NodeConfig;
+use super::config::{KnownVoters, NodeConfig};
 use super::error::NodeError;
 use super::io::Output;
 use super::raft_log::LogView;
@@ -21,6 +22,7 @@ use crate::types::{Checkpoint, LogEntry, ReportKind, Role, StateReport};
 pub struct Consensus {
     raw: RawNode<LogView>,
     config: NodeConfig,
+    incarnation: u64,
     outputs: VecDeque<Output>,
     ticks: u64,
     applied: u64,
@@ -34,10 +36,28 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    pub(super) fn new(raw: RawNode<LogView>, config: NodeConfig) -> Self {
-        let (applied, rejoining) = (raw.store().base_index(), Rejoining::from_config(&config));
+    pub(super) fn new(
+        raw: RawNode<LogView>,
+        config: NodeConfig,
+        incarnation: u64,
+        rejoin: Option<KnownVoters>,
+    ) -> Self {
+        let applied = raw.store().base_index();
+        let rejoining = rejoin
+            .filter(|_| !is_injected(Canary::LostLogVotes))
+            .map(|known| Rejoining::new(config.node_id, incarnation, known));
         let (outputs, delivered) = (VecDeque::new(), applied);
-        Self { raw, config, outputs, ticks: 0, applied, delivered, rejoining, is_stopped: false }
+        Self {
+            raw,
+            config,
+            incarnation,
+            outputs,
+            ticks: 0,
+            applied,
+            delivered,
+            rejoining,
+            is_stopped: false,
+        }
     }
 
     /// Returns this node's role.
@@ -159,6 +179,10 @@ impl Consensus {
 
     pub(super) const fn id(&self) -> u64 {
         self.config.node_id
+    }
+
+    pub(super) const fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     pub(super) const fn config(&self) -> &NodeConfig {

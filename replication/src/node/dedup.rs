@@ -42,17 +42,9 @@ impl GatewaySessions {
     /// Creates the sessions of a restored state. `gateways` holds (node, incarnation, last sequence
     /// number).
     pub(crate) fn restored(level: u32, stamp: Stamp, gateways: &[(u64, u64, u64)]) -> Self {
-        let session = |(node, incarnation, last): &(u64, u64, u64)| {
-            let (incarnation, last_sequence) = (*incarnation, *last);
-            (
-                *node,
-                GatewaySession {
-                    incarnation,
-                    last_sequence,
-                    is_expired: false,
-                    is_unreachable: None,
-                },
-            )
+        let session = |&(node, incarnation, last_sequence): &(u64, u64, u64)| {
+            let (is_expired, is_unreachable) = (false, None);
+            (node, GatewaySession { incarnation, last_sequence, is_expired, is_unreachable })
         };
         let gateways = gateways.iter().map(session).collect();
         let (wall_offset, stamp_ms) = (stamp.wall_offset, stamp.time.0);
@@ -77,6 +69,11 @@ impl GatewaySessions {
     /// Returns (node, incarnation) for all gateways.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = (u64, u64)> {
         self.gateways.iter().map(|(node, session)| (*node, session.incarnation))
+    }
+
+    /// Returns the registered incarnation of a node.
+    pub(crate) fn incarnation_of(&self, node: u64) -> Option<u64> {
+        self.gateways.get(&node).map(|session| session.incarnation)
     }
 
     /// Returns the last sequence number of a gateway, or 0 if it has none.
@@ -107,7 +104,7 @@ impl GatewaySessions {
         match op {
             Op::Bootstrap { .. } => !std::mem::replace(&mut self.is_bootstrapped, true),
             Op::Register { node, incarnation, .. } => {
-                let known = self.gateways.get(node).map_or(0, |session| session.incarnation);
+                let known = self.incarnation_of(*node).unwrap_or(0);
                 let incarnation = *incarnation;
                 if incarnation > known {
                     let is_unreachable = Some(false);

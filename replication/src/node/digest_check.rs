@@ -128,9 +128,8 @@ impl Checkpoints {
         if self.peer_digests.len() > CHECKPOINTS_MAX {
             self.peer_digests.pop_first();
         }
-        let local = *self.local.get(&reported.index)?;
-        let differs = local != reported.digest && before != Some(reported.digest);
-        differs.then_some(Checkpoint { index: reported.index, digest: local })
+        let local = self.local_at(reported.index)?;
+        (local != reported && before != Some(reported.digest)).then_some(local)
     }
 
     /// Drops the digests of a disconnected peer, which may reach a different state after a restart.

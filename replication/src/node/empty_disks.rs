@@ -66,8 +66,7 @@ fn propose_disk(raft: &mut Consensus, proposals: &Proposals, peer: u64, storage_
     let membership = raft.membership();
     let listed = membership.member_list.get(peer).filter(|it| it.storage_id != storage_id);
     let (Some(listed), Some(sessions)) = (listed, proposals.admitted()) else { return };
-    let registered = sessions.incarnations().find(|(id, _)| *id == peer);
-    let last_run = registered.map_or(0, |(_, incarnation)| (incarnation >> 32) as u32);
+    let last_run = sessions.incarnation_of(peer).map_or(0, |it| (it >> 32) as u32);
     let Some(first_run) = last_run.max(listed.first_run).checked_add(RUNS_SKIPPED) else {
         return tracing::error!(
             "node {peer} has lost its disk too often to rejoin under its id: replace it with a \

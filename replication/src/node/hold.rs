@@ -17,7 +17,6 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::cancel::{RequestPosition, cancelled_from, encode_cancel};
 
-use super::config::NodeConfig;
 use super::consensus::Consensus;
 use super::dedup::GatewaySessions;
 use super::error::NodeError;
@@ -69,8 +68,8 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    pub(super) fn new(config: &NodeConfig) -> Self {
-        Self { own: config.hold, cancelled_at: config.cancelled_at, ..Self::default() }
+    pub(super) fn new(own: Option<Hold>, cancelled_at: u64) -> Self {
+        Self { own, cancelled_at, ..Self::default() }
     }
 
     /// Returns whether this node may register, which lets it serve clients.
@@ -114,12 +113,12 @@ impl Holds {
         membership: &Membership,
         sessions: &GatewaySessions,
     ) -> Result<RequestPosition, Obstacle> {
-        let registered: BTreeMap<u64, u64> = sessions.incarnations().collect();
         let mut holds = Vec::new();
         for id in self.required_members(membership) {
             let (report, _) = self.reports.get(&id).ok_or(Obstacle::NotOnHold(id))?;
             // A process that has registered since the report may be serving clients.
-            let is_outdated = registered.get(&id).is_some_and(|it| *it >= report.incarnation);
+            let is_outdated =
+                sessions.incarnation_of(id).is_some_and(|it| it >= report.incarnation);
             if is_outdated && !is_injected(Canary::OldHoldReportCounts) {
                 return Err(Obstacle::NotOnHold(id));
             }
@@ -199,7 +198,7 @@ impl Holds {
         }
         // The sessions are unknown until the replay at startup has ended.
         let Some(hold) = self.own.filter(|_| proposals.committed().is_some()) else { return };
-        let report = HoldReport { incarnation: raft.config().incarnation, hold };
+        let report = HoldReport { incarnation: raft.incarnation(), hold };
         self.reports.insert(raft.id(), (report, now));
         if now.is_multiple_of(REPORT_TICKS) {
             raft.emit(Output::SendHoldReport(report));

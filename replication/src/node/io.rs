@@ -5,8 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use steadfast_base::stamp::Stamp;
 
-pub use super::config::KnownVoters;
-
 use super::{LostEntries, NodeError, RepeatedDivergence};
 use crate::membership::{ChangeError, MemberChange};
 use crate::types::{
@@ -184,8 +182,8 @@ pub enum Input {
         /// The requested change.
         change: MemberChange,
     },
-    /// A node that has the cluster secret and an empty disk has answered at a member's address. The
-    /// transport repeats this input at each attempt to connect.
+    /// A node that has the cluster secret and an empty disk has answered at a member's address,
+    /// under that member's id. The transport repeats this input at each attempt to connect.
     EmptyDisk {
         /// The member.
         peer: u64,

@@ -26,7 +26,7 @@ pub(super) fn log_reachability(
     let all: Vec<(u64, u64)> = admitted.incarnations().collect();
     for (node, incarnation) in all {
         let is_unreachable = if node == raft.id() {
-            incarnation != raft.config().incarnation || !progress.serves_clients()
+            incarnation != raft.incarnation() || !progress.serves_clients()
         } else {
             !progress.peer_serves_clients(node) && !is_injected(Canary::StalledNodeReachable)
                 || !peers.is_reachable(raft, node, incarnation)

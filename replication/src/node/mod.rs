@@ -64,7 +64,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry;
 
-pub use config::{InitialState, NodeConfig, ReplayedEntries};
+pub use config::{InitialState, KnownVoters, NodeConfig, ReplayedEntries};
 pub use consensus::Consensus;
 pub use error::{LostEntries, NodeError, RepeatedDivergence};
 
@@ -130,18 +130,19 @@ impl Node {
             return Err(NodeError::ElectionTimeoutTooShort);
         }
         let time = ClusterTime::new(&start);
-        let InitialState { hard_state, membership, snapshot, replayed, entries } = start;
+        let InitialState { hard_state, membership, snapshot, replayed, entries, .. } = start;
         let replayed_bytes = replayed.as_ref().map_or(0, |replayed| replayed.bytes);
         let view = LogView::new(hard_state, membership, snapshot, replayed, entries);
         let raw = RawNode::new(&raft_config(&config, view.base_index()), view, &logging::logger());
-        let raft = Consensus::new(raw.map_err(NodeError::Start)?, config);
+        let raw = raw.map_err(NodeError::Start)?;
+        let raft = Consensus::new(raw, config, start.incarnation, start.rejoin);
         let mut node = Self {
             writes: Writes::new(&raft, hard_state),
             compaction: Compaction::new(raft.store().bytes() + replayed_bytes),
             received: None,
             outbox: Outbox::default(),
             proposals: Proposals::new(&raft),
-            reads: Reads::new(raft.config()),
+            reads: Reads::new(&raft),
             elections: Elections::new(&raft),
             time,
             peers: Peers::default(),
@@ -150,8 +151,8 @@ impl Node {
             transfer: TransferBackoff::default(),
             empty_disks: EmptyDisks::default(),
             checkpoints: Checkpoints::default(),
-            repair: Repair::new(raft.config().winning_checkpoint),
-            holds: Holds::new(raft.config()),
+            repair: Repair::new(start.winning_checkpoint),
+            holds: Holds::new(start.hold, start.cancelled_at),
             raft,
         };
         if node.raft.is_sole_voter() && !node.raft.is_rejoining() {
@@ -490,8 +491,9 @@ impl Node {
         let is_repeat = self.outbox.is_stalled(leader, term, now);
         let (register, mut ops) = self.outbox.take_due(leader, term, now);
         if register && self.holds.allows_registration() {
-            let NodeConfig { node_id, incarnation, announced_address, .. } = self.raft.config();
-            ops.insert(0, entry::encode_register(*node_id, *incarnation, announced_address).into());
+            let (id, incarnation) = (self.raft.id(), self.raft.incarnation());
+            let address = &self.raft.config().announced_address;
+            ops.insert(0, entry::encode_register(id, incarnation, address).into());
         }
         if leader == self.raft.id() {
             self.admit(leader, ops);

@@ -274,7 +274,7 @@ impl ProgressTracker {
         proposals: &Proposals,
         writes: &Writes,
     ) -> Progress {
-        let own = (raft.id(), raft.config().incarnation);
+        let own = (raft.id(), raft.incarnation());
         let echoes = self.peers.values().flat_map(|peer| &peer.report.echoes);
         let own_echoes = echoes.filter(|echo| (echo.node, echo.incarnation) == own);
         let peers = raft.peer_ids();
@@ -322,10 +322,8 @@ impl ProgressTracker {
 
     fn report(&self, raft: &Consensus, proposals: &Proposals) -> ProgressReport {
         let echo = |(&node, peer): (&u64, &PeerProgress)| {
-            let incarnation = proposals
-                .committed()
-                .and_then(|it| it.incarnations().find(|it| it.0 == node))
-                .map_or(0, |it| it.1);
+            let registered = proposals.committed().and_then(|it| it.incarnation_of(node));
+            let incarnation = registered.unwrap_or(0);
             let committed_sequence = proposals.committed_sequence(node, incarnation);
             ProgressEcho { node, sent_ms: peer.report.sent_ms, incarnation, committed_sequence }
         };

@@ -13,7 +13,6 @@ use raft::eraftpb::{Message, MessageType};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
-use super::config::NodeConfig;
 use super::consensus::Consensus;
 use super::io::Output;
 use super::lease::Lease;
@@ -48,14 +47,11 @@ impl ReadRound {
     /// Returns a new context if a request should be sent to this leader now.
     fn context(&mut self, leader: u64, term: u64, tick: u64) -> Option<Vec<u8>> {
         self.round?;
-        let should_send = self.last_request.is_none_or(|(last_leader, last_term, at)| {
-            (last_leader, last_term) != (leader, term) || tick >= at + RETRY_TICKS
-        });
-        if !should_send {
-            return None;
-        }
         match self.last_request {
-            Some((last_leader, last_term, _)) if (last_leader, last_term) == (leader, term) => {
+            Some((last_leader, last_term, at)) if (last_leader, last_term) == (leader, term) => {
+                if tick < at + RETRY_TICKS {
+                    return None;
+                }
                 coverage::reached(Mark::ReadRetried);
             }
             Some(_) => coverage::reached(Mark::ReadDropped),
@@ -101,8 +97,8 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    pub(super) fn new(config: &NodeConfig) -> Self {
-        let round = ReadRound::new(config.node_id, config.incarnation);
+    pub(super) fn new(raft: &Consensus) -> Self {
+        let (round, config) = (ReadRound::new(raft.id(), raft.incarnation()), raft.config());
         Self { round, lease: Lease::new(config.vote_hold(), config.lease_reads) }
     }
 

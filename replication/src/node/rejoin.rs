@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_base::canary::{Canary, is_injected};
 
-use super::config::{KnownVoters, NodeConfig};
+use super::config::KnownVoters;
 use crate::membership::voters::VoterSet;
 use crate::wire::RejoinReply;
 
@@ -73,13 +73,8 @@ pub(super) struct Rejoining {
 }
 
 impl Rejoining {
-    /// Returns the initial state if the node starts without its log.
-    pub(super) fn from_config(config: &NodeConfig) -> Option<Self> {
-        let known = config.rejoin.clone().filter(|_| !is_injected(Canary::LostLogVotes))?;
-        Some(Self::new(config.node_id, config.incarnation, known))
-    }
-
-    fn new(node_id: u64, incarnation: u64, known: KnownVoters) -> Self {
+    /// Returns the initial state of a node that starts without its log.
+    pub(super) fn new(node_id: u64, incarnation: u64, known: KnownVoters) -> Self {
         Self {
             node_id,
             incarnation,

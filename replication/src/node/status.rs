@@ -25,7 +25,7 @@ impl Node {
 
     /// Returns the last committed sequence number of the local gateway, or 0 if none is known.
     pub fn committed_sequence(&self) -> u64 {
-        self.proposals.committed_sequence(self.raft.id(), self.raft.config().incarnation)
+        self.proposals.committed_sequence(self.raft.id(), self.raft.incarnation())
     }
 
     /// Returns (node, incarnation) for each gateway registered in the committed log.

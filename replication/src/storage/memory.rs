@@ -78,31 +78,21 @@ type DelayedSync = (Vec<u8>, BTreeSet<usize>, Duration);
 /// An open file on a `MemoryDisk`.
 #[derive(Clone, Debug)]
 struct MemoryFile {
-    state: Arc<Mutex<DiskState>>,
+    disk: MemoryDisk,
     at: usize,
 }
 
 impl MemoryDisk {
     /// Creates a disk with these files, all durable.
     pub fn with_files(files: BTreeMap<String, Vec<u8>>) -> Self {
-        let disk = Self::default();
-        {
-            let mut state = disk.lock();
-            for (name, bytes) in files {
-                let at = state.files.len();
-                state.files_created += 1;
-                let number = state.files_created;
-                state.files.push(FileState {
-                    number,
-                    cached: bytes.clone(),
-                    durable: bytes,
-                    dirty: BTreeSet::new(),
-                });
-                state.names.insert(name.clone(), at);
-                state.durable_names.insert(name, at);
-            }
+        let mut state = DiskState::default();
+        for (name, bytes) in files {
+            let at = state.add_file(name);
+            state.files[at].cached.clone_from(&bytes);
+            state.files[at].durable = bytes;
         }
-        disk
+        state.durable_names = state.names.clone();
+        Self { state: Arc::new(Mutex::new(state)) }
     }
 
     /// Enables file creation times, derived from the given number. Use a different number to model
@@ -144,8 +134,8 @@ impl MemoryDisk {
     /// Returns all files as the running system sees them.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.lock();
-        let content = |at: &usize| state.files.get(*at).map(|file| file.cached.clone());
-        state.names.iter().filter_map(|(name, at)| Some((name.clone(), content(at)?))).collect()
+        let content = |at: usize| state.files[at].cached.clone();
+        state.names.iter().map(|(name, at)| (name.clone(), content(*at))).collect()
     }
 
     /// Returns the disk as it would be after a power failure. `keep` decides whether each unsynced
@@ -166,7 +156,7 @@ impl MemoryDisk {
         }
         let (mut files, mut numbers) = (BTreeMap::new(), BTreeMap::new());
         for (name, at) in names {
-            let Some(content) = state.files.get(at) else { continue };
+            let content = &state.files[at];
             numbers.insert(name.clone(), content.number);
             let mut bytes = content.durable.clone();
             if content.cached.len() > bytes.len() && keep() {
@@ -221,17 +211,14 @@ impl DiskState {
         // creation time.
         (self.creation_epoch, self.files_created) =
             (before.creation_epoch, before.files_created + (1 << 20));
-        let names = self.names.iter();
-        for (at, number) in names.filter_map(|(name, at)| Some((*at, *numbers.get(name)?))) {
-            if let Some(file) = self.files.get_mut(at) {
-                file.number = number;
-            }
+        for (name, at) in &self.names {
+            self.files[*at].number = numbers[name];
         }
     }
 
     /// Returns the number of bytes by which files can still grow; `None` is unlimited.
     fn available_bytes(&self) -> Option<u64> {
-        let length = |at: &usize| self.files.get(*at).map_or(0, |file| file.cached.len() as u64);
+        let length = |at: &usize| self.files[*at].cached.len() as u64;
         let left = self
             .capacity
             .map(|capacity| capacity.saturating_sub(self.names.values().map(length).sum()));
@@ -257,15 +244,20 @@ impl DiskState {
         matches!(self.fail_at, Some((at, InjectedFailure::Crash)) if self.operations + 1 >= at)
     }
 
-    fn file(&mut self, at: usize) -> io::Result<&mut FileState> {
-        self.files.get_mut(at).ok_or_else(|| io::ErrorKind::NotFound.into())
+    /// Creates an empty file, and returns its position in `files`, which never changes.
+    fn add_file(&mut self, name: String) -> usize {
+        let at = self.files.len();
+        self.files_created += 1;
+        self.files.push(FileState { number: self.files_created, ..FileState::default() });
+        self.names.insert(name, at);
+        at
     }
 }
 
 impl Disk for MemoryDisk {
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let at = self.lock().names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(MemoryFile { state: Arc::clone(&self.state), at }))
+        Ok(Box::new(MemoryFile { disk: self.clone(), at }))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
@@ -277,12 +269,8 @@ impl Disk for MemoryDisk {
         if state.available_bytes() == Some(0) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let at = state.files.len();
-        state.names.insert(name.to_owned(), at);
-        state.files_created += 1;
-        let number = state.files_created;
-        state.files.push(FileState { number, ..FileState::default() });
-        Ok(Box::new(MemoryFile { state: Arc::clone(&self.state), at }))
+        let at = state.add_file(name.to_owned());
+        Ok(Box::new(MemoryFile { disk: self.clone(), at }))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -293,11 +281,10 @@ impl Disk for MemoryDisk {
         let mut state = self.lock();
         state.begin_operation(false)?;
         let at = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        let replaced = state.names.get(to).filter(|_| state.inherits_creation_time).copied();
-        if let Some(number) = replaced.and_then(|at| state.files.get(at)).map(|file| file.number) {
-            state.file(at)?.number = number;
+        let replaced = state.names.insert(to.to_owned(), at);
+        if let Some(replaced) = replaced.filter(|_| state.inherits_creation_time) {
+            state.files[at].number = state.files[replaced].number;
         }
-        state.names.insert(to.to_owned(), at);
         Ok(())
     }
 
@@ -326,8 +313,7 @@ impl Disk for MemoryDisk {
 
     fn creation_id(&self, name: &str) -> io::Result<Option<u128>> {
         let state = self.lock();
-        let file = state.names.get(name).and_then(|at| state.files.get(*at));
-        let number = file.ok_or(io::ErrorKind::NotFound)?.number;
+        let number = state.files[*state.names.get(name).ok_or(io::ErrorKind::NotFound)?].number;
         Ok(state.creation_epoch.map(|epoch| (epoch << 40) + u128::from(number)))
     }
 
@@ -345,20 +331,16 @@ impl Disk for MemoryDisk {
 }
 
 impl MemoryFile {
-    fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a sync. Returns the data to persist after the delay, or `None` if the sync completed
     /// immediately.
     fn begin_sync(&self) -> io::Result<Option<DelayedSync>> {
-        let mut state = self.lock();
+        let mut state = self.disk.lock();
         let (dead, sync_time) = (state.is_dead(), state.sync_time);
         let result = state.begin_operation(true);
         if dead {
             return result.map(|()| None);
         }
-        let content = state.file(self.at)?;
+        let content = &mut state.files[self.at];
         let dirty = std::mem::take(&mut content.dirty);
         result?;
         if !sync_time.is_zero() {
@@ -375,13 +357,13 @@ impl File for MemoryFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.lock().file(self.at)?.cached.len() as u64)
+        Ok(self.disk.lock().files[self.at].cached.len() as u64)
     }
 
     fn set_len(&mut self, bytes: u64) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.disk.lock();
         state.begin_operation(false)?;
-        state.file(self.at)?.cached.resize(bytes as usize, 0);
+        state.files[self.at].cached.resize(bytes as usize, 0);
         Ok(())
     }
 
@@ -390,35 +372,28 @@ impl File for MemoryFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut state = self.lock();
-        let content = state.file(self.at)?;
-        let rest = content.cached.get(offset as usize..).unwrap_or_default();
+        let state = self.disk.lock();
+        let rest = state.files[self.at].cached.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
-        if let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) {
-            to.copy_from_slice(from);
-        }
+        buffer[..count].copy_from_slice(&rest[..count]);
         Ok(count)
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.disk.lock();
         state.begin_operation(false)?;
-        let length = state.file(self.at)?.cached.len() as u64;
+        let length = state.files[self.at].cached.len() as u64;
         let grows = (offset + bytes.len() as u64).saturating_sub(length);
         let fits = state.available_bytes().map_or(grows, |free| grows.min(free));
         state.free_bytes = state.free_bytes.map(|free| free - fits);
         // Like a real file system, write as much as fits and then return the error.
         let written = (bytes.len() as u64).saturating_sub(grows - fits) as usize;
         let end = offset as usize + written;
-        let content = state.file(self.at)?;
+        let content = &mut state.files[self.at];
         if content.cached.len() < end {
             content.cached.resize(end, 0);
         }
-        if let (Some(to), Some(from)) =
-            (content.cached.get_mut(offset as usize..end), bytes.get(..written))
-        {
-            to.copy_from_slice(from);
-        }
+        content.cached[offset as usize..end].copy_from_slice(&bytes[..written]);
         content.dirty.extend(offset as usize / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         if fits < grows { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -427,7 +402,7 @@ impl File for MemoryFile {
         Box::pin(async move {
             let Some((written, dirty, sync_time)) = self.begin_sync()? else { return Ok(()) };
             sleep(sync_time).await;
-            persist_sectors(&mut self.lock().file(self.at)?.durable, &written, dirty);
+            persist_sectors(&mut self.disk.lock().files[self.at].durable, &written, dirty);
             Ok(())
         })
     }

@@ -2,7 +2,6 @@
 //! frame in each direction after authentication (`auth`).
 
 use bytes::Bytes;
-use prost::Message as _;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
@@ -347,8 +346,7 @@ impl NodeIdentity {
             return Err(HandshakeError::OtherCluster(peer));
         }
         match self.expected_storage(peer, Some(&member_list)) {
-            Some(known) if known == storage => Ok(PeerStatus::Formed { record, member_list }),
-            Some(_) if is_injected(Canary::WipedNodeAccepted) => {
+            Some(known) if known == storage || is_injected(Canary::WipedNodeAccepted) => {
                 Ok(PeerStatus::Formed { record, member_list })
             }
             Some(_) => Err(HandshakeError::OtherDisk(peer)),
@@ -393,16 +391,6 @@ impl Hello {
         let bytes: Option<[u8; 16]> = self.storage_id.as_ref().try_into().ok();
         bytes.map(u128::from_le_bytes)
     }
-
-    /// Decodes a frame body.
-    pub fn from_bytes(bytes: Bytes) -> Option<Self> {
-        Self::decode(bytes).ok()
-    }
-
-    /// Encodes a frame body.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
 }
 
 impl Welcome {
@@ -423,16 +411,6 @@ impl Welcome {
             voters: self.voters.clone(),
             addresses: addresses.collect(),
         })
-    }
-
-    /// Decodes a frame body.
-    pub fn from_bytes(bytes: Bytes) -> Option<Self> {
-        Self::decode(bytes).ok()
-    }
-
-    /// Encodes a frame body.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        self.encode_to_vec()
     }
 }
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use tokio::sync::mpsc;
 
-use crate::membership::Member;
 use crate::ports::Clock;
 use crate::wire::PeerFrame;
 
@@ -21,7 +21,6 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// overtake proposals, because a leader would step down if its followers' responses waited behind a
 /// large request. Progress reports overtake both, so that a busy link does not seem to be down.
 pub(super) struct PeerQueue {
-    pub(super) peer: Member,
     reports: LaneSender,
     raft: LaneSender,
     ops: LaneSender,
@@ -39,7 +38,7 @@ impl QueuedFrame {
     fn new(frame: &PeerFrame, clock: &dyn Clock) -> Self {
         let times = [frame.log_time_ms, frame.wall_ms];
         Self {
-            bytes: frame.to_bytes(),
+            bytes: frame.encode_to_vec(),
             times: (times != [0, 0]).then(|| (times, clock.monotonic())),
         }
     }
@@ -59,7 +58,7 @@ impl QueuedFrame {
             let [log_time_ms, wall_ms] = times.map(advance);
             // In protobuf, the last occurrence of a field wins, and zero fields are not encoded.
             bytes.extend(
-                PeerFrame { log_time_ms, echo_us, wall_ms, ..PeerFrame::default() }.to_bytes(),
+                PeerFrame { log_time_ms, echo_us, wall_ms, ..PeerFrame::default() }.encode_to_vec(),
             );
         }
         bytes
@@ -87,7 +86,7 @@ struct LaneReceiver {
 }
 
 impl PeerQueue {
-    pub(super) fn new(peer: Member, clock: Arc<dyn Clock>) -> (Self, PeerQueueReceiver) {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> (Self, PeerQueueReceiver) {
         let ((raft, raft_end), (ops, ops_end)) = (LaneSender::open(), LaneSender::open());
         let (reports, reports_end) = LaneSender::open();
         let echo_us = Rc::default();
@@ -98,7 +97,7 @@ impl PeerQueue {
             clock: Arc::clone(&clock),
             echo_us,
         };
-        (Self { peer, reports, raft, ops, clock }, receiver)
+        (Self { reports, raft, ops, clock }, receiver)
     }
 
     pub(super) fn has_ops(&self) -> bool {
@@ -106,8 +105,6 @@ impl PeerQueue {
     }
 
     pub(super) fn push(&self, frame: &PeerFrame) {
-        let is_for_peer = frame.raft.as_ref().is_none_or(|message| message.to == self.peer.id);
-        assert!(is_for_peer, "a Raft message is sent only to its receiver");
         let lane = match frame {
             PeerFrame { raft: Some(_), .. } => &self.raft,
             PeerFrame { progress: Some(_), .. } => &self.reports,
@@ -178,7 +175,6 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use bytes::Bytes;
-    use prost::Message as _;
 
     use super::*;
     use crate::wire::{ProgressReport, RaftMessage};
@@ -203,15 +199,10 @@ mod tests {
         }
     }
 
-    fn queue(clock: Arc<ManualClock>) -> (PeerQueue, PeerQueueReceiver) {
-        let peer = Member { id: 2, host: "two".to_owned(), port: 1 };
-        PeerQueue::new(peer, clock)
-    }
-
     /// Each lane keeps its order and has its own capacity.
     #[test]
     fn raft_messages_overtake_proposals() {
-        let (queue, mut receiver) = queue(Arc::default());
+        let (queue, mut receiver) = PeerQueue::new(Arc::new(ManualClock::default()));
         let large = frame(false, &vec![7; QUEUE_BYTES_MAX / 4]);
         let mut expected = vec![frame(true, b"a"), frame(true, b"b"), large.clone(), large.clone()];
         for pushed in [&large, &expected[0], &large, &expected[1], &large] {
@@ -220,29 +211,29 @@ mod tests {
         expected.push(large.clone());
         queue.push(&large); // dropped, because the encoding overhead counts too
         for frame in expected {
-            assert_eq!(receiver.try_next(), Some(frame.to_bytes()));
+            assert_eq!(receiver.try_next(), Some(frame.encode_to_vec()));
         }
         assert_eq!(receiver.try_next(), None);
         queue.push(&large);
-        assert_eq!(receiver.try_next(), Some(large.to_bytes()), "the lane has capacity again");
+        assert_eq!(receiver.try_next(), Some(large.encode_to_vec()), "the lane has capacity again");
     }
 
     /// The driver resends no proposal while it sees one in the queue.
     #[test]
     fn progress_report_comes_first_and_does_not_count_as_a_proposal() {
-        let (queue, mut receiver) = queue(Arc::default());
+        let (queue, mut receiver) = PeerQueue::new(Arc::new(ManualClock::default()));
         let report =
             PeerFrame { progress: Some(ProgressReport::default()), ..PeerFrame::default() };
         queue.push(&frame(true, b"a"));
         queue.push(&report);
         assert!(!queue.has_ops());
-        assert_eq!(receiver.try_next(), Some(report.to_bytes()));
+        assert_eq!(receiver.try_next(), Some(report.encode_to_vec()));
     }
 
     #[test]
     fn times_advance_while_a_frame_is_queued() {
         let clock = Arc::new(ManualClock { now_ms: 5_000.into() });
-        let (queue, mut receiver) = queue(Arc::clone(&clock));
+        let (queue, mut receiver) = PeerQueue::new(clock.clone());
         let old = PeerFrame { log_time_ms: 7_000, wall_ms: 9_000, ..frame(true, b"a") };
         let untimed = frame(true, b"b");
         queue.push(&old);

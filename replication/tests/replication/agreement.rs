@@ -119,8 +119,11 @@ fn a_repair_replays_the_log_after_the_snapshot() {
         run(async {
             let net = MemoryNet::new();
             net.set_rate(100_000);
-            let adjust: fn(&mut ReplicationConfig) =
-                if held_bytes == u64::MAX { |_| {} } else { |config| config.held_bytes = 2048 };
+            let adjust: fn(&mut ReplicationConfig) = if held_bytes == u64::MAX {
+                |_| {}
+            } else {
+                |config| config.node.held_bytes = 2048
+            };
             let mut nodes = start_cluster(&net, &NODE_IDS, adjust).await;
             for _ in 0..20 {
                 write(&mut nodes[0], 10_000).await;
@@ -241,7 +244,7 @@ fn a_diverged_node_passes_on_the_longest_log() {
 fn a_diverged_leader_sends_no_snapshot() {
     run(async {
         let net = MemoryNet::new();
-        let mut nodes = start_cluster(&net, &NODE_IDS, |config| config.tail_bytes = 0).await;
+        let mut nodes = start_cluster(&net, &NODE_IDS, |config| config.node.tail_bytes = 0).await;
         nodes.push(start_joining(&net, 4).await);
         add(&nodes[0], 4, LearnerGoal::Learner);
         wait_for("the learner is registered", || nodes[3].is_registered()).await;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::LearnerGoal;
 use steadfast_replication::ports::{Net as _, Stream};
@@ -180,7 +181,7 @@ fn a_recorded_handshake_cannot_be_replayed() {
         let (mut stream, _) = tap.accept().await.expect("node 3 should connect");
         let mut one = net.connect("", address_of(1)).await.expect("connect should succeed");
         let recorded = relay(&mut stream, &mut one, |unchanged| unchanged).await;
-        assert!(Hello::from_bytes(recorded[4].clone()).is_some_and(|it| it.storage().is_some()));
+        assert!(Hello::decode(recorded[4].clone()).is_ok_and(|it| it.storage().is_some()));
         drop(three.stop().await);
 
         let mut again = net.connect("", address_of(1)).await.expect("connect should succeed");

@@ -141,7 +141,6 @@ impl TestCluster {
         let disk = self.disks.get(&id).expect("node should have a disk").clone();
         let incarnation = self.incarnations.entry(id).and_modify(|count| *count += 1).or_insert(1);
         let config = NodeConfig {
-            incarnation: *incarnation,
             seed: id * 1000 + *incarnation,
             held_bytes: self.held_bytes,
             snapshot_log_grows: self.log_grows,
@@ -150,11 +149,12 @@ impl TestCluster {
         let (snapshot, chunks) = disk.snapshot.unzip();
         let membership = Membership::with_voters(&VOTERS);
         let start = InitialState {
+            incarnation: *incarnation,
             hard_state: disk.hard_state,
             membership,
             snapshot,
-            replayed: None,
             entries: disk.entries,
+            ..InitialState::default()
         };
         let process = NodeProcess {
             node: Node::new(config, start).expect("node should start from its disk"),

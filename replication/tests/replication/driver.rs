@@ -241,7 +241,7 @@ fn stopping_leader_transfers_leadership_on_slow_disks() {
         let disks = NODE_IDS.map(|_| MemoryDisk::default());
         for (id, disk) in NODE_IDS.into_iter().zip(disks.clone()) {
             let mut config = config(id, &NODE_IDS);
-            config.failover_timeout = Duration::from_secs(60);
+            config.node.failover_timeout = Duration::from_secs(60);
             nodes.push(RunningNode::start(&net, config, disk).await.expect("open should succeed"));
         }
         wait_for("all gateways are registered", || nodes.iter().all(RunningNode::is_registered))
@@ -291,8 +291,8 @@ fn stopping_leader_transfers_leadership() {
         let mut nodes = Vec::new();
         let slow_election_config = |id| {
             let mut config = config(id, &NODE_IDS);
-            config.election_ticks = 600; // half a minute
-            config.failover_timeout = Duration::from_secs(60);
+            config.node.election_ticks = 600; // half a minute
+            config.node.failover_timeout = Duration::from_secs(60);
             config
         };
         for id in NODE_IDS {
@@ -410,7 +410,7 @@ fn a_follower_far_behind_gets_a_snapshot() {
 
 fn driver_config_with_snapshots(id: u64) -> driver::ReplicationConfig {
     let mut config = config(id, &NODE_IDS);
-    config.snapshot_log_bytes = 128 << 10;
+    config.node.snapshot_log_bytes = 128 << 10;
     config
 }
 
@@ -472,7 +472,7 @@ fn storage_id_comes_from_disk_not_seed() {
         let disk = MemoryDisk::default().with_storage_id(0xF00D << 100);
         for seed in [1, 2] {
             let mut config = config(1, &[]);
-            config.seed = seed;
+            config.node.seed = seed;
             drop(driver::open(config, Arc::new(disk.clone())).await.expect("open should succeed"));
             let meta = storage::read_meta(&disk)
                 .expect("data should be intact")

@@ -60,7 +60,7 @@ fn wrong_member_list_can_be_corrected() {
             (wrong_port, "3=node-3:9"),
             (wrong_own_port, "3=node-3:9"),
         ] {
-            run(check_wrong_list_can_be_corrected(wrong.node_id, wrong, printed, secret));
+            run(check_wrong_list_can_be_corrected(wrong.node.node_id, wrong, printed, secret));
         }
     }
 }

@@ -26,7 +26,7 @@ use steadfast_replication::ports::{Accepted, Clock, Listener, LocalBoxFuture, Ne
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{CopyPolicy, DamagePolicy, Fsync, LogConfig, StateChunk};
-use steadfast_replication::types::{Checkpoint, CommittedEntry, HardState, Role, is_checkpoint};
+use steadfast_replication::types::{Checkpoint, CommittedEntry, Role, is_checkpoint};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
@@ -39,7 +39,6 @@ use crate::latency::delayed;
 pub fn node_config(node_id: u64) -> NodeConfig {
     NodeConfig {
         node_id,
-        incarnation: 1,
         announced_address: String::new(),
         election_ticks: 10,
         failover_timeout: Duration::from_millis(300),
@@ -50,10 +49,6 @@ pub fn node_config(node_id: u64) -> NodeConfig {
         settings: Vec::new(),
         users: Vec::new(),
         level: 1,
-        rejoin: None,
-        winning_checkpoint: None,
-        hold: None,
-        cancelled_at: 0,
         snapshot_log_bytes: 3000,
         snapshot_log_grows: false,
         tail_bytes: 500,
@@ -64,14 +59,8 @@ pub fn node_config(node_id: u64) -> NodeConfig {
 
 /// Returns a node of a new cluster with these voters.
 pub fn new_voter(config: NodeConfig, voters: &[u64]) -> Node {
-    let (hard_state, membership) = (HardState::default(), Membership::with_voters(voters));
-    let start = InitialState {
-        hard_state,
-        membership,
-        snapshot: None,
-        replayed: None,
-        entries: Vec::new(),
-    };
+    let membership = Membership::with_voters(voters);
+    let start = InitialState { incarnation: 1, membership, ..InitialState::default() };
     Node::new(config, start).expect("node should start")
 }
 
@@ -532,12 +521,19 @@ pub fn secret() -> ClusterSecret {
 pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
     let member = |id: &u64| Member { id: *id, host: format!("node-{id}"), port: *id as u16 };
     ReplicationConfig {
-        node_id: id,
+        node: NodeConfig {
+            snapshot_log_bytes: 64 << 20,
+            tail_bytes: 4096,
+            tick: Duration::from_millis(50),
+            election_ticks: 14,
+            heartbeat_ticks: 1,
+            seed: id * 77,
+            ..node_config(id)
+        },
         members: members.iter().map(member).collect(),
         peer_bind: None,
         joins: false,
         secret: secret(),
-        announced: String::new(),
         log: LogConfig {
             backup_bytes: u64::MAX,
             segment_bytes: 64 << 10,
@@ -551,22 +547,8 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
             history: LogConfig::default().history,
         },
         adopt_copy: false,
-        snapshot_log_bytes: 64 << 20,
-        snapshot_log_grows: false,
-        tail_bytes: 4096,
-        held_bytes: u64::MAX,
         capacity_bytes: 0,
         listen_time: Duration::from_secs(2),
-        tick: Duration::from_millis(50),
-        election_ticks: 14,
-        failover_timeout: Duration::from_millis(300),
-        heartbeat_ticks: 1,
-        lease_reads: true,
-        session_time: Duration::from_secs(20),
-        settings: Vec::new(),
-        users: Vec::new(),
-        level: 1,
-        seed: id * 77,
     }
 }
 
@@ -603,7 +585,7 @@ impl RunningNode {
         config: ReplicationConfig,
         disk: MemoryDisk,
     ) -> Result<Self, OpenError> {
-        let id = config.node_id;
+        let id = config.node.node_id;
         let opened = driver::open(config, Arc::new(disk.clone())).await?;
         let incarnation = opened.incarnation();
         let (worker, writer, driver) = opened.into_parts();

@@ -308,7 +308,8 @@ fn two_nodes_are_replaced_at_once() {
 
 fn node(membership: Membership) -> Node {
     let (hard_state, entries) = (HardState::default(), Vec::new());
-    let start = InitialState { hard_state, membership, snapshot: None, replayed: None, entries };
+    let start =
+        InitialState { incarnation: 1, hard_state, membership, entries, ..InitialState::default() };
     Node::new(node_config(1), start).expect("node should start")
 }
 

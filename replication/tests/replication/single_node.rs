@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use steadfast_base::entry::{self, BatchPart};
-use steadfast_replication::membership::{LearnerGoal, MemberChange, MemberEntry, Membership};
+use steadfast_replication::membership::{LearnerGoal, MemberChange, MemberEntry};
+use steadfast_replication::node::NodeConfig;
 use steadfast_replication::node::io::{Input, Output};
-use steadfast_replication::node::{InitialState, Node, NodeConfig};
-use steadfast_replication::types::{HardState, SnapshotMeta};
+use steadfast_replication::types::SnapshotMeta;
 
-use crate::harness::{node_config, step_and_flush};
+use crate::harness::{new_voter, node_config, step_and_flush};
 
 /// Entries applied while a snapshot is being written do not make it obsolete, even on a single node
 /// that compacts its log immediately. Otherwise the node would take snapshots continuously under
@@ -23,7 +23,7 @@ fn snapshot_counts_despite_later_entries() {
 /// commit index is only a hint.
 #[test]
 fn write_needs_only_one_persist() {
-    let mut node = single_node(node_config(1));
+    let mut node = new_voter(node_config(1), &[1]);
     let mut outputs = step_and_flush(&mut node, Input::Tick);
     while let Some(number) = last_persist_number(&outputs) {
         outputs = step_and_flush(&mut node, Input::Persisted { number });
@@ -65,17 +65,6 @@ fn membership_change_limits_log_growth() {
     assert_eq!((taken(None), taken(Some(15))), (1, 2));
 }
 
-fn single_node(config: NodeConfig) -> Node {
-    let start = InitialState {
-        hard_state: HardState::default(),
-        membership: Membership::with_voters(&[1]),
-        snapshot: None,
-        replayed: None,
-        entries: Vec::new(),
-    };
-    Node::new(config, start).expect("node should start")
-}
-
 fn growing_log_config() -> NodeConfig {
     NodeConfig { snapshot_log_grows: true, ..node_config(1) }
 }
@@ -89,7 +78,7 @@ fn snapshots_taken(
     free_bytes: u64,
     join_round: Option<u64>,
 ) -> usize {
-    let mut node = single_node(config);
+    let mut node = new_voter(config, &[1]);
     let (mut applied, mut started, mut saved) = (0, 0, Vec::new());
     for round in 0..40 {
         if join_round == Some(round) {

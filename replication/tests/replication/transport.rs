@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use steadfast_replication::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus};
 use steadfast_replication::membership::{Member, MemberList};
 use steadfast_replication::ports::{Clock, Net, Stream};
@@ -117,11 +118,11 @@ async fn authenticated(net: &MemoryNet) -> Box<dyn Stream> {
 /// Sends `hello` to node 1 on a new authenticated stream. Returns the stream and the response.
 async fn handshake(net: &MemoryNet, hello: &Hello) -> (Box<dyn Stream>, Welcome) {
     let mut stream = authenticated(net).await;
-    frame::write(&mut stream, &hello.to_bytes(), TIMEOUT).await.expect("write should succeed");
+    frame::write(&mut stream, &hello.encode_to_vec(), TIMEOUT).await.expect("write should succeed");
     let welcome = frame::read(&mut stream, HANDSHAKE_BYTES_MAX, TIMEOUT)
         .await
         .expect("a response should arrive");
-    (stream, Welcome::from_bytes(welcome).expect("frame should be a welcome"))
+    (stream, Welcome::decode(welcome).expect("frame should be a welcome"))
 }
 
 fn op(number: u8) -> PeerFrame {
@@ -147,7 +148,7 @@ fn excluded(reason: ExclusionReason) -> Option<PeerStatus> {
 /// Asserts that `welcome` contains no storage id. An unknown peer could use a leaked id to
 /// impersonate a node.
 fn assert_reveals_no_storage_id(welcome: &Welcome) {
-    let bytes = welcome.to_bytes();
+    let bytes = welcome.encode_to_vec();
     for storage in [11_u128, 22] {
         let revealed = bytes.windows(8).any(|window| window == &storage.to_le_bytes()[..8]);
         assert!(!revealed, "{welcome:?}");
@@ -203,7 +204,9 @@ fn invalid_peers_are_rejected_with_reason() {
 
         let (mut stream, welcome) = handshake(&net, &good).await;
         assert_eq!(welcome.rejection, "");
-        frame::write(&mut stream, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut stream, &op(1).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         let mut incarnations = Vec::new();
         while let Some(event) = events.recv().await
             && !matches!(event, PeerEvent::Frame { .. })
@@ -242,7 +245,9 @@ fn older_copies_are_refused() {
         // A stream that was opened before the log recorded a newer incarnation is also closed.
         let (mut stream, _) = handshake(&net, &Hello { incarnation: 8 << 32, ..good }).await;
         one.record_incarnations([(2, 9 << 32)].into_iter());
-        frame::write(&mut stream, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut stream, &op(1).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(stream.read(&mut [0; 1]).await.expect("read should reach EOF"), 0);
     });
 }
@@ -260,8 +265,8 @@ fn garbage_closes_only_its_stream() {
         };
         let noise: Vec<u8> =
             (0..100_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-        let hello = framed(&identity(2).hello(1, StreamPurpose::Messages).to_bytes());
-        let to_snapshots = framed(&identity(2).hello(1, StreamPurpose::Snapshot).to_bytes());
+        let hello = framed(&identity(2).hello(1, StreamPurpose::Messages).encode_to_vec());
+        let to_snapshots = framed(&identity(2).hello(1, StreamPurpose::Snapshot).encode_to_vec());
         let impostor = RaftMessage { from: 1, ..Default::default() };
         let impostor = PeerFrame { raft: Some(impostor), ..PeerFrame::default() };
         let cases = [
@@ -273,7 +278,7 @@ fn garbage_closes_only_its_stream() {
             [&hello[..], &noise].concat(),
             [&hello[..], &framed(&noise[..1000])].concat(),
             [&hello[..], &(FRAME_BYTES_MAX as u32 + 1).to_le_bytes().repeat(4)].concat(),
-            [&hello[..], &framed(&impostor.to_bytes())].concat(),
+            [&hello[..], &framed(&impostor.encode_to_vec())].concat(),
             [&to_snapshots[..], &framed(&noise[..1000])].concat(),
             [&to_snapshots[..], &framed(b"")].concat(),
         ];
@@ -296,7 +301,9 @@ fn garbage_closes_only_its_stream() {
         let (mut stream, welcome) =
             handshake(&net, &identity(2).hello(1, StreamPurpose::Messages)).await;
         assert_eq!(welcome.rejection, "");
-        frame::write(&mut stream, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut stream, &op(1).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 1);
     });
 }
@@ -335,7 +342,9 @@ fn idle_connections_do_not_lock_out_members() {
             );
         }
         authenticated(&net).await;
-        frame::write(&mut earlier, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut earlier, &op(1).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 1);
     });
 }
@@ -349,13 +358,19 @@ fn newer_stream_replaces_older() {
         let (_links, mut events) = links(&net, 1, 2).await;
         let hello = identity(2).hello(1, StreamPurpose::Messages);
         let (mut old, _) = handshake(&net, &hello).await;
-        frame::write(&mut old, &op(1).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut old, &op(1).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 1);
         let (mut new, _) = handshake(&net, &hello).await;
-        frame::write(&mut new, &op(2).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        frame::write(&mut new, &op(2).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 2);
-        let _ = frame::write(&mut old, &op(3).to_bytes(), TIMEOUT).await;
-        frame::write(&mut new, &op(4).to_bytes(), TIMEOUT).await.expect("write should succeed");
+        let _ = frame::write(&mut old, &op(3).encode_to_vec(), TIMEOUT).await;
+        frame::write(&mut new, &op(4).encode_to_vec(), TIMEOUT)
+            .await
+            .expect("write should succeed");
         assert_eq!(next_op(&mut events).await, 4);
     });
 }
@@ -515,7 +530,7 @@ fn slow_handshake_times_out() {
         let mut stream =
             net.for_node(2).connect("", address_of(1)).await.expect("connect should succeed");
         let mut bytes = Vec::new();
-        frame::encode(&mut bytes, &identity(2).hello(1, StreamPurpose::Messages).to_bytes());
+        frame::encode(&mut bytes, &identity(2).hello(1, StreamPurpose::Messages).encode_to_vec());
         let started = Instant::now();
         for byte in bytes.chunks(1) {
             if stream.write_all(byte).await.is_err() {

@@ -50,6 +50,7 @@ use steadfast_core::state::settings::{self, Settings};
 use steadfast_replication::api::CHANNEL_MESSAGES_MAX;
 use steadfast_replication::driver::ReplicationConfig;
 use steadfast_replication::membership::Member;
+use steadfast_replication::node::NodeConfig;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::Fsync;
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
@@ -190,7 +191,7 @@ pub struct Config {
     /// The log size in bytes that triggers a snapshot. If 0, the size of the last snapshot is used,
     /// clamped to the range 64 MiB to 1 GiB.
     pub snapshot_log_bytes: u64,
-    /// See `ReplicationConfig::held_bytes`; 0 to derive it from the memory limit.
+    /// See `NodeConfig::held_bytes`; 0 to derive it from the memory limit.
     pub held_log_bytes: u64,
     /// The number of snapshot bytes encoded per step. Concurrent writes can force a larger step.
     /// There is no flag for it; the simulator lowers it.
@@ -486,21 +487,13 @@ impl Config {
         if self.users != Users::default() {
             self.users.write(&mut users);
         }
-        ReplicationConfig {
+        let node = NodeConfig {
             node_id: self.node_id,
-            members: self.members.clone(),
-            peer_bind: self.peer_bind,
-            joins: self.join,
-            secret: self.cluster_secret.clone(),
-            announced: self.announced(),
-            log: self.log_config(),
+            announced_address: self.announced(),
             snapshot_log_bytes,
             snapshot_log_grows,
-            adopt_copy: self.adopt_copy,
             tail_bytes: snapshot_log_bytes / 4,
             held_bytes: self.held_log_bytes(),
-            capacity_bytes: self.data_limit_bytes(),
-            listen_time: self.listen_time,
             tick: self.tick,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
@@ -511,6 +504,17 @@ impl Config {
             users,
             level: self.semantics_level,
             seed,
+        };
+        ReplicationConfig {
+            node,
+            members: self.members.clone(),
+            peer_bind: self.peer_bind,
+            joins: self.join,
+            secret: self.cluster_secret.clone(),
+            log: self.log_config(),
+            adopt_copy: self.adopt_copy,
+            capacity_bytes: self.data_limit_bytes(),
+            listen_time: self.listen_time,
         }
     }
 

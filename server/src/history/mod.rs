@@ -238,15 +238,15 @@ impl<'a> History<'a> {
             let (last, last_ms) = run.map_or((base, first_ms), |run| (run.last, run.last_ms));
             // A snapshot from the leader may have replaced a state that had diverged unnoticed. The
             // older snapshots are therefore used only if the voters have confirmed a later state.
-            if base == 0
-                || newest <= last
-                || self.context.digests.states_in(base..=last).next().is_some()
-            {
-                let (last, last_ms) =
-                    if newest <= last { (last, last_ms) } else { self.last_recorded(base, last) };
-                let last_ms = last_ms.max(first_ms);
-                self.ranges.push(Range { first: base, last, first_ms, last_ms, bases: vec![base] });
-            }
+            let (last, last_ms) = if newest <= last {
+                (last, last_ms)
+            } else if base == 0 || self.context.digests.states_in(base..=last).next().is_some() {
+                self.last_recorded(base, last)
+            } else {
+                continue;
+            };
+            let last_ms = last_ms.max(first_ms);
+            self.ranges.push(Range { first: base, last, first_ms, last_ms, bases: vec![base] });
         }
     }
 

@@ -98,27 +98,17 @@ impl EvictedEntries {
     /// Returns cached entries in `low..high`, up to `bytes_max`. On a cache miss, requests a read
     /// and returns `None`.
     pub(super) fn entries(&self, low: u64, high: u64, bytes_max: u64) -> Option<Vec<Entry>> {
-        let Some((chunk, first)) = self.chunk(low) else {
+        let Some(chunk) = self.chunks.iter().find(|chunk| contains(chunk, low)) else {
             self.requested.borrow_mut().insert(low);
             return None;
         };
-        let range = chunk.iter().skip((low - first) as usize).take((high - low) as usize);
+        let range = chunk.iter().skip((low - chunk[0].index) as usize).take((high - low) as usize);
         Some(limit_size(range, bytes_max))
-    }
-
-    /// Returns the chunk that contains `index`, and that chunk's first index.
-    fn chunk(&self, index: u64) -> Option<(&Vec<Entry>, u64)> {
-        let mut chunks = self.chunks.iter().filter_map(|chunk| Some((chunk, chunk.first()?.index)));
-        chunks.find(|(chunk, first)| (*first..first + chunk.len() as u64).contains(&index))
     }
 
     /// Keeps only the chunks that contain a member's next index.
     pub(super) fn retain_needed(&mut self, next: &[u64]) {
-        let is_needed = |chunk: &Vec<Entry>| {
-            let first = chunk.first().map_or(0, |first| first.index);
-            next.iter().any(|next| (first..first + chunk.len() as u64).contains(next))
-        };
-        self.chunks.retain(is_needed);
+        self.chunks.retain(|chunk| next.iter().any(|next| contains(chunk, *next)));
     }
 
     /// Returns the requested ranges that are not in flight yet. Each ends at `last`.
@@ -150,6 +140,11 @@ impl EvictedEntries {
             self.chunks.push(entries);
         }
     }
+}
+
+/// Returns whether a chunk of consecutive entries has the one at `index`.
+fn contains(chunk: &[Entry], index: u64) -> bool {
+    chunk.first().is_some_and(|it| (it.index..it.index + chunk.len() as u64).contains(&index))
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub(crate) async fn refill_reserve(disk: &dyn Disk) -> Result<(), StoreError> {
             "failed to reserve space for starting on a full disk (the node may be unable to \
              restart if the disk fills up): {error}"
         );
-        return release(disk);
+        return remove_if_exists(disk, NAME);
     }
     disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)
 }
@@ -67,11 +67,6 @@ fn shrink(disk: &dyn Disk) -> Result<bool, StoreError> {
     let after = before.saturating_sub(ZERO_CHUNK.len() as u64);
     file.set_len(after).context(operation)?;
     Ok(after < before)
-}
-
-/// Removes the reserve file, without syncing the directory.
-fn release(disk: &dyn Disk) -> Result<(), StoreError> {
-    remove_if_exists(disk, NAME)
 }
 
 #[cfg(test)]

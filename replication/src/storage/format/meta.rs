@@ -4,8 +4,9 @@ use prost::Message as _;
 
 use super::envelope::Format;
 use crate::codec::Uint128;
-use crate::membership::MemberList;
+use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::voters::VoterSet;
+use crate::membership::{MemberList, Membership};
 use crate::secret::ClusterSecret;
 use crate::types::Checkpoint;
 
@@ -65,6 +66,16 @@ pub enum FenceReason {
 }
 
 impl NodeMeta {
+    /// Records a new cluster whose only member is this node, and returns its membership.
+    pub(crate) fn form_standalone_cluster(&mut self) -> Membership {
+        let record = BootstrapRecord::single_node(self.node_id, self.storage_id);
+        let membership = Membership::initial(&record, &[], &MemberList::default());
+        self.formation = record.encode();
+        self.member_list = membership.member_list.encode();
+        self.voter_set = VoterSet::from_membership(&membership);
+        membership
+    }
+
     /// Returns whether the saved member list contains more than one node.
     pub(crate) fn has_peers(&self) -> bool {
         MemberList::decode(&self.member_list).is_some_and(|member_list| member_list.ids().len() > 1)

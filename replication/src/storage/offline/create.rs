@@ -8,9 +8,6 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::membership::bootstrap::BootstrapRecord;
-use crate::membership::voters::VoterSet;
-use crate::membership::{MemberList, Membership};
 use crate::ports::{Disk, LocalBoxFuture};
 use crate::storage::config::LogConfig;
 use crate::storage::dir::meta::write_meta;
@@ -22,7 +19,6 @@ use crate::storage::format::meta::NodeMeta;
 use crate::storage::format::names::{snapshot_name, snapshot_temp_name};
 use crate::storage::recovery::open::open;
 use crate::storage::writer::store::LogStore;
-use crate::storage::writer::wal::AppendError;
 use crate::types::{HardState, SnapshotMeta};
 
 /// The id of the new node. This is the default id, so the node can be started without flags.
@@ -46,17 +42,8 @@ pub fn create(
 ) -> LocalBoxFuture<'_, Result<(), StoreError>> {
     Box::pin(async move {
         let (opened, _) = open(disk, config).await?;
-        let record = BootstrapRecord::single_node(NODE_ID, storage_id);
-        let member_list = MemberList::initial(&record, &[], &MemberList::default());
-        let membership = Membership { member_list, ..Membership::with_voters(&[NODE_ID]) };
-        let meta = NodeMeta {
-            node_id: NODE_ID,
-            storage_id,
-            formation: record.encode(),
-            member_list: membership.member_list.encode(),
-            voter_set: VoterSet::from_membership(&membership),
-            ..NodeMeta::default()
-        };
+        let mut meta = NodeMeta { node_id: NODE_ID, storage_id, ..NodeMeta::default() };
+        let membership = meta.form_standalone_cluster();
         let mut store = opened.with_meta(meta.clone());
         let snapshot = SnapshotMeta { index, term: TERM, membership, bytes: 0, checksum: 0 };
         write_snapshot(&store, snapshot, wall_ms, state).await?;
@@ -64,13 +51,8 @@ pub fn create(
         // The log records the snapshot as its base, so that a node can detect a missing snapshot.
         store.wal_mut().set_base(index, TERM);
         let hard_state = HardState { term: TERM, vote: 0, commit: index };
-        store.write_group(Some(hard_state), &[]).await.map_err(|error| match error {
-            AppendError::Fatal(error) => error,
-            AppendError::NoSpace => {
-                let operation = format!("create the log in {}", store.disk().describe(""));
-                StoreError::Io { operation, source: io::ErrorKind::StorageFull.into() }
-            }
-        })?;
+        let written = store.write_group(Some(hard_state), &[]).await;
+        written.map_err(|error| store.creation_error(error))?;
         store.sync().await?;
         store.wal_mut().create_end_file(storage_id).await?;
         mark_original(store.disk(), storage_id).await?;

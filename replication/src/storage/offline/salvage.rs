@@ -317,7 +317,7 @@ fn flatten<I: IntoIterator, E>(items: Result<I, E>) -> impl Iterator<Item = Resu
     items.into_iter().flatten().map(Ok).chain(error.map(Err))
 }
 
-/// Returns the voters after a membership change. As in `Node::propose_change`, a change that
+/// Returns the voters after a membership change. As in `propose_change`, a change that
 /// affects several members enters joint consensus, and an empty change leaves joint consensus.
 /// Returns an empty set if the change cannot be decoded.
 fn after_change(before: VoterSet, entry: &LogEntry) -> VoterSet {

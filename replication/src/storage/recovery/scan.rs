@@ -60,11 +60,6 @@ pub(super) struct RecoveryScan {
 }
 
 impl RecoveryScan {
-    /// Creates a scan that expects `group` as its first group.
-    fn from_group(group: u64) -> Self {
-        Self { group: group - 1, ..Self::default() }
-    }
-
     /// Returns whether the scanned entries continue from the state at `index` without a gap.
     pub(super) fn continues_from(&self, index: u64) -> bool {
         self.entries.first().map_or(self.last_index <= index, |first| first.index - 1 <= index)
@@ -87,8 +82,7 @@ pub(super) fn scan_segments(
     numbers.sort_unstable();
     // Compaction removes several segments at once, and any of them may survive a crash. If a
     // required segment is missing, the first record of the next one reveals it.
-    let gap =
-        numbers.windows(2).rposition(|pair| pair.first().map(|n| n + 1) != pair.get(1).copied());
+    let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
     let used = numbers.split_off(gap.filter(|_| !is_copy).map_or(0, |at| at + 1));
     let mut scan = RecoveryScan { stale: numbers, ..RecoveryScan::default() };
     let Some(first) = used.first().copied() else {
@@ -264,7 +258,7 @@ fn scan_alone(
     let file = OpenFile::open(disk, &segment_name(segment))?;
     let storage_id = file.segment_header()?.map_or(0, |header| header.storage_id);
     let (mut cursor, header) = SegmentCursor::at_start(file, SegmentId { storage_id, segment })?;
-    let mut scan = RecoveryScan::from_group(header.first_group);
+    let mut scan = RecoveryScan { group: header.first_group - 1, ..RecoveryScan::default() };
     scan_segment(&mut scan, &mut cursor, segment, &|_| false)?;
     Ok((scan, cursor, header))
 }
@@ -344,7 +338,7 @@ pub(super) fn add_missing_entries(
     {
         let scans = segments.iter().rev().filter_map(|segment| scan_alone(disk, *segment).ok());
         let logged = scans.map(|(scan, ..)| scan).find(|it| it.has_records).map(|it| it.last_index);
-        let saved = names.iter().filter_map(|name| snapshot_of(name)).max();
+        let saved = snapshot_indexes(names).max();
         let last = logged.max(saved).unwrap_or(0);
         // If the last readable entry is the recorded end, nothing is missing from the tail. The
         // error then concerns an earlier part of the log, or bytes after its end.

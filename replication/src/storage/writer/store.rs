@@ -205,13 +205,18 @@ impl LogStore {
             self.wal.set_spare(spare);
             result = self.roll_to(bytes).await;
         }
-        result.map_err(|error| match error {
+        result.map_err(|error| self.creation_error(error))
+    }
+
+    /// Converts an error from starting a new log, which cannot wait for space.
+    pub(in crate::storage) fn creation_error(&self, error: AppendError) -> StoreError {
+        match error {
             AppendError::Fatal(error) => error,
             AppendError::NoSpace => StoreError::Io {
                 operation: format!("create the log in {}", self.disk.describe("")),
                 source: io::ErrorKind::StorageFull.into(),
             },
-        })
+        }
     }
 
     /// Reserves disk space for the next startup, as far as free space allows.

@@ -23,7 +23,7 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::config::Fsync;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::log_end::EndFile;
-use crate::storage::error::{IoContext, StoreError, is_no_space, worker_exited_error};
+use crate::storage::error::{IoContext, StoreError, worker_exited_error};
 use crate::storage::format::headers::{EndPosition, HEADER_BYTES, SegmentHeader};
 use crate::storage::format::names::{SPARE_NAME, segment_name};
 use crate::storage::format::record::{
@@ -105,10 +105,7 @@ pub(crate) enum AppendError {
 
 impl From<StoreError> for AppendError {
     fn from(error: StoreError) -> Self {
-        match &error {
-            StoreError::Io { source, .. } if is_no_space(source) => Self::NoSpace,
-            _ => Self::Fatal(error),
-        }
+        if error.is_no_space() { Self::NoSpace } else { Self::Fatal(error) }
     }
 }
 
@@ -150,8 +147,7 @@ impl Wal {
         let (zeroes, bytes) = (vec![0; CHUNK_BYTES], file.len().context(operation)?);
         let mut at = end;
         while at < bytes {
-            let chunk =
-                zeroes.get(..(bytes - at).min(CHUNK_BYTES as u64) as usize).unwrap_or(&zeroes);
+            let chunk = &zeroes[..(bytes - at).min(CHUNK_BYTES as u64) as usize];
             file.write_at(chunk, at).context(operation)?;
             at += chunk.len() as u64;
         }

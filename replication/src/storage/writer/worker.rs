@@ -280,10 +280,8 @@ impl SaveJob {
     }
 
     async fn write_chunks(&mut self) -> Result<Option<(u64, u32)>, StoreError> {
-        let operation = |action: &'static str| {
-            let path = self.path.clone();
-            move || format!("{action} {path}")
-        };
+        let path = &self.path;
+        let operation = |action: &'static str| move || format!("{action} {path}");
         let mut hasher = crc32fast::Hasher::new();
         let (mut bytes, mut unsynced) = (0, 0);
         while let Some(chunk) = self.chunks.recv().await {

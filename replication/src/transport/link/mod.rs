@@ -36,11 +36,11 @@ use super::queue::{PeerQueue, PeerQueueReceiver};
 use super::{ConnectionTasks, KeepOpen, LogLimit};
 use crate::membership::bootstrap::{PeerClaim, PeerStatus};
 use crate::membership::{Member, MemberList};
+use crate::node::io::Input;
 use crate::ports::{Clock, Listener, Net, Stream};
 use crate::secret::ClusterSecret;
 use crate::storage::IncomingSnapshot;
-use crate::types::SnapshotMeta;
-use crate::wire::{PeerFrame, RaftMessage};
+use crate::wire::PeerFrame;
 
 /// Target size of a batched write. A Raft message is delayed by at most one such write and one
 /// frame.
@@ -86,14 +86,6 @@ pub enum PeerEvent {
         /// The reported exclusion.
         peer_state: PeerStatus,
     },
-    /// A node that has the cluster secret and an empty disk has answered at a member's address,
-    /// under that member's id.
-    EmptyDisk {
-        /// The member.
-        peer: u64,
-        /// The id of the empty disk.
-        storage_id: u128,
-    },
     /// A peer has failed to prove that it knows the cluster secret, or has a different `--cluster`
     /// list.
     Claimed {
@@ -115,11 +107,6 @@ pub enum PeerEvent {
         /// The decoded frame.
         frame: PeerFrame,
     },
-    /// More data has arrived of a frame that takes long to receive.
-    PartialFrame {
-        /// The peer.
-        from: u64,
-    },
     /// The link to a peer is up.
     Up {
         /// The peer.
@@ -132,22 +119,8 @@ pub enum PeerEvent {
     },
     /// A snapshot transfer has started, and the log writer must store its data.
     SnapshotIncoming(IncomingSnapshot),
-    /// A snapshot has been fully received and stored on disk.
-    SnapshotReceived {
-        /// The Raft message that announced the snapshot.
-        message: RaftMessage,
-        /// The snapshot's metadata.
-        meta: SnapshotMeta,
-        /// The number that identifies the received file to the log writer.
-        received: u64,
-    },
-    /// A snapshot transfer to a peer has ended.
-    SnapshotSent {
-        /// The peer.
-        to: u64,
-        /// Whether the peer received the whole snapshot.
-        arrived: bool,
-    },
+    /// An input that the driver passes to the Raft node unchanged.
+    Input(Input),
 }
 
 /// State shared by all link tasks of a node.
@@ -227,11 +200,11 @@ impl Links {
 
     /// Dials the given peers and drops the links to all others.
     pub fn dial(&mut self, peers: Vec<Member>) {
-        self.peers.retain(|_, peer| peers.contains(&peer.queue.peer));
+        self.peers.retain(|_, peer| peers.contains(peer.dialer.peer()));
         for peer in peers {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
-                let (queue, outgoing) = PeerQueue::new(peer.clone(), Arc::clone(&shared.clock));
+                let (queue, outgoing) = PeerQueue::new(Arc::clone(&shared.clock));
                 let dialer = Rc::new(Dialer::new(Rc::clone(shared), peer));
                 let dial_task = spawn_local(dial(Rc::clone(shared), Rc::clone(&dialer), outgoing));
                 PeerLink { queue, dialer, dial_task }
@@ -276,6 +249,7 @@ impl Links {
 
     /// Queues a frame for a peer. Delivery is not guaranteed.
     pub fn send(&self, to: u64, frame: &PeerFrame) {
+        assert!(frame.raft.as_ref().is_none_or(|it| it.to == to), "a message has one receiver");
         if let Some(peer) = self.peers.get(&to) {
             peer.queue.push(frame);
         }
@@ -334,8 +308,8 @@ async fn receive(
     let mut wait_max = response_timeout(accepted_at.elapsed());
     keep_open.set(true);
     let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, stream);
-    let hello = Hello::from_bytes(read_handshake(&mut stream, wait_max).await?);
-    let hello = hello.ok_or_else(|| invalid("malformed hello"))?;
+    let hello = Hello::decode(read_handshake(&mut stream, wait_max).await?);
+    let hello = hello.map_err(|_| invalid("malformed hello"))?;
     let peer = hello.from;
     let result = shared.validate_hello(&hello);
     let is_local_formed = shared.identity.borrow().record.is_some();
@@ -348,7 +322,7 @@ async fn receive(
     if formed && hello.purpose == 1 {
         welcome.partial_snapshot = shared.incoming_snapshot.borrow().partial();
     }
-    frame::write(&mut stream, &welcome.to_bytes(), wait_max).await?;
+    frame::write(&mut stream, &welcome.encode_to_vec(), wait_max).await?;
     let Ok(peer_state) = result else {
         if shared.identity.borrow().is_claimed_by_other_cluster(&hello) {
             shared.emit(PeerEvent::State { peer, peer_state: PeerStatus::OtherCluster }).await?;
@@ -379,7 +353,7 @@ async fn receive(
         if !shared.is_member(&hello) {
             return Err(invalid("the peer is no longer a member"));
         }
-        if shared.highest_incarnation(peer, &hello) > hello.incarnation {
+        if shared.highest_incarnation(&hello) > hello.incarnation {
             coverage::reached(Mark::NewerIncarnationKnown);
             return Err(invalid("the log has a newer incarnation of this peer"));
         }
@@ -482,9 +456,9 @@ async fn connect(
     let (peer, wait_max) = (dialer.peer(), response_timeout(took));
     let hello = shared.identity.borrow().hello(peer.id, purpose);
     let hello = Hello { initial_list: shared.initial_list(), ..hello };
-    frame::write(&mut stream, &hello.to_bytes(), wait_max).await?;
-    let welcome = Welcome::from_bytes(read_handshake(&mut stream, wait_max).await?);
-    let welcome = welcome.ok_or_else(|| invalid("malformed welcome"))?;
+    frame::write(&mut stream, &hello.encode_to_vec(), wait_max).await?;
+    let welcome = Welcome::decode(read_handshake(&mut stream, wait_max).await?);
+    let welcome = welcome.map_err(|_| invalid("malformed welcome"))?;
     let excluded = welcome.excluded(shared.identity.borrow().record.as_ref());
     let remote = welcome.hello.ok_or_else(|| invalid("the welcome has no identity"))?;
     if !welcome.rejection.is_empty() {
@@ -517,7 +491,7 @@ async fn connect(
     if let PeerStatus::Forming(storage_id) = peer_state
         && shared.joined_with_other_disk(peer.id, storage_id)
     {
-        shared.emit(PeerEvent::EmptyDisk { peer: peer.id, storage_id }).await?;
+        shared.emit(PeerEvent::Input(Input::EmptyDisk { peer: peer.id, storage_id })).await?;
     }
     shared.report_hello(&remote, peer_state, true).await?;
     Ok(EstablishedStream { stream, formed, wait_max, partial_snapshot: welcome.partial_snapshot })
@@ -602,7 +576,7 @@ impl LinkContext {
         let mut since = is_partial.then(|| since.unwrap_or_else(Instant::now));
         if since.is_some_and(|since| since.elapsed() >= PARTIAL_FRAME_INTERVAL) {
             since = Some(Instant::now());
-            self.emit(PeerEvent::PartialFrame { from }).await?;
+            self.emit(PeerEvent::Input(Input::PartialFrame { from })).await?;
         }
         Ok(since)
     }
@@ -656,7 +630,7 @@ impl LinkContext {
 
     fn check(&self, hello: &Hello) -> Result<PeerStatus, HandshakeError> {
         let peer = hello.from;
-        let highest_incarnation = self.highest_incarnation(peer, hello);
+        let highest_incarnation = self.highest_incarnation(hello);
         let peer_state = self.identity.borrow().check(hello, highest_incarnation)?;
         let storage = hello.storage().ok_or(HandshakeError::NoStorageId)?;
         let mut identity = self.identity.borrow_mut();
@@ -688,8 +662,8 @@ impl LinkContext {
     }
 
     /// Returns the highest known incarnation of a peer with the storage id in `hello`.
-    fn highest_incarnation(&self, peer: u64, hello: &Hello) -> u64 {
-        let known = self.incarnations.borrow().get(&peer).copied();
+    fn highest_incarnation(&self, hello: &Hello) -> u64 {
+        let known = self.incarnations.borrow().get(&hello.from).copied();
         known
             .filter(|(known_storage, _)| Some(*known_storage) == hello.storage())
             .map_or(0, |(_, highest_incarnation)| highest_incarnation)

@@ -27,6 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Dialer, LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
 use crate::membership::{MemberList, Membership};
+use crate::node::io::Input;
 use crate::ports::Stream;
 use crate::storage::{CHUNKS_MAX, IncomingChunk, IncomingSnapshot, ReceiveOutcome, SnapshotStream};
 use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameDecoder, invalid};
@@ -78,13 +79,14 @@ pub(super) struct SnapshotReceiver {
     term: u64,
     /// Whether the newest stream is still open.
     is_open: bool,
-    /// The snapshot's identity and progress.
-    partial: Option<PartialSnapshot>,
     sink: Option<SnapshotSink>,
 }
 
-/// The channels that carry snapshot data to the log writer and return the result.
+/// A transfer's progress, and the channels that carry its data to the log writer and return the
+/// result.
 struct SnapshotSink {
+    /// The snapshot's identity and progress.
+    partial: PartialSnapshot,
     /// A resumed transfer must have the same membership, because the file header already contains
     /// it.
     membership: Membership,
@@ -92,10 +94,17 @@ struct SnapshotSink {
     result: oneshot::Receiver<ReceiveOutcome>,
 }
 
+impl SnapshotSink {
+    /// Returns the channel for the data, unless all data has arrived.
+    fn channel_if_incomplete(&self) -> Option<mpsc::Sender<IncomingChunk>> {
+        (self.partial.received_bytes < self.partial.bytes).then(|| self.parts.clone())
+    }
+}
+
 impl SnapshotReceiver {
     /// Returns the progress to report to the next sender.
     pub(super) fn partial(&self) -> Option<PartialSnapshot> {
-        self.partial.clone()
+        self.sink.as_ref().map(|sink| sink.partial.clone())
     }
 
     /// Resumes or starts a transfer from the leader of `term`. Returns the stream's number and, for
@@ -111,43 +120,37 @@ impl SnapshotReceiver {
         }
         self.term = term;
         let resumed = PartialSnapshot { received_bytes, ..PartialSnapshot::empty_for(meta) };
-        let is_same = |sink: &SnapshotSink| sink.membership == meta.membership;
-        if !self.partial.as_ref().is_some_and(|partial| partial.is_same_snapshot(&resumed))
-            || !self.sink.as_ref().is_some_and(is_same)
-        {
-            self.discard();
-        }
+        self.sink.take_if(|sink| {
+            !sink.partial.is_same_snapshot(&resumed) || sink.membership != meta.membership
+        });
         // An older stream may have delivered more bytes since the offset was reported. Those bytes
         // are then received twice.
-        if self.partial.as_ref().map_or(0, |partial| partial.received_bytes) < received_bytes {
-            self.discard();
+        if self.sink.as_ref().map_or(0, |sink| sink.partial.received_bytes) < received_bytes {
+            self.sink = None;
             return Err(invalid("snapshot resumes beyond the received data"));
         }
         if received_bytes > 0 {
             coverage::reached(Mark::SnapshotResumed);
         }
-        let arrival = self.sink.is_none().then(|| {
-            let (parts, received) = mpsc::channel(CHUNKS_MAX);
-            let (outcome_tx, result_receiver) = oneshot::channel();
-            let membership = meta.membership.clone();
-            self.sink = Some(SnapshotSink { membership, parts, result: result_receiver });
-            IncomingSnapshot { meta: meta.clone(), chunks: received, outcome_tx }
-        });
         self.streams += 1;
-        (self.is_open, self.partial) = (true, Some(resumed));
-        Ok((self.streams, arrival))
+        self.is_open = true;
+        if let Some(sink) = &mut self.sink {
+            sink.partial = resumed;
+            return Ok((self.streams, None));
+        }
+        let (parts, chunks) = mpsc::channel(CHUNKS_MAX);
+        let (outcome_tx, result) = oneshot::channel();
+        let membership = meta.membership.clone();
+        self.sink = Some(SnapshotSink { partial: resumed, membership, parts, result });
+        Ok((self.streams, Some(IncomingSnapshot { meta: meta.clone(), chunks, outcome_tx })))
     }
 
-    /// Returns the channel for a stream's data, and whether more data is expected.
-    fn sink(&self, stream: u64) -> io::Result<(mpsc::Sender<IncomingChunk>, bool)> {
-        assert_eq!(self.partial.is_some(), self.sink.is_some(), "progress is kept with its data");
-        let partial =
-            self.partial.as_ref().zip(self.sink.as_ref()).filter(|_| self.streams == stream);
-        let (partial_snapshot, sink) = partial.ok_or_else(|| {
+    /// Returns the transfer, unless a newer stream has replaced this one.
+    fn sink(&mut self, stream: u64) -> io::Result<&mut SnapshotSink> {
+        self.sink.as_mut().filter(|_| self.streams == stream).ok_or_else(|| {
             coverage::reached(Mark::StreamReplaced);
             invalid("replaced by a newer snapshot stream")
-        })?;
-        Ok((sink.parts.clone(), partial_snapshot.received_bytes < partial_snapshot.bytes))
+        })
     }
 
     /// Passes a chunk to the log writer through a reserved channel slot.
@@ -157,8 +160,7 @@ impl SnapshotReceiver {
         permit: mpsc::Permit<'_, IncomingChunk>,
         chunk: Bytes,
     ) -> io::Result<()> {
-        self.sink(stream)?;
-        let partial = self.partial.as_mut().expect("the stream has a sink");
+        let partial = &mut self.sink(stream)?.partial;
         let offset = partial.received_bytes;
         assert!(offset < partial.bytes, "a stream is read only while data is missing");
         partial.received_bytes += chunk.len() as u64;
@@ -169,16 +171,11 @@ impl SnapshotReceiver {
     /// Ends the transfer and returns the sink, which delivers the result.
     fn end(&mut self, stream: u64) -> io::Result<SnapshotSink> {
         self.sink(stream)?;
-        self.partial = None;
         Ok(self.sink.take().expect("the stream has a sink"))
     }
 
     fn close(&mut self, stream: u64) {
         self.is_open &= self.streams != stream;
-    }
-
-    fn discard(&mut self) {
-        (self.partial, self.sink) = (None, None);
     }
 }
 
@@ -215,7 +212,7 @@ pub(super) struct RetryState {
 }
 
 impl Links {
-    /// Streams a snapshot to a peer and reports the result with `PeerEvent::SnapshotSent`. Returns
+    /// Streams a snapshot to a peer and reports the result with `Input::SnapshotSent`. Returns
     /// `false` if there is no link to the receiver. An earlier transfer to the same peer is aborted
     /// silently, because its report would be mistaken for the result of this transfer.
     pub fn send_snapshot(&self, message: RaftMessage, snapshot: SnapshotStream) -> bool {
@@ -233,7 +230,7 @@ impl Links {
                 Err(error) => shared.back_off(to, &error).await,
             }
             // This fails only if the driver has stopped.
-            let _ = shared.emit(PeerEvent::SnapshotSent { to, arrived }).await;
+            let _ = shared.emit(PeerEvent::Input(Input::SnapshotSent { to, arrived })).await;
         });
         transfers.newest.insert(to, task).iter().for_each(AbortHandle::abort);
         true
@@ -242,10 +239,8 @@ impl Links {
     /// Discards a partial snapshot that the local commit index has made obsolete.
     pub fn set_commit_index(&self, index: u64) {
         let mut incoming = self.shared.incoming_snapshot.borrow_mut();
-        if !incoming.is_open
-            && incoming.partial.as_ref().is_some_and(|partial| partial.index <= index)
-        {
-            incoming.discard();
+        if !incoming.is_open {
+            incoming.sink.take_if(|sink| sink.partial.index <= index);
         }
     }
 }
@@ -321,7 +316,8 @@ impl LinkContext {
         self.incoming_snapshot.borrow_mut().close(number);
         match result? {
             ReceiveOutcome::Stored(received) => {
-                self.emit(PeerEvent::SnapshotReceived { message, meta, received }).await?;
+                let input = Input::SnapshotReceived { message, meta, received };
+                self.emit(PeerEvent::Input(input)).await?;
                 frame::write(&mut stream, ARRIVED, SNAPSHOT_TIMEOUT).await
             }
             ReceiveOutcome::Damaged => {
@@ -340,10 +336,8 @@ impl LinkContext {
     ) -> io::Result<ReceiveOutcome> {
         let (mut decoder, mut keepalive) = (FrameDecoder::default(), Keepalive::new());
         loop {
-            let (parts, has_more) = self.incoming_snapshot.borrow().sink(number)?;
-            if !has_more {
-                break;
-            }
+            let parts = self.incoming_snapshot.borrow_mut().sink(number)?.channel_if_incomplete();
+            let Some(parts) = parts else { break };
             let chunk = decoder.step(stream, FRAME_BYTES_MAX, SNAPSHOT_TIMEOUT).await?;
             keepalive.send_if_due(stream).await?;
             let Some(chunk) = chunk else { continue };

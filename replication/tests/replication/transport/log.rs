@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use steadfast_replication::node::io::Input;
 use steadfast_replication::storage::{IncomingChunk, IncomingSnapshot, ReceiveOutcome};
 use steadfast_replication::transport::PeerEvent;
 use tokio::sync::mpsc;
@@ -23,7 +24,7 @@ pub(crate) fn receive_snapshots(
                     states.push(Rc::clone(&state));
                     spawn_local(receive_state(incoming, states.len() as u64 - 1, state));
                 }
-                PeerEvent::SnapshotReceived { meta, received, .. } => {
+                PeerEvent::Input(Input::SnapshotReceived { meta, received, .. }) => {
                     let state = states[received as usize].take();
                     sender.send((meta.index, state)).await.expect("the test should be receiving");
                 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use steadfast_replication::membership::Membership;
+use steadfast_replication::node::io::Input;
 use steadfast_replication::ports::Stream;
 use steadfast_replication::storage::{CHUNKS_MAX, SnapshotStream};
 use steadfast_replication::transport::frame::{self, FRAME_BYTES_MAX};
@@ -73,7 +74,7 @@ fn send(links: &Links, TestSnapshot { state, meta, message }: &TestSnapshot) -> 
 /// Waits for the current snapshot transfer to end, and returns whether the snapshot arrived.
 async fn arrived(events: &mut mpsc::Receiver<PeerEvent>) -> bool {
     loop {
-        if let PeerEvent::SnapshotSent { arrived, .. } =
+        if let PeerEvent::Input(Input::SnapshotSent { arrived, .. }) =
             events.recv().await.expect("links should be running")
         {
             return arrived;

@@ -12,6 +12,7 @@ use steadfast_replication::storage::{Archive, ArchiveError, HistoryReader};
 use steadfast_server::history::HistoryError;
 use steadfast_server::os::{FileDisk, LOCK_FILE};
 
+use crate::offline::exit_code;
 use crate::offline::past::{DirArgs, Throttle, is_data_directory};
 
 /// Flags of `steadfast archive`.
@@ -34,13 +35,8 @@ pub(crate) struct ArchiveArgs {
 /// Runs `steadfast archive` and returns its exit code. The process can be killed at any time.
 pub(crate) fn run(args: &ArchiveArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    match runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(archive(args))) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("steadfast: {}.", error.to_string().trim_end_matches('.'));
-            ExitCode::FAILURE
-        }
-    }
+    let result = runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(archive(args)));
+    exit_code(result.map_err(|error| format!("{}.", error.to_string().trim_end_matches('.'))))
 }
 
 async fn archive(args: &ArchiveArgs) -> Result<(), Box<dyn Error>> {

@@ -8,15 +8,14 @@ use std::process::ExitCode;
 use steadfast_replication::storage::{CheckReport, check_directory};
 use steadfast_server::os::FileDisk;
 
+use crate::offline::exit_code;
+
 /// Prints the report. Fails if a file is damaged, if a node could not start from the directory, or
 /// if it holds no data.
 pub(crate) fn run(directory: &str) -> ExitCode {
     let report = match check(directory) {
         Ok(checked) => checked,
-        Err(error) => {
-            eprintln!("steadfast: {error}");
-            return ExitCode::FAILURE;
-        }
+        Err(error) => return exit_code(Err(error)),
     };
     let mut is_intact = report.summary.is_ok();
     for (name, result) in &report.files {

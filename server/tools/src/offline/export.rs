@@ -18,6 +18,7 @@ use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{RdbCompatibility, write_state};
 use thiserror::Error;
 
+use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};
 use crate::offline::replay::{self, ReplayError, ReplayResult};
 
@@ -60,16 +61,7 @@ enum ExportError {
 
 /// Runs `steadfast export` and returns its exit code.
 pub(crate) fn run(args: &ExportArgs) -> ExitCode {
-    match export(args) {
-        Ok(text) => {
-            println!("{text}");
-            ExitCode::SUCCESS
-        }
-        Err(text) => {
-            eprintln!("steadfast: {text}");
-            ExitCode::FAILURE
-        }
-    }
+    exit_code(export(args).map(|text| println!("{text}")))
 }
 
 fn export(args: &ExportArgs) -> Result<String, ExportError> {

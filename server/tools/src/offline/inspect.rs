@@ -17,7 +17,7 @@ use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::os::FileDisk;
 
 use crate::offline::logged_requests::RequestNumbers;
-use crate::offline::replay;
+use crate::offline::{exit_code, replay};
 
 /// The subcommands of `steadfast inspect`.
 #[derive(Debug, Subcommand)]
@@ -140,19 +140,12 @@ pub(crate) fn run(target: &InspectTarget) -> ExitCode {
             std::process::exit(1);
         }
     };
-    let result = match target {
+    exit_code(match target {
         InspectTarget::Log { dir, from, to, no_values, .. } => {
             print_log(dir, *from, *to, *no_values, &mut print)
         }
         InspectTarget::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(text) => {
-            eprintln!("steadfast: {text}");
-            ExitCode::FAILURE
-        }
-    }
+    })
 }
 
 fn print_log(

@@ -10,3 +10,13 @@ mod logged_requests;
 pub(crate) mod past;
 pub(crate) mod recover;
 mod replay;
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+/// Prints the error of a tool, if there is one, and returns the tool's exit code.
+fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("steadfast: {error}");
+    ExitCode::FAILURE
+}

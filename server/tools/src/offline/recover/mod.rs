@@ -22,6 +22,7 @@ use steadfast_server::os::{fill_entropy, set_up_allocator};
 use error::RecoverError;
 use inputs::InputDirs;
 
+use crate::offline::exit_code;
 use crate::offline::replay::{ReplayResult, Skip, replay};
 
 /// Flags of `steadfast recover`.
@@ -49,13 +50,8 @@ pub(crate) struct RecoverArgs {
 /// Runs the tool. The report goes to standard output, and errors go to standard error.
 pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
     set_up_allocator();
-    match recover(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(text) => {
-            eprintln!("steadfast: {text}\nNothing was recovered, and the input was not changed.");
-            ExitCode::FAILURE
-        }
-    }
+    let outcome = "Nothing was recovered, and the input was not changed.";
+    exit_code(recover(args).map_err(|error| format!("{error}\n{outcome}")))
 }
 
 fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
