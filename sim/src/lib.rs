@@ -3,7 +3,7 @@
 //!
 //! # Example
 //!
-//! A scenario expands a seed into a plan, and the checkers judge the run.
+//! A scenario expands a seed into a plan, and the checkers verify the run.
 //!
 //! ```
 //! use steadfast_sim::{scenario, world};

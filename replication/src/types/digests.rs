@@ -29,6 +29,7 @@ pub enum DigestError {
 pub struct LogDigests {
     state: BTreeMap<u64, RecordedDigest>,
     flush: BTreeMap<u64, RecordedDigest>,
+    snapshot: BTreeMap<u64, u128>,
 }
 
 impl LogDigests {
@@ -41,6 +42,16 @@ impl LogDigests {
                 digests.entry(recorded.index).or_insert(recorded);
             }
         }
+    }
+
+    /// Adds the digest of the snapshot at `index`. A replay must match it as well as the log's.
+    pub fn add_snapshot(&mut self, index: u64, digest: u128) {
+        self.snapshot.insert(index, digest);
+        self.state.entry(index).or_insert(RecordedDigest {
+            index,
+            digest,
+            version: DIGEST_VERSION,
+        });
     }
 
     /// Removes the digests of cancelled entries. A process that never served may have run their
@@ -71,8 +82,11 @@ impl LogDigests {
         &self,
         index: u64,
         flushed: u128,
-        state: impl FnOnce() -> u128,
+        state: impl Fn() -> u128,
     ) -> Result<bool, DigestError> {
+        if self.snapshot.get(&index).is_some_and(|digest| *digest != state()) {
+            return Err(DigestError::Mismatch(index));
+        }
         let flush = self.flush.get(&index).map(|recorded| (recorded, flushed));
         let state = self.state.get(&index).map(|recorded| (recorded, state()));
         for (recorded, digest) in flush.into_iter().chain(state) {
@@ -93,4 +107,18 @@ fn indexes_in(
 ) -> impl DoubleEndedIterator<Item = u64> {
     let found = (!range.is_empty()).then(|| digests.range(range));
     found.into_iter().flatten().map(|(index, _)| *index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digest_in_the_log_does_not_hide_that_of_a_snapshot() {
+        let state = Some(RecordedDigest { index: 7, digest: 1, version: DIGEST_VERSION });
+        let mut digests = LogDigests::default();
+        digests.add(RecordedDigests { state, flush: None });
+        digests.add_snapshot(7, 2);
+        assert_eq!(digests.check(7, 0, || 1), Err(DigestError::Mismatch(7)));
+    }
 }

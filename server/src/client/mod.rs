@@ -71,7 +71,7 @@ pub(crate) struct Client {
     last_write: Cell<u64>,
     /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
-    /// Scripts whose reply slot has a lower ticket are rejected (`replica/script_suspension.rs`).
+    /// Scripts whose reply slot has a lower ticket are rejected (`replica/blocked.rs`).
     /// `u64::MAX` until the node has read the end of the pipeline.
     scripts_suspended_until: Cell<u64>,
     is_subscriber: Cell<bool>,

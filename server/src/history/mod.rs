@@ -13,14 +13,12 @@ mod replay;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use steadfast_core::entry::EntryError;
 use steadfast_core::entry::cancel::Cancellations;
-use steadfast_core::entry::{DIGEST_VERSION, EntryError};
 use steadfast_core::snapshot::{END_SECTION_BYTES, recorded_digest};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
-use steadfast_replication::types::{
-    DigestError, LogDigests, LogEntry, RecordedDigest, RecordedDigests,
-};
+use steadfast_replication::types::{DigestError, LogDigests, LogEntry};
 
 pub use past::PastState;
 pub use point::{Point, Position, format_time};
@@ -273,10 +271,9 @@ impl<'a> History<'a> {
     fn add_snapshot_digests(&mut self) {
         for &index in self.ranges.iter().flat_map(|range| &range.bases) {
             let ends = self.reader.snapshot_ends(index, END_SECTION_BYTES);
-            let digest = ends.and_then(|[start, end]| recorded_digest(&start, &end));
-            let state =
-                digest.map(|digest| RecordedDigest { index, digest, version: DIGEST_VERSION });
-            self.context.digests.add(RecordedDigests { state, flush: None });
+            if let Some(digest) = ends.and_then(|[start, end]| recorded_digest(&start, &end)) {
+                self.context.digests.add_snapshot(index, digest);
+            }
         }
     }
 }

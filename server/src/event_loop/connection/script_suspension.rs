@@ -1,4 +1,4 @@
-//! Finds the end of a pipeline whose scripts are suspended (`replica/script_suspension.rs`).
+//! Finds the end of a pipeline whose scripts are suspended (`replica/blocked.rs`).
 //!
 //! The connection reads all available input before it sends more replies. A script that the client
 //! sends in response to the error can therefore not be mistaken for a part of the pipeline.
