@@ -10,19 +10,13 @@
 //! use steadfast_core::base::{reply::Reply, stamp::*};
 //! use steadfast_core::entry::{self, BatchPart};
 //! use steadfast_core::machine::{ReadOutcome, StateMachine};
-//! # use steadfast_core::{machine::{Outcome, Sink}, script::ScriptEngine, txn::*};
+//! # use steadfast_core::{script::ScriptEngine, txn::*};
 //! # struct Engine;
 //! # impl Sandbox for Engine {
 //! #     fn contain(&mut self, work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor)) -> bool {
 //! #         work(&mut steadfast_lua::LuaEngine::new(), &mut ());
 //! #         true
 //! #     }
-//! # }
-//! # struct NoClients;
-//! # impl Sink for NoClients {
-//! #     fn is_local_gateway(&self, _: u64, _: u64) -> bool { false }
-//! #     fn reply(&mut self, _: u64, _: u32, _: Outcome<'_>) {}
-//! #     fn proposal_applied(&mut self, _: u64) {}
 //! # }
 //!
 //! let (now, mut batch) = (UnixMillis(1000), Vec::new());
@@ -36,7 +30,7 @@
 //! let payload = entry::encode_entry(stamp, operations.iter().map(Vec::as_slice));
 //!
 //! let mut machine = StateMachine::new();
-//! machine.apply(1, &payload, &mut Engine, &mut NoClients).unwrap();
+//! machine.apply(1, &payload, &mut Engine, &mut ()).unwrap();
 //! let outcome = machine.read(0, &[b"GET", b"visits"], now, 0);
 //! assert!(matches!(outcome, ReadOutcome::Reply(reply) if reply == Reply::bulk(b"1")));
 //! ```

@@ -94,8 +94,6 @@ impl Sink for ReplySink {
         let list = if self.reply.is_some() { &mut self.after } else { &mut self.before };
         list.push((to.client, Resp2Reply::from_reply(message)));
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 fn error(text: &'static str) -> Resp2Reply {

@@ -11,7 +11,7 @@ pub use documents::{json_document, json_path, search_query};
 pub use peers::peer_handshake;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_replication::storage::memory::recover_from_bytes;
 use steadfast_server::redis_format::{InputReader, RdbItem, RdbReader, next_command};
@@ -57,9 +57,6 @@ impl Sink for NullSink {
     fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 /// Checks that an arbitrary entry is either applied completely or rejected with the state

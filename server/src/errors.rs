@@ -281,9 +281,7 @@ pub(crate) fn subscriber_mode(name: &str) -> ReplyError {
 }
 
 /// The client has not authenticated.
-pub(crate) const fn no_auth() -> ReplyError {
-    ReplyError::from_static("NOAUTH Authentication required.")
-}
+pub(crate) const NO_AUTH: ReplyError = ReplyError::from_static("NOAUTH Authentication required.");
 
 /// A RAFT command on a node that is not serving. `reason` describes what the node is waiting for.
 pub(crate) fn loading_because(reason: &str) -> ReplyError {
@@ -293,12 +291,10 @@ pub(crate) fn loading_because(reason: &str) -> ReplyError {
 }
 
 /// The disk is full.
-pub(crate) const fn disk_full() -> ReplyError {
-    ReplyError::from_static(
-        "TRYAGAIN the disk is full; the command was not applied, and no acknowledged write was \
-         lost. Deletes are still accepted. Free disk space and try again",
-    )
-}
+pub(crate) const DISK_FULL: ReplyError = ReplyError::from_static(
+    "TRYAGAIN the disk is full; the command was not applied, and no acknowledged write was \
+     lost. Deletes are still accepted. Free disk space and try again",
+);
 
 #[cfg(test)]
 mod tests {
@@ -308,7 +304,7 @@ mod tests {
     fn errors_state_outcome_and_advice() {
         let definite = [
             ("LOADING ", loading_because("it waits for node 2")),
-            ("TRYAGAIN ", disk_full()),
+            ("TRYAGAIN ", DISK_FULL),
             ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),
             ("ERR ", TRANSACTION_TOO_LARGE),
             ("OOM ", NO_MEMORY_FOR_REQUEST),

@@ -60,15 +60,17 @@ use crate::state::waiters::RequestSource;
 use crate::state::{Replicated, State};
 use crate::txn::{Handler, Sandbox};
 
-/// Receives the results of applying an entry. Most methods have empty defaults, so a sink that
-/// needs only replies can ignore them.
+/// Receives the results of applying an entry. The defaults are those of a node without local
+/// clients: they ignore every result.
 pub trait Sink {
     /// Returns whether this node serves the clients of the given gateway incarnation. Where
     /// possible, the state machine skips building replies for other gateways.
-    fn is_local_gateway(&self, node: u64, incarnation: u64) -> bool;
+    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
+        false
+    }
     /// Receives the outcome of a request from the local gateway. `position` is its index in the
     /// batch, and `sequence` identifies the proposal that completed the batch.
-    fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>);
+    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
     /// Called before each batch from any gateway, with the node id of that gateway.
     fn batch_started(&mut self, _node: u64) {}
     /// Called before each request from any gateway, and with `None` at the end of a batch.
@@ -133,8 +135,11 @@ pub trait Sink {
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal
     /// completed a batch, the batch's replies are reported before this call.
-    fn proposal_applied(&mut self, sequence: u64);
+    fn proposal_applied(&mut self, _sequence: u64) {}
 }
+
+/// The sink for state changes that have no client to notify.
+impl Sink for () {}
 
 /// The outcome of a request.
 #[derive(Clone, PartialEq, Debug)]

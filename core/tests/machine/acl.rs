@@ -12,8 +12,8 @@ use steadfast_core::entry::{
     Principal, UnblockMode, encode_bootstrap, encode_register, push_as, push_command,
     push_transaction, push_unblock, raise_latest,
 };
+use steadfast_core::machine::Sink;
 use steadfast_core::machine::start_config::CONFIGURE;
-use steadfast_core::machine::{Outcome, Sink};
 use steadfast_core::state::settings::Settings;
 use steadfast_lua::LuaEngine;
 
@@ -345,8 +345,6 @@ fn sink_receives_denials_and_user_changes() {
         fn is_local_gateway(&self, node: u64, _: u64) -> bool {
             node == NODE
         }
-        fn reply(&mut self, _: u64, _: u32, _: Outcome<'_>) {}
-        fn proposal_applied(&mut self, _: u64) {}
         fn denied(&mut self, denial: &Denial) {
             self.0.push(denial.clone());
         }

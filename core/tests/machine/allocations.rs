@@ -103,8 +103,6 @@ impl Sink for OomSink {
     fn reply(&mut self, _sequence: u64, _position: u32, outcome: Outcome<'_>) {
         self.is_refused = matches!(outcome, Outcome::Reply(Reply::Error(error)) if error.text().starts_with(b"OOM"));
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 /// A state with large values and a request budget of about 20 MiB.

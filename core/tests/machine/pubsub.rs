@@ -5,7 +5,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::{
     BatchPart, encode_proposal, encode_register, encode_retire, encode_unreachable,
 };
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts, SubscriptionKind};
 
 use crate::two_gateways::{TwoGateways, local};
@@ -215,14 +215,9 @@ fn incremental_snapshot_captures_subscriptions_at_start() {
 fn replica_without_local_gateway_delivers_no_messages() {
     struct MutedSink;
     impl Sink for MutedSink {
-        fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-            false
-        }
-        fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
         fn message(&mut self, _to: Subscriber, _message: &Reply<'_>) {
             panic!("unexpected message");
         }
-        fn proposal_applied(&mut self, _sequence: u64) {}
     }
     let mut world = World::new();
     world.run_as(3, "SUBSCRIBE a");

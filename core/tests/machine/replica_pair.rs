@@ -24,8 +24,6 @@ impl Sink for LastReply {
         let Outcome::Reply(reply) = outcome else { panic!("requests have no deadline") };
         self.0 = Some(reply.into_owned());
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 /// A machine that produces replies, and a mirror that applies the same entries silently.

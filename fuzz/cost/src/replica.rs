@@ -4,7 +4,7 @@
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart, OnceId};
-use steadfast_core::machine::{ExecutedCommand, Outcome, ReadOutcome, Sink, StateMachine};
+use steadfast_core::machine::{ExecutedCommand, ReadOutcome, Sink, StateMachine};
 use steadfast_core::script::ScriptEngine;
 use steadfast_core::state::pubsub::SubscriptionKind;
 use steadfast_core::txn::{Sandbox, ScriptMonitor};
@@ -55,8 +55,6 @@ impl Sink for Gateway {
     fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
 
     fn command_executed(&mut self, _command: &ExecutedCommand<'_>) {
         self.commands += 1;

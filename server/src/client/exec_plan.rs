@@ -67,12 +67,6 @@ impl ExecPlan {
             },
         });
         let mut replies: Vec<Reply<'static>> = replies.collect();
-        match replies.pop() {
-            Some(last) if self.only_last_reply => last,
-            last => {
-                replies.extend(last);
-                Reply::Array(replies)
-            }
-        }
+        replies.pop_if(|_| self.only_last_reply).unwrap_or(Reply::Array(replies))
     }
 }

@@ -85,7 +85,7 @@ impl<'a> Access<'a> {
             () if flags.contains(Flags::NO_AUTH) => Ok(()),
             () if is_served && (is_authenticated || self.is_open()) => Ok(()),
             () if is_served || !is_authenticated && !self.config().users.is_default_open() => {
-                Err(errors::no_auth())
+                Err(errors::NO_AUTH)
             }
             // Admin commands need a permission check, and the ACL users are not loaded yet.
             () if flags.contains(Flags::ADMIN) => Err(errors::LOADING),

@@ -22,7 +22,7 @@ use steadfast_replication::types::{DigestError, LogDigests, LogEntry};
 
 pub use past::PastState;
 pub use point::{Point, Position, format_time};
-pub use replay::{NoClients, OnProgress, Progress, Replay, ReplayContext, ReplaySource};
+pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource};
 
 use replay::Stream;
 

@@ -1,7 +1,7 @@
 //! Rebuilds the state at a point of the history.
 
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Sink, StateMachine};
 
 use super::replay::Replay;
 use super::{History, HistoryError, Position, format_time};
@@ -10,17 +10,9 @@ use super::{History, HistoryError, Position, format_time};
 struct FirstRequests(u64);
 
 impl Sink for FirstRequests {
-    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-        false
-    }
-
     fn should_skip(&mut self, _request: &Request<'_>) -> bool {
         self.0.checked_sub(1).map(|rest| self.0 = rest).is_none()
     }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 /// A state that has been rebuilt.

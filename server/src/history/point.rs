@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat};
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{Outcome, Sink};
+use steadfast_core::machine::Sink;
 use steadfast_core::state::State;
 use steadfast_core::state::local::tracking::TrackedKeys;
 
@@ -95,10 +95,6 @@ struct FlushFinder {
 }
 
 impl Sink for FlushFinder {
-    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-        false
-    }
-
     fn should_skip(&mut self, _request: &Request<'_>) -> bool {
         self.started += 1;
         false
@@ -109,10 +105,6 @@ impl Sink for FlushFinder {
             self.found.get_or_insert_with(|| self.started.saturating_sub(1));
         }
     }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 impl History<'_> {

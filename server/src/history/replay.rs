@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::entry::cancel::Cancellations;
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::snapshot::SnapshotDecoder;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::{LogDigests, LogEntry};
@@ -107,19 +107,6 @@ impl<'a> ReplayContext<'a> {
     }
 }
 
-/// A sink for state changes that have no client to notify.
-pub struct NoClients;
-
-impl Sink for NoClients {
-    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-        false
-    }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
-}
-
 /// A replay in progress. It holds one state, and streams the entries.
 pub struct Replay<'a> {
     context: &'a ReplayContext<'a>,
@@ -188,7 +175,7 @@ impl<'a> Replay<'a> {
     /// See [`Self::step`].
     pub fn run_to(&mut self, index: u64) -> Result<(), HistoryError> {
         while self.index() < index {
-            self.step(&mut NoClients)?;
+            self.step(&mut ())?;
         }
         Ok(())
     }

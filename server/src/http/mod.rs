@@ -98,7 +98,7 @@ impl Monitoring {
     /// so it is normal to get no reports at first.
     pub async fn wait_for_event_loop(&self) {
         let (sender, receiver) = oneshot::channel();
-        if self.report_requests.send(ReportRequest(sender)).await.is_ok()
+        if self.report_requests.send(sender).await.is_ok()
             && let Ok(report) = receiver.await
         {
             self.node_status.get_or_init(|| (report.node, report.status));
@@ -108,7 +108,7 @@ impl Monitoring {
     /// Requests a report from the event loop. Returns `None` if it does not arrive in time.
     async fn request_report(&self) -> Option<NodeReport> {
         let (sender, receiver) = oneshot::channel();
-        self.report_requests.try_send(ReportRequest(sender)).ok()?;
+        self.report_requests.try_send(sender).ok()?;
         timeout(REPORT_TIMEOUT, receiver).await.ok()?.ok()
     }
 

@@ -109,12 +109,18 @@ impl Copier {
     /// Sends a command and fails if the reply is an error.
     pub(super) async fn query_ok(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
         match self.query(args).await? {
-            Reply::Error(error) => Err(ImportError::Refused {
-                command: args[0].escape_ascii().to_string(),
-                error: String::from_utf8_lossy(error.text()).into_owned(),
-            }),
+            Reply::Error(error) => {
+                Err(ImportError::refused(args[0].escape_ascii().to_string(), &error))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Selects a database on the target, and waits for the reply.
+    async fn select_now(&mut self, db: u64) -> Result<(), ImportError> {
+        self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
+        self.selected = db;
+        Ok(())
     }
 
     /// Waits until the node has finished loading, in case it has only just started.
@@ -199,8 +205,7 @@ impl Copier {
             // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the
             // file that is being restored.
             for db in std::mem::take(&mut self.to_flush) {
-                self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
-                self.selected = db;
+                self.select_now(db).await?;
                 self.query_ok(&[b"FLUSHDB"]).await?;
             }
             self.query_ok(&[b"FUNCTION", b"FLUSH"]).await?;
@@ -212,10 +217,7 @@ impl Copier {
     async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
         let text = match self.query(&[b"INFO", b"stats"]).await? {
             Reply::Bulk(text) | Reply::Verbatim(text) => text,
-            Reply::Error(error) => {
-                let error = String::from_utf8_lossy(error.text()).into_owned();
-                return Err(ImportError::Refused { command: "INFO".to_owned(), error });
-            }
+            Reply::Error(error) => return Err(ImportError::refused("INFO".to_owned(), &error)),
             _ => return Err(ImportError::NoEvictionCount),
         };
         let text = String::from_utf8_lossy(&text);
@@ -256,7 +258,7 @@ impl Copier {
                 Err(error) => return Err(error),
             }
         }
-        self.query_ok(&[b"SELECT", self.selected.to_string().as_bytes()]).await?;
+        self.select_now(self.selected).await?;
         Ok(absent)
     }
 
@@ -283,8 +285,7 @@ impl Copier {
     }
 
     async fn count_keys(&mut self, db: u64) -> Result<i64, ImportError> {
-        self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
-        self.selected = db;
+        self.select_now(db).await?;
         match self.query(&[b"DBSIZE"]).await? {
             Reply::Int(keys) => Ok(keys),
             other => Err(ImportError::NoKeyCount(format!("{other:?}"))),
@@ -328,39 +329,39 @@ impl Copier {
     pub async fn apply_step(&mut self, step: ImportStep) -> Result<(), ImportError> {
         self.flush_existing_data().await?;
         match step {
-            ImportStep::Item(RdbItem::Key(entry)) => self.restore(entry).await,
-            ImportStep::Item(RdbItem::Unsupported { db, key, kind }) => {
+            ImportStep::Item(item) => self.apply_item(item).await?,
+            ImportStep::Command(args, offset) => {
+                self.command(args).await?;
+                self.target.record_sent_offset(offset);
+            }
+            ImportStep::SnapshotEnd(from) => self.target.record_sent_offset(from),
+            ImportStep::Notice(_) => {}
+        }
+        Ok(())
+    }
+
+    async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
+        match item {
+            RdbItem::Key(entry) => self.restore(entry).await?,
+            RdbItem::Unsupported { db, key, kind } => {
                 let description = match kind {
                     RdbValueKind::Supported => return Ok(()),
                     RdbValueKind::Module(name) => format!("values of the module type {name}"),
                     RdbValueKind::Array => "values of the type array".to_owned(),
                 };
-                self.stats.record_omitted(
-                    description,
-                    &format!("{} in database {db}", display_key(&key)),
-                );
-                Ok(())
+                self.stats.record_omitted(description, &describe_key(&key, db));
             }
-            ImportStep::Item(RdbItem::Library(text)) => {
+            RdbItem::Library(text) => {
                 self.stats.libraries += 1;
-                let args: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
-                self.target.send(&args, &mut self.stats).await
+                self.send(&[b"FUNCTION", b"LOAD", b"REPLACE", &text]).await?;
             }
-            ImportStep::Item(RdbItem::Skipped(description)) => {
-                self.stats.skipped.insert(description);
-                Ok(())
-            }
-            ImportStep::Item(RdbItem::FencingToken(token)) => {
-                self.target.send(&[b"FENCEFLOOR", &token], &mut self.stats).await
-            }
-            ImportStep::Item(RdbItem::Setting(text)) => self.add_setting(&text).await,
-            ImportStep::Item(RdbItem::Definition(line))
-                if line.starts_with(b"0 \"FT.CREATE\" ") =>
-            {
+            RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
+            RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
+            RdbItem::Setting(text) => self.add_setting(&text).await?,
+            RdbItem::Definition(line) if line.starts_with(b"0 \"FT.CREATE\" ") => {
                 self.indexes.extend(split_args(&line[2..]));
-                Ok(())
             }
-            ImportStep::Item(RdbItem::Definition(line)) => {
+            RdbItem::Definition(line) => {
                 match self.metadata.as_mut().map(|metadata| metadata.add_definition(&line)) {
                     Some(true) => {}
                     Some(false) => self
@@ -368,26 +369,13 @@ impl Copier {
                         .record_omitted("unknown definitions".to_owned(), &display_key(&line)),
                     None => self.stats.ignored_metadata += 1,
                 }
-                Ok(())
             }
-            ImportStep::Item(RdbItem::User(line)) => {
-                match &mut self.metadata {
-                    Some(metadata) => metadata.add_user(&line),
-                    None => self.stats.ignored_metadata += 1,
-                }
-                Ok(())
-            }
-            ImportStep::Command(args, offset) => {
-                self.command(args).await?;
-                self.target.record_sent_offset(offset);
-                Ok(())
-            }
-            ImportStep::SnapshotEnd(from) => {
-                self.target.record_sent_offset(from);
-                Ok(())
-            }
-            ImportStep::Notice(_) => Ok(()),
+            RdbItem::User(line) => match &mut self.metadata {
+                Some(metadata) => metadata.add_user(&line),
+                None => self.stats.ignored_metadata += 1,
+            },
         }
+        Ok(())
     }
 
     /// Handles a replicated setting from a backup: its name, a space and its value.
@@ -405,7 +393,7 @@ impl Copier {
             return self.raise_databases(value).await;
         }
         match metadata.add_setting(name, value) {
-            Some(args) => self.target.send(&args, &mut self.stats).await,
+            Some(args) => self.send(&args).await,
             None => Ok(()),
         }
     }
@@ -420,7 +408,7 @@ impl Copier {
             return Ok(false);
         }
         if self.selected != db {
-            self.target.send(&[b"SELECT", db.to_string().as_bytes()], &mut self.stats).await?;
+            self.send(&[b"SELECT", db.to_string().as_bytes()]).await?;
             self.selected = db;
         }
         Ok(true)
@@ -428,7 +416,7 @@ impl Copier {
 
     async fn restore(&mut self, entry: RdbEntry) -> Result<(), ImportError> {
         let RdbEntry { db, key, expires_at, usage, mut payload } = entry;
-        let example = format!("{} in database {db}", display_key(&key));
+        let example = describe_key(&key, db);
         if payload.len() > PAYLOAD_BYTES_MAX {
             self.stats.record_omitted("values larger than 512 MB".to_owned(), &example);
             return Ok(());
@@ -447,18 +435,17 @@ impl Copier {
         let expiry = expires_at.map_or(0, |at| at.saturating_add(delay_ms).max(1)).to_string();
         let mut args: Vec<&[u8]> =
             vec![b"RESTORE", &key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
-        let (name, number): (&[u8], _) = match usage {
-            Some(KeyUsage::Idle(seconds)) => (b"IDLETIME", seconds.to_string()),
-            Some(KeyUsage::Frequency(counter)) => (b"FREQ", counter.to_string()),
-            None => (b"", String::new()),
-        };
-        if usage.is_some() {
-            args.extend([name, number.as_bytes()]);
+        let usage = usage.map(|usage| match usage {
+            KeyUsage::Idle(seconds) => ("IDLETIME", seconds.to_string()),
+            KeyUsage::Frequency(counter) => ("FREQ", counter.to_string()),
+        });
+        if let Some((name, number)) = &usage {
+            args.extend([name.as_bytes(), number.as_bytes()]);
         }
         self.stats.keys += 1;
         let has_passed = |at| self.clock.wall_ms() >= at;
         self.stats.expired_keys += u64::from(expires_at.is_some_and(has_passed));
-        self.target.send(&args, &mut self.stats).await
+        self.send(&args).await
     }
 
     async fn command(&mut self, mut args: Vec<Vec<u8>>) -> Result<(), ImportError> {
@@ -468,7 +455,7 @@ impl Copier {
             b"REPLCONF" => return Ok(()), // meaningful only between a primary and its replicas
             // An idle primary sends PING periodically. Forward it so that the target's idle
             // `timeout` does not close the connection.
-            b"PING" => return self.target.send(&[b"PING"], &mut self.stats).await,
+            b"PING" => return self.send(&[b"PING"]).await,
             b"SELECT" => {
                 let number = args.get(1).and_then(|number| parse_int(number));
                 self.db = number.and_then(|db| u64::try_from(db).ok()).unwrap_or(u64::MAX);
@@ -514,8 +501,7 @@ impl Copier {
     /// Creates the search indexes of the source. An index that the target already has is kept.
     async fn create_indexes(&mut self) -> Result<(), ImportError> {
         for command in std::mem::take(&mut self.indexes) {
-            self.query_ok(&[b"SELECT", b"0"]).await?;
-            self.selected = 0;
+            self.select_now(0).await?;
             match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
                 Err(ImportError::Refused { error, .. })
                     if error.contains("Index already exists") =>
@@ -573,9 +559,13 @@ impl Copier {
         })
     }
 
+    async fn send(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
+        self.target.send(args, &mut self.stats).await
+    }
+
     async fn send_args(&mut self, args: &[Vec<u8>]) -> Result<(), ImportError> {
         let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        self.target.send(&argv, &mut self.stats).await
+        self.send(&argv).await
     }
 
     /// Restores the original expiry times of the keys in the selected database.
@@ -583,14 +573,13 @@ impl Copier {
         let mut cursor = b"0".to_vec();
         loop {
             let found = self.query(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
-            let (next, keys) = parse_scan_reply(found).ok_or(ImportError::NoKeyList)?;
+            let (next, keys) = parse_scan_reply(&found)?;
             let queries: Vec<_> =
                 keys.iter().map(|key| vec![&b"PEXPIRETIME"[..], key.as_slice()]).collect();
-            let expiry_mode = self.target.query(&queries, &mut self.stats).await?;
-            for (key, deadline) in keys.iter().zip(expiry_mode) {
+            let deadlines = self.target.query(&queries, &mut self.stats).await?;
+            for (key, deadline) in keys.iter().zip(deadlines) {
                 if let Some(at) = original_expiry(&deadline) {
-                    let args: [&[u8]; 4] = [b"PEXPIREAT", key, at.as_bytes(), b"XX"];
-                    self.target.send(&args, &mut self.stats).await?;
+                    self.send(&[b"PEXPIREAT", key, at.as_bytes(), b"XX"]).await?;
                 }
             }
             if next == b"0" {
@@ -606,8 +595,7 @@ impl Copier {
         let mut cursor = b"0".to_vec();
         while self.expiry_mode == ExpiryMode::PostponedWithFields {
             let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"COUNT", SCAN_COUNT, b"TYPE", b"hash"];
-            let (next, keys) =
-                parse_scan_reply(self.query(&scan).await?).ok_or(ImportError::NoKeyList)?;
+            let (next, keys) = parse_scan_reply(&self.query(&scan).await?)?;
             let mut remaining: Vec<_> = keys.into_iter().map(|key| (key, b"0".to_vec())).collect();
             while !remaining.is_empty() {
                 remaining = self.restore_field_expiry_page(&remaining).await?;
@@ -636,7 +624,7 @@ impl Copier {
         for ((key, _), reply) in
             hashes.iter().zip(self.target.query(&queries, &mut self.stats).await?)
         {
-            let (next, fields) = parse_scan_reply(reply).ok_or(ImportError::NoKeyList)?;
+            let (next, fields) = parse_scan_reply(&reply)?;
             if next != b"0" {
                 remaining.push((key.clone(), next));
             }
@@ -653,12 +641,10 @@ impl Copier {
             .collect();
         let replies = self.target.query(&queries, &mut self.stats).await?;
         for ((key, _, fields), reply) in found.iter().zip(replies) {
-            let Reply::Array(expiry_mode) = reply else { return Err(ImportError::NoKeyList) };
-            for (field, deadline) in fields.iter().zip(&expiry_mode) {
+            let Reply::Array(deadlines) = reply else { return Err(ImportError::NoKeyList) };
+            for (field, deadline) in fields.iter().zip(&deadlines) {
                 if let Some(at) = original_expiry(deadline) {
-                    let args: [&[u8]; 6] =
-                        [b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field];
-                    self.target.send(&args, &mut self.stats).await?;
+                    self.send(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field]).await?;
                 }
             }
         }
@@ -676,6 +662,10 @@ fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> bool {
     ["CREATE", "ALTER", "ALIAS", "SYN", "DICT"].into_iter().any(is)
         || is("DROPINDEX") && !has(b"DD")
         || is("DROP") && (has(b"KEEPDOCS") || has(b"_FORCEKEEPDOCS"))
+}
+
+fn describe_key(key: &[u8], db: u64) -> String {
+    format!("{} in database {db}", display_key(key))
 }
 
 /// Converts a Redis 8 or Valkey 9 DUMP payload in a replicated command to a supported format.
@@ -699,14 +689,14 @@ fn original_expiry(postponed: &Reply<'_>) -> Option<String> {
 }
 
 /// Parses a SCAN or HSCAN reply into the next cursor and the keys or fields.
-pub(super) fn parse_scan_reply(reply: Reply<'static>) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
-    let Reply::Array(parts) = reply else { return None };
-    let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
-    let key = |key: &Reply<'_>| match key {
-        Reply::Bulk(key) => Some(key.to_vec()),
-        _ => None,
+pub(super) fn parse_scan_reply(reply: &Reply<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), ImportError> {
+    let Reply::Array(parts) = reply else { return Err(ImportError::NoKeyList) };
+    let [cursor, Reply::Array(keys)] = &parts[..] else { return Err(ImportError::NoKeyList) };
+    let bytes = |part: &Reply<'_>| match part {
+        Reply::Bulk(bytes) => Ok(bytes.to_vec()),
+        _ => Err(ImportError::NoKeyList),
     };
-    Some((cursor.to_vec(), keys.iter().map(key).collect::<Option<_>>()?))
+    Ok((bytes(cursor)?, keys.iter().map(bytes).collect::<Result<_, _>>()?))
 }
 
 #[cfg(test)]

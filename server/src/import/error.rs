@@ -5,6 +5,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
+use steadfast_core::base::error::ReplyError;
 use thiserror::Error;
 
 use crate::redis_format::ReadError;
@@ -60,4 +61,10 @@ pub enum ImportError {
     NoKeyCount(String),
     #[error("failed to list the keys of the target node")]
     NoKeyList,
+}
+
+impl ImportError {
+    pub(super) fn refused(command: String, error: &ReplyError) -> Self {
+        Self::Refused { command, error: String::from_utf8_lossy(error.text()).into_owned() }
+    }
 }

@@ -126,8 +126,7 @@ impl PastRestore<'_> {
         let mut cursor = b"0".to_vec();
         loop {
             let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"MATCH", self.pattern, b"COUNT", b"1000"];
-            let found = parse_scan_reply(copier.query(&scan).await?);
-            let (next, keys) = found.ok_or(ImportError::NoKeyList)?;
+            let (next, keys) = parse_scan_reply(&copier.query(&scan).await?)?;
             if !self.is_dry_run && !keys.is_empty() {
                 let keys = keys.iter().map(Vec::as_slice);
                 let unlink: Vec<&[u8]> = std::iter::once(&b"UNLINK"[..]).chain(keys).collect();
@@ -172,13 +171,9 @@ impl PastRestore<'_> {
         for (command, reply) in commands.iter().zip(replies) {
             let exists = match reply {
                 Reply::Error(error) if !error.text().starts_with(b"BUSYKEY") => {
-                    refused.get_or_insert_with(|| ImportError::Refused {
-                        command: format!(
-                            "`{} {}`",
-                            command[0].escape_ascii(),
-                            display_key(command[1])
-                        ),
-                        error: String::from_utf8_lossy(error.text()).into_owned(),
+                    let (name, key) = (command[0].escape_ascii(), display_key(command[1]));
+                    refused.get_or_insert_with(|| {
+                        ImportError::refused(format!("`{name} {key}`"), &error)
                     });
                     continue;
                 }
@@ -225,22 +220,17 @@ fn dumped_keys(machine: &StateMachine, db: usize) -> impl Iterator<Item = PastKe
     let mut cursor = Some(b"0".to_vec());
     let pages = std::iter::from_fn(move || {
         let reply = read(machine, db, &[b"SCAN", &cursor.take()?, b"COUNT", b"1000"]);
-        let Reply::Array(parts) = reply else { return None };
-        let Ok([Reply::Bulk(next), Reply::Array(keys)]) = <[_; 2]>::try_from(parts) else {
-            return None;
-        };
-        cursor = Some(next.to_vec()).filter(|next| next != b"0");
+        let (next, keys) = parse_scan_reply(&reply).ok()?;
+        cursor = Some(next).filter(|next| next != b"0");
         Some(keys)
     });
     pages.flatten().filter_map(move |key| {
-        let Reply::Bulk(key) = key else { return None };
         let Reply::Bulk(payload) = read(machine, db, &[b"DUMP", &key]) else { return None };
         let expires_at = match read(machine, db, &[b"PEXPIRETIME", &key]) {
             Reply::Int(at) => u64::try_from(at).ok(),
             _ => None,
         };
-        let (key, payload) = (key.into_owned(), payload.into_owned());
-        Some(PastKey { db, key, expires_at, payload })
+        Some(PastKey { db, key, expires_at, payload: payload.into_owned() })
     })
 }
 

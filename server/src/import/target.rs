@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -202,21 +203,22 @@ async fn write_or_flush(writer: &mut (impl AsyncWrite + Unpin), rest: &[u8]) -> 
 }
 
 /// Returns the error in a reply, or the first error in the replies of a transaction.
-fn first_error<'r>(reply: &'r Reply<'_>) -> Option<&'r [u8]> {
+fn first_error<'r>(reply: &'r Reply<'_>) -> Option<&'r ReplyError> {
     match reply {
-        Reply::Error(error) => Some(error.text()),
+        Reply::Error(error) => Some(error),
         Reply::Array(replies) => replies.iter().find_map(first_error),
         _ => None,
     }
 }
 
-fn handle_error(name: &str, error: &[u8], stats: &mut ImportStats) -> Result<(), ImportError> {
-    let text = String::from_utf8_lossy(error);
+fn handle_error(
+    name: &str,
+    error: &ReplyError,
+    stats: &mut ImportStats,
+) -> Result<(), ImportError> {
+    let text = String::from_utf8_lossy(error.text());
     if FATAL_ERRORS.iter().any(|code| text.split(' ').next() == Some(code)) {
-        return Err(ImportError::Refused {
-            command: format!("`{name}`"),
-            error: text.into_owned(),
-        });
+        return Err(ImportError::refused(format!("`{name}`"), error));
     }
     let command = name.split_once(' ').map_or(name, |(command, _)| command);
     stats.record_omitted(format!("{command}, refused with `{text}`"), name);

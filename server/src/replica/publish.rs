@@ -17,8 +17,7 @@ use steadfast_core::commands::resolve;
 use steadfast_core::entry::INTERNAL_CLIENT;
 use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_core::state::State;
-use steadfast_core::state::pubsub::Subscriber;
-use steadfast_core::state::pubsub::SubscriptionKind;
+use steadfast_core::state::pubsub::{Subscriber, SubscriptionKind};
 use steadfast_core::txn::Handler;
 
 use super::Replica;

@@ -10,6 +10,7 @@ use steadfast_core::txn::{Sandbox, ScriptMonitor};
 use steadfast_lua::LuaEngine;
 
 /// The [`Sandbox`] implementation used by both the server and the simulator.
+#[derive(Default)]
 pub struct LuaSandbox {
     engine: LuaEngine,
 }
@@ -17,7 +18,7 @@ pub struct LuaSandbox {
 impl LuaSandbox {
     /// Creates a sandbox with a new interpreter.
     pub fn new() -> Self {
-        Self { engine: LuaEngine::new() }
+        Self::default()
     }
 
     /// Returns the bytes that the Lua engine holds between scripts.
@@ -36,12 +37,6 @@ impl LuaSandbox {
         // Continuing after a panic is sound, because the core rolls back the command's writes
         // before it replies.
         catch_unwind(AssertUnwindSafe(|| work(engine, monitor))).is_ok()
-    }
-}
-
-impl Default for LuaSandbox {
-    fn default() -> Self {
-        Self::new()
     }
 }
 

@@ -68,7 +68,7 @@ impl Replica {
             || flags.contains(Flags::ONLY_DELETES) && !is_injected(Canary::DeletesNeedDiskSpace);
         if self.status().disk_full() && !frees_space() {
             coverage::reached(Mark::RejectedDiskFull);
-            return Err(errors::disk_full());
+            return Err(errors::DISK_FULL);
         }
         Ok(())
     }

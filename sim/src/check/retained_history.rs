@@ -3,7 +3,7 @@
 
 use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::machine::StateMachine;
-use steadfast_server::history::{History, HistoryError, NoClients, Range};
+use steadfast_server::history::{History, HistoryError, Range};
 
 use super::corruption::fake_gateways;
 use super::observer::Observations;
@@ -84,7 +84,7 @@ fn replay(
         if replay.index() >= last {
             return Ok(None);
         }
-        replay.step(&mut NoClients)?;
+        replay.step(&mut ())?;
     }
     Ok(Some(replay.index()))
 }
@@ -123,7 +123,7 @@ mod tests {
         });
         let (mut observations, mut machine) = (Observations::default(), StateMachine::new());
         for LogEntry { index, payload, .. } in entries.clone() {
-            machine.apply(index, &payload, &mut LuaSandbox::new(), &mut NoClients).expect("apply");
+            machine.apply(index, &payload, &mut LuaSandbox::new(), &mut ()).expect("apply");
             let (payload, digest, applied_at) =
                 (payload.to_vec(), machine.digest(), Duration::ZERO);
             observations

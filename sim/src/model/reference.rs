@@ -69,6 +69,4 @@ impl Sink for Replies {
             self.by_request.insert((self.node.get(), sequence, position), value);
         }
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }

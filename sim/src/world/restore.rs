@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
 use steadfast_server::config::{Config, Persistence};
-use steadfast_server::history::{History, NoClients, Point};
+use steadfast_server::history::{History, Point};
 use steadfast_server::import::copier::{Copier, ExistingData};
 use steadfast_server::import::feed::ImportStep;
 use steadfast_server::import::metadata::BackupMetadata;
@@ -85,7 +85,7 @@ fn replay(
 ) -> StateMachine {
     let (mut machine, mut sandbox) = (StateMachine::default(), LuaSandbox::default());
     for (index, record) in log {
-        let applied = machine.apply(*index, &record.payload, &mut sandbox, &mut NoClients);
+        let applied = machine.apply(*index, &record.payload, &mut sandbox, &mut ());
         applied.expect("a node has applied this entry");
         if is_last(record, &machine) {
             break;

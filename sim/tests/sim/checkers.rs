@@ -50,8 +50,6 @@ impl Sink for Replies {
     fn served(&mut self, sequence: u64, position: u32, outcome: Applied<'_>) {
         self.reply(sequence, position, outcome);
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }
 
 fn value(reply: &Reply<'_>) -> Value {

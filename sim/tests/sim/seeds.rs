@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::machine::StateMachine;
-use steadfast_server::history::NoClients;
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::known_problems;
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
@@ -87,7 +86,7 @@ fn failing_lookups_throttling_and_less_memory_take_effect() {
     assert!((1..=26).contains(&phases.len()), "{phases:?}");
     let (mut machine, mut sandbox) = (StateMachine::new(), LuaSandbox::new());
     for (index, record) in &report.log {
-        machine.apply(*index, &record.payload, &mut sandbox, &mut NoClients).expect("it is valid");
+        machine.apply(*index, &record.payload, &mut sandbox, &mut ()).expect("it is valid");
     }
     assert!(machine.used_bytes() < plan.header.maxmemory * 4 / 5, "{}", machine.used_bytes());
 }

@@ -260,7 +260,7 @@ fn exec_merges_local_and_logged_replies() {
 fn unauthenticated_client_has_low_output_limit() {
     let mut queue = ReplyQueue::default();
     while queue.can_run_command_as(true) {
-        queue.reply(Protocol::Resp2, &Reply::Error(errors::no_auth()));
+        queue.reply(Protocol::Resp2, &Reply::Error(errors::NO_AUTH));
     }
     assert!((1024..1100).contains(&queue.unsent()), "{}", queue.unsent());
     assert!(!queue.can_run_command() && queue.can_run_command_as(false) && queue.can_run_command());

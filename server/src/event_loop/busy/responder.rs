@@ -111,7 +111,7 @@ impl<'a> Responder<'a> {
         let real = self.config().real_name(name);
         let mut session = client.session.borrow_mut();
         session.begin_command();
-        let error = if self.must_authenticate(&session) { errors::no_auth() } else { self.busy() };
+        let error = if self.must_authenticate(&session) { errors::NO_AUTH } else { self.busy() };
         drop(session);
         self.reject(client, &[real.as_deref().unwrap_or(name)], error);
     }

@@ -22,8 +22,8 @@ use crate::info::health::{self, Problem, Severity};
 use crate::info::{self, InfoField, NodeView};
 use crate::stats::Counter;
 
-/// A request from the HTTP thread for a report. It holds the channel for the response.
-pub(super) struct ReportRequest(pub(super) oneshot::Sender<NodeReport>);
+/// A request from the HTTP thread for a report. It is the channel for the response.
+pub(super) type ReportRequest = oneshot::Sender<NodeReport>;
 
 /// The state of the node, as reported by the event loop.
 pub(super) struct NodeReport {
@@ -59,7 +59,7 @@ pub(super) async fn serve_reports(
     event_loop: SharedEventLoop,
     mut requests: mpsc::Receiver<ReportRequest>,
 ) {
-    while let Some(ReportRequest(sender)) = requests.recv().await {
+    while let Some(sender) = requests.recv().await {
         // Skip requests that timed out while a long command was running.
         if !sender.is_closed() {
             let _ = sender.send(report(event_loop.borrow().view()));

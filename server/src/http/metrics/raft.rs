@@ -38,85 +38,40 @@ pub(in crate::http) fn add_status(
 /// Adds the term, the leader, and this node's progress in the log.
 fn add_raft_state(families: &mut MetricFamilies, status: &Status, clock: &dyn Clock) {
     let has_leader = status.leader_id() != 0;
-    for (name, help, value) in [
-        ("steadfast_raft_term", "Current Raft term", status.term() as f64),
-        (
-            "steadfast_raft_leader_known",
-            "Whether this node knows the current leader",
-            flag(has_leader),
-        ),
-        (
-            "steadfast_raft_leader_id",
-            "Node id of the leader, or 0 if no leader is known",
-            status.leader_id() as f64,
-        ),
-        (
-            "steadfast_raft_lease_held",
-            "Whether this node is the leader and holds a lease for local reads",
-            flag(status.lease_index(clock).is_some()),
-        ),
-        (
-            "steadfast_raft_commit_index",
-            "Index of the last log entry that this node knows to be committed",
-            status.commit_index() as f64,
-        ),
-        (
-            "steadfast_raft_last_index",
-            "Index of the last entry in this node's log",
-            status.last_index() as f64,
-        ),
-        (
-            "steadfast_raft_checked_index",
-            "Index of the last entry at which this node's state digest matched a majority of \
-             voters",
-            status.checked_index() as f64,
-        ),
-        (
-            "steadfast_raft_rejoining",
-            "Whether this node has lost its log and is recovering it from the other nodes",
-            flag(status.is_rejoining()),
-        ),
-    ] {
-        families.gauge(name, help, value);
-    }
+    let help = "Current Raft term";
+    families.gauge("steadfast_raft_term", help, status.term() as f64);
+    let help = "Whether this node knows the current leader";
+    families.gauge("steadfast_raft_leader_known", help, flag(has_leader));
+    let help = "Node id of the leader, or 0 if no leader is known";
+    families.gauge("steadfast_raft_leader_id", help, status.leader_id() as f64);
+    let help = "Whether this node is the leader and holds a lease for local reads";
+    families.gauge("steadfast_raft_lease_held", help, flag(status.lease_index(clock).is_some()));
+    let help = "Index of the last log entry that this node knows to be committed";
+    families.gauge("steadfast_raft_commit_index", help, status.commit_index() as f64);
+    let help = "Index of the last entry in this node's log";
+    families.gauge("steadfast_raft_last_index", help, status.last_index() as f64);
+    let help = "Index of the last entry at which this node's state digest matched a majority of \
+                voters";
+    families.gauge("steadfast_raft_checked_index", help, status.checked_index() as f64);
+    let help = "Whether this node has lost its log and is recovering it from the other nodes";
+    families.gauge("steadfast_raft_rejoining", help, flag(status.is_rejoining()));
 }
 
 /// Adds the metrics of the latest snapshot, the log after it, and the disk.
 fn add_storage(families: &mut MetricFamilies, status: &Status) {
-    for (name, help, value) in [
-        (
-            "steadfast_snapshot_index",
-            "Index of the last entry in the latest snapshot",
-            status.snapshot_index() as f64,
-        ),
-        (
-            "steadfast_snapshot_bytes",
-            "Size of the latest snapshot in bytes",
-            status.snapshot_bytes() as f64,
-        ),
-        (
-            "steadfast_log_bytes",
-            "Bytes of log written since the latest snapshot",
-            status.log_bytes() as f64,
-        ),
-        (
-            "steadfast_history_bytes",
-            "Size of the retained history in bytes",
-            status.history_bytes() as f64,
-        ),
-        (
-            "steadfast_history_oldest_timestamp_seconds",
-            "Unix time of the oldest state that can be recovered, or 0 if there is none",
-            status.history_oldest_ms().div_ceil(1000) as f64,
-        ),
-        (
-            "steadfast_disk_full",
-            "Whether writes are rejected because the disk is full",
-            flag(status.disk_full()),
-        ),
-    ] {
-        families.gauge(name, help, value);
-    }
+    let help = "Index of the last entry in the latest snapshot";
+    families.gauge("steadfast_snapshot_index", help, status.snapshot_index() as f64);
+    let help = "Size of the latest snapshot in bytes";
+    families.gauge("steadfast_snapshot_bytes", help, status.snapshot_bytes() as f64);
+    let help = "Bytes of log written since the latest snapshot";
+    families.gauge("steadfast_log_bytes", help, status.log_bytes() as f64);
+    let help = "Size of the retained history in bytes";
+    families.gauge("steadfast_history_bytes", help, status.history_bytes() as f64);
+    let help = "Unix time of the oldest state that can be recovered, or 0 if there is none";
+    let oldest = status.history_oldest_ms().div_ceil(1000);
+    families.gauge("steadfast_history_oldest_timestamp_seconds", help, oldest as f64);
+    let help = "Whether writes are rejected because the disk is full";
+    families.gauge("steadfast_disk_full", help, flag(status.disk_full()));
 }
 
 /// Adds this node's role and the state of its connection to each other member.
@@ -171,45 +126,20 @@ fn flag(value: bool) -> f64 {
 /// Adds the metrics from the event loop's report.
 pub(in crate::http) fn add_report(families: &mut MetricFamilies, report: &NodeReport) {
     let lag = report.status.commit_index().saturating_sub(report.applied_index);
-    for (name, help, value) in [
-        (
-            "steadfast_ready",
-            "Whether this node is ready, as reported by /readyz",
-            flag(report.readiness_problem().is_none()),
-        ),
-        (
-            "steadfast_raft_applied_index",
-            "Index of the last entry that this node has applied",
-            report.applied_index as f64,
-        ),
-        (
-            "steadfast_raft_lag_entries",
-            "Number of committed entries that this node has not yet applied",
-            lag as f64,
-        ),
-        (
-            "steadfast_requests_waiting",
-            "Number of writes that are waiting for a leader or for the log to catch up",
-            report.waiting as f64,
-        ),
-        (
-            "steadfast_requests_waiting_bytes",
-            "Size of the waiting writes in bytes",
-            report.waiting_bytes as f64,
-        ),
-        (
-            "steadfast_proposals_in_flight",
-            "Number of write batches that have been proposed but not yet applied",
-            report.proposals_in_flight as f64,
-        ),
-        (
-            "redis_start_time_seconds",
-            "Start time of this node in seconds since the Unix epoch",
-            report.started_ms as f64 / 1e3,
-        ),
-    ] {
-        families.gauge(name, help, value);
-    }
+    let help = "Whether this node is ready, as reported by /readyz";
+    families.gauge("steadfast_ready", help, flag(report.readiness_problem().is_none()));
+    let help = "Index of the last entry that this node has applied";
+    families.gauge("steadfast_raft_applied_index", help, report.applied_index as f64);
+    let help = "Number of committed entries that this node has not yet applied";
+    families.gauge("steadfast_raft_lag_entries", help, lag as f64);
+    let help = "Number of writes that are waiting for a leader or for the log to catch up";
+    families.gauge("steadfast_requests_waiting", help, report.waiting as f64);
+    let help = "Size of the waiting writes in bytes";
+    families.gauge("steadfast_requests_waiting_bytes", help, report.waiting_bytes as f64);
+    let help = "Number of write batches that have been proposed but not yet applied";
+    families.gauge("steadfast_proposals_in_flight", help, report.proposals_in_flight as f64);
+    let help = "Start time of this node in seconds since the Unix epoch";
+    families.gauge("redis_start_time_seconds", help, report.started_ms as f64 / 1e3);
     add_health(families, &report.problems);
     let help =
         "Total number of requests that were not applied because this node could not serve them";

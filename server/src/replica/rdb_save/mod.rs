@@ -49,7 +49,7 @@ struct FailedSave {
 }
 
 /// The save in progress, and statistics about earlier saves.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RdbSaves {
     /// `None` in the simulator, where saves fail.
     directory: Option<RdbDirectory>,
@@ -127,27 +127,8 @@ enum SaveTarget {
 impl RdbSaves {
     /// Creates the initial state. `started` and `started_ms` are the node's start time, as
     /// monotonic time and as Unix milliseconds.
-    pub(crate) const fn new(
-        directory: Option<RdbDirectory>,
-        started: Duration,
-        started_ms: u64,
-    ) -> Self {
-        Self {
-            directory,
-            current: None,
-            started_count: 0,
-            succeeded: 0,
-            last_attempt: None,
-            last_success: (started, started_ms),
-            saved_changes: None,
-            may_be_stale: false,
-            handled_flushes: 0,
-            loaded_keys: (0, 0),
-            shutdown_option: None,
-            has_handled_shutdown: false,
-            final_save_deadline: None,
-            data_loss: None,
-        }
+    pub(crate) fn new(directory: Option<RdbDirectory>, started: Duration, started_ms: u64) -> Self {
+        Self { directory, last_success: (started, started_ms), ..Self::default() }
     }
 
     /// Starts counting changes from the state recovered at startup.

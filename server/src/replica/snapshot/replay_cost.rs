@@ -26,13 +26,9 @@ pub(super) struct ReplayWork {
     /// `(index, covered)` for the most recently started snapshot. Once the snapshot is durable,
     /// `covered` is subtracted from `instructions`.
     snapshot: Option<(u64, u64)>,
-    shutdown: Option<ShutdownWait>,
-}
-
-#[derive(Debug)]
-struct ShutdownWait {
-    deadline: Duration,
-    has_requested_snapshot: bool,
+    /// When a shutdown stops waiting for a snapshot. `None` until the shutdown begins.
+    shutdown_deadline: Option<Duration>,
+    has_claimed_shutdown_snapshot: bool,
 }
 
 impl ReplayWork {
@@ -54,10 +50,7 @@ impl ReplayWork {
 
     /// Starts the shutdown deadline, unless it is already set.
     pub(super) fn begin_shutdown(&mut self, now: Duration) {
-        self.shutdown.get_or_insert(ShutdownWait {
-            deadline: now + SHUTDOWN_WAIT_MAX,
-            has_requested_snapshot: false,
-        });
+        self.shutdown_deadline.get_or_insert(now + SHUTDOWN_WAIT_MAX);
     }
 
     /// Returns the replay work, given the index of the newest durable snapshot.
@@ -70,14 +63,12 @@ impl ReplayWork {
 
     /// Returns whether a shutdown has begun, and may still wait for a snapshot.
     pub(super) fn may_wait_at_shutdown(&self, now: Duration) -> bool {
-        self.shutdown.as_ref().is_some_and(|shutdown| now < shutdown.deadline)
+        self.shutdown_deadline.is_some_and(|deadline| now < deadline)
     }
 
-    /// Returns true on the first call during a shutdown.
+    /// Returns true on the first call.
     pub(super) fn claim_shutdown_snapshot(&mut self) -> bool {
-        self.shutdown
-            .as_mut()
-            .is_some_and(|it| !std::mem::replace(&mut it.has_requested_snapshot, true))
+        !std::mem::replace(&mut self.has_claimed_shutdown_snapshot, true)
     }
 }
 

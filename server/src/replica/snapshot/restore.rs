@@ -115,9 +115,7 @@ impl Replica {
     /// Frees part of the old state if there is not enough memory for both states. Returns true if
     /// more remains to be freed.
     pub(crate) fn free_old_state_step(&mut self) -> bool {
-        let discards_old_state =
-            self.snapshots.restore.as_ref().is_some_and(|restore| restore.discards_old_state);
-        discards_old_state && !self.free_step()
+        self.readable_index().is_none() && !self.free_step()
     }
 
     /// Returns the applied index that reads see. Returns `None` if the old state has been discarded

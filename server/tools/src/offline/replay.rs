@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
-use steadfast_core::machine::{Outcome, Sink, StateMachine};
+use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Replay, ReplayContext};
@@ -241,14 +241,6 @@ struct SkippingSink<'a> {
 }
 
 impl Sink for SkippingSink<'_> {
-    fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
-        false
-    }
-
-    fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
-
     fn should_skip(&mut self, request: &Request<'_>) -> bool {
         let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
         // Keep unblock requests. Otherwise the client would stay blocked and consume a later

@@ -48,7 +48,7 @@ fn source(args: &ImportArgs, from: &str) -> Result<Source, TransferError> {
         prefers_ipv4: None,
     };
     let user = args.from_user.clone().or(uri.user).unwrap_or_default();
-    Ok(Source { endpoint, user, password })
+    Ok(Source { endpoint, user, password, progress: Arc::default() })
 }
 
 /// Copies the source, then replicates its writes until Ctrl-C. With `--until-synced`, stops as soon
@@ -57,12 +57,10 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
     let source = source(args, from)?;
     let mut copier = connect(&args.target, true).await?;
     copier.begin(existing_data_policy(args)).await?;
-    let progress = Arc::new(SyncProgress::default());
-    let reader = (source.clone(), Arc::clone(&progress));
-    let batches = spawn_feed(0, move |feed| reader.0.follow(&reader.1, feed))?;
+    let (progress, reader) = (Arc::clone(&source.progress), source.clone());
+    let batches = spawn_feed(0, move |feed| reader.follow(feed))?;
     let (sender, source_offset) = watch::channel(PolledOffset::default());
-    let watcher_progress = Arc::clone(&progress);
-    let watcher = move || source.poll_offset(&watcher_progress, &sender);
+    let watcher = move || source.poll_offset(&sender);
     let started = std::thread::Builder::new().name("steadfast-watch".to_owned()).spawn(watcher);
     started.map_err(ImportError::Thread)?;
 

@@ -49,14 +49,11 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
 
 fn run(work: impl Future<Output = Result<String, TransferError>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = match runtime {
-        Ok(runtime) => {
-            let outcome = runtime.block_on(work);
-            runtime.shutdown_background(); // a task may still be waiting for a signal
-            outcome
-        }
-        Err(error) => Err(TransferError::Runtime(error)),
-    };
+    let result = runtime.map_err(TransferError::Runtime).and_then(|runtime| {
+        let outcome = runtime.block_on(work);
+        runtime.shutdown_background(); // a task may still be waiting for a signal
+        outcome
+    });
     match result {
         Ok(text) => {
             println!("{text}");

@@ -31,13 +31,14 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The length of the marker that ends an RDB transfer of unknown length.
 const END_MARK_BYTES: usize = 40;
 
-/// The address and credentials of the source server.
+/// The address and credentials of the source server, and the progress of copying it.
 #[derive(Clone)]
 pub(super) struct Source {
     /// The endpoint's reply timeout must not exceed `POLL_INTERVAL`.
     pub(super) endpoint: Endpoint,
     pub(super) user: String,
     pub(super) password: Option<String>,
+    pub(super) progress: Arc<SyncProgress>,
 }
 
 /// State that the reader thread and the writer task share.
@@ -115,6 +116,15 @@ enum SyncError {
     /// An error that reconnecting cannot fix.
     #[error("{0}")]
     Fatal(String),
+    /// The feed accepts no more steps.
+    #[error("the import has ended")]
+    Feed(FeedError),
+}
+
+impl From<FeedError> for SyncError {
+    fn from(error: FeedError) -> Self {
+        Self::Feed(error)
+    }
 }
 
 impl From<io::Error> for SyncError {
@@ -150,16 +160,17 @@ impl From<ReadError> for SyncError {
 }
 
 impl Source {
+    fn is_stopped(&self) -> bool {
+        self.progress.stopped.load(Ordering::Relaxed)
+    }
+
     fn to_import_error(&self, reason: SyncError) -> ImportError {
         ImportError::Primary { address: self.endpoint.display_address(), source: reason.into() }
     }
 
-    fn connect(
-        &self,
-        progress: &Arc<SyncProgress>,
-    ) -> Result<InputReader<ReplicationLink>, SyncError> {
+    fn connect(&self) -> Result<InputReader<ReplicationLink>, SyncError> {
         let stream = client::Connection::open(&self.endpoint)?.into_stream();
-        let (progress, now) = (Arc::clone(progress), Instant::now());
+        let (progress, now) = (Arc::clone(&self.progress), Instant::now());
         let link = ReplicationLink {
             stream,
             progress,
@@ -181,16 +192,15 @@ impl Source {
 
     /// Feeds the source's data and then its write commands to `feed`, until stopped. Reconnects
     /// after network errors.
-    pub(super) fn follow(
-        &self,
-        progress: &Arc<SyncProgress>,
-        feed: &mut Feed,
-    ) -> Result<(), FeedError> {
-        let synced = self.full_sync(progress, feed);
-        let (mut input, mut id) = synced.map_err(|stop| match stop {
-            Ok(sync_error) => FeedError::Failed(self.to_import_error(sync_error)),
-            Err(stop) => stop,
-        })?;
+    pub(super) fn follow(&self, feed: &mut Feed) -> Result<(), FeedError> {
+        self.replicate(feed).map_err(|error| match error {
+            SyncError::Feed(error) => error,
+            error => FeedError::Failed(self.to_import_error(error)),
+        })
+    }
+
+    fn replicate(&self, feed: &mut Feed) -> Result<(), SyncError> {
+        let (mut input, mut id) = self.full_sync(feed)?;
         let mut offset = input.offset();
         loop {
             let sync_error = loop {
@@ -208,11 +218,11 @@ impl Source {
                     Err(error) => break error.into(),
                 }
             };
-            if progress.stopped.load(Ordering::Relaxed) {
+            if self.is_stopped() {
                 return Ok(());
             }
             if let SyncError::Fatal(_) = sync_error {
-                return Err(FeedError::Failed(self.to_import_error(sync_error)));
+                return Err(sync_error);
             }
             feed.push(ImportStep::Notice(format!(
                 "{}; reconnecting",
@@ -220,15 +230,11 @@ impl Source {
             )))?;
             feed.flush()?;
             input = loop {
-                match self.resume(progress, &mut id, offset) {
+                match self.resume(&mut id, offset) {
                     Ok(input) => break input,
-                    Err(SyncError::Transient(_)) if progress.stopped.load(Ordering::Relaxed) => {
-                        return Ok(());
-                    }
+                    Err(SyncError::Transient(_)) if self.is_stopped() => return Ok(()),
                     Err(SyncError::Transient(_)) => sleep(RECONNECT_DELAY),
-                    Err(error) => {
-                        return Err(FeedError::Failed(self.to_import_error(error)));
-                    }
+                    Err(error) => return Err(error),
                 }
             };
             feed.push(ImportStep::Notice(
@@ -241,57 +247,52 @@ impl Source {
     /// positioned at the start of the command stream.
     fn full_sync(
         &self,
-        progress: &Arc<SyncProgress>,
         feed: &mut Feed,
-    ) -> Result<(InputReader<ReplicationLink>, String), Result<SyncError, FeedError>> {
-        let mut input = self.handshake(progress).map_err(Ok)?;
-        let reply = query(&mut input, &["PSYNC", "?", "-1"]).map_err(Ok)?;
+    ) -> Result<(InputReader<ReplicationLink>, String), SyncError> {
+        let mut input = self.handshake()?;
+        let reply = query(&mut input, &["PSYNC", "?", "-1"])?;
         let args: Vec<&str> = reply.split(' ').collect();
-        let unexpected = || Ok(SyncError::Fatal(format!("unexpected reply to PSYNC: `{reply}`")));
+        let unexpected = || SyncError::Fatal(format!("unexpected reply to PSYNC: `{reply}`"));
         let &["+FULLRESYNC", id, offset] = &args[..] else { return Err(unexpected()) };
         let offset = offset.parse().map_err(|_| unexpected())?;
         let id = id.to_owned();
-        let header = next_nonempty_line(&mut input).map_err(Ok)?;
+        let header = next_nonempty_line(&mut input)?;
         let mark = header.strip_prefix("$EOF:").map(str::to_owned);
         let length: Option<u64> = header.strip_prefix('$').and_then(|text| text.parse().ok());
         if mark.is_none() && length.is_none() {
-            return Err(Ok(SyncError::Fatal(format!(
+            return Err(SyncError::Fatal(format!(
                 "expected an RDB transfer, but received `{header}`"
-            ))));
+            )));
         }
         let start_offset = input.offset();
-        let read = |error: ReadError| Ok(error.into());
-        let mut rdb = RdbReader::new(&mut input).map_err(read)?;
-        while let Some(item) = rdb.next_item().map_err(read)? {
-            feed.push(ImportStep::Item(item)).map_err(Err)?;
+        let mut rdb = RdbReader::new(&mut input)?;
+        while let Some(item) = rdb.next_item()? {
+            feed.push(ImportStep::Item(item))?;
         }
         let is_at_end = match mark {
             Some(mark) => {
-                let end: [u8; END_MARK_BYTES] = input.array().map_err(read)?;
+                let end: [u8; END_MARK_BYTES] = input.array()?;
                 end == *mark.as_bytes()
             }
             None => Some(input.offset() - start_offset) == length,
         };
         if !is_at_end {
             let reason = "the RDB transfer does not end at the announced position";
-            return Err(Ok(SyncError::Fatal(reason.to_owned())));
+            return Err(SyncError::Fatal(reason.to_owned()));
         }
         input.set_offset(offset);
-        progress.confirmed.store(offset, Ordering::Release);
-        feed.push(ImportStep::SnapshotEnd(offset)).and_then(|()| feed.flush()).map_err(Err)?;
+        self.progress.confirmed.store(offset, Ordering::Release);
+        feed.push(ImportStep::SnapshotEnd(offset)).and_then(|()| feed.flush())?;
         let link = input.source();
         link.sends_acks = true;
         // after a diskless transfer, the primary waits for an ACK
-        link.acknowledge().map_err(|error| Ok(error.into()))?;
+        link.acknowledge()?;
         Ok((input, id))
     }
 
     /// Connects and performs the replica handshake.
-    fn handshake(
-        &self,
-        progress: &Arc<SyncProgress>,
-    ) -> Result<InputReader<ReplicationLink>, SyncError> {
-        let mut input = self.connect(progress)?;
+    fn handshake(&self) -> Result<InputReader<ReplicationLink>, SyncError> {
+        let mut input = self.connect()?;
         // The port is only informational, so ignore an error from an old server.
         query(&mut input, &["REPLCONF", "listening-port", "0"])?;
         // Valkey 9 sends hashes with field TTLs only to a replica that reports a recent version.
@@ -304,11 +305,10 @@ impl Source {
     /// Requests a partial resynchronization to resume the stream after `offset`.
     fn resume(
         &self,
-        progress: &Arc<SyncProgress>,
         id: &mut String,
         offset: u64,
     ) -> Result<InputReader<ReplicationLink>, SyncError> {
-        let mut input = self.handshake(progress)?;
+        let mut input = self.handshake()?;
         let reply = query(&mut input, &["PSYNC", id, &(offset + 1).to_string()])?;
         let mut args = reply.split(' ');
         match args.next() {
@@ -333,17 +333,10 @@ impl Source {
     }
 
     /// Polls the source's replication offset and publishes each result, until stopped.
-    pub(super) fn poll_offset(
-        &self,
-        progress: &Arc<SyncProgress>,
-        sender: &watch::Sender<PolledOffset>,
-    ) {
+    pub(super) fn poll_offset(&self, sender: &watch::Sender<PolledOffset>) {
         let mut connected: Option<InputReader<ReplicationLink>> = None;
-        while !progress.stopped.load(Ordering::Relaxed) {
-            let connection = match connected.take() {
-                Some(input) => Ok(input),
-                None => self.connect(progress),
-            };
+        while !self.is_stopped() {
+            let connection = connected.take().map_or_else(|| self.connect(), Ok);
             let offset = connection.and_then(|mut input| {
                 let offset = query_offset(&mut input)?;
                 connected = Some(input);

@@ -3,7 +3,7 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use steadfast_server::history::{NoClients, PastState, Point};
+use steadfast_server::history::{PastState, Point};
 use steadfast_server::import::past::{ExistingKeys, PastRestore, RestoreCounts};
 use steadfast_server::os::SystemClock;
 
@@ -29,7 +29,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     // node may close an idle connection.
     drop(connect(&args.target, false).await?);
     let PastState { machine: mut past, position, .. } = past::load(&args.dir, point)?;
-    past.return_all_jobs(&mut NoClients);
+    past.return_all_jobs(&mut ());
     let mut copier = connect(&args.target, false).await?;
     let (mut counts, messages) = (RestoreCounts::default(), Throttle::for_progress());
     let on_progress = |counts: &RestoreCounts| {

@@ -206,6 +206,4 @@ impl Sink for ChangeRecorder<'_> {
             last.1 = author;
         }
     }
-
-    fn proposal_applied(&mut self, _sequence: u64) {}
 }

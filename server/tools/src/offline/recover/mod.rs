@@ -15,7 +15,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_replication::types::DigestError;
-use steadfast_server::history::NoClients;
 use steadfast_server::os::logging::format_date;
 use steadfast_server::os::{fill_entropy, set_up_allocator};
 
@@ -110,7 +109,7 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     println!("The state at entry {to}, written on {time}, has {keys} keys.");
     confirm(risks, args.accept_loss)?;
 
-    machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut NoClients);
+    machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut ());
     output::write(&args.output, random_id()?, &mut machine)?;
     println!(
         "Wrote {0}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {0}`.",
