@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn each_key_is_reported_once() {
-        let mut recorder = AccessRecorder::default();
+        let mut recorder = AccessRecorder { is_enabled: true, ..AccessRecorder::default() };
         recorder.read(b"old");
         recorder.change(b"old", 1);
         recorder.change(b"new", 2);
@@ -199,7 +199,7 @@ mod tests {
     /// Changes by earlier commands of the same request are still reported.
     #[test]
     fn rolled_back_changes_are_not_reported() {
-        let mut recorder = AccessRecorder::default();
+        let mut recorder = AccessRecorder { is_enabled: true, ..AccessRecorder::default() };
         recorder.change(b"first", 2);
         recorder.commit();
         recorder.read(b"second");
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn overflow_reports_all_keys_as_changed() {
-        let mut recorder = AccessRecorder::default();
+        let mut recorder = AccessRecorder { is_enabled: true, ..AccessRecorder::default() };
         let long = vec![b'k'; RECORDED_BYTES_MAX];
         recorder.change(&long, 1);
         assert!(!recorder.clone().take().all_changed);
