@@ -81,6 +81,7 @@ pub fn check(
         // below.
         let is_skipped = |operation: &Operation| {
             installs > 0 && matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
+                || operation.was_rejected_for_script(operations)
         };
         found.extend(
             operations

@@ -314,6 +314,16 @@ impl Operation {
             self.outcome.readable()
         )
     }
+
+    /// Whether a running script, which is not a fault, caused a rejection: of this request, or of
+    /// an earlier `WATCH` on its connection. `all` has all operations of the run.
+    pub fn was_rejected_for_script(&self, all: &[Self]) -> bool {
+        let has = |it: &Self, part| matches!(&it.outcome, Outcome::NotApplied(text) if text.contains(part));
+        let is_earlier =
+            |it: &&Self| it.connection == self.connection && it.invoked <= self.invoked;
+        has(self, "BUSY ")
+            || has(self, "WATCH failed") && all.iter().filter(is_earlier).any(|it| has(it, "BUSY "))
+    }
 }
 
 /// The messages pushed to one connection, from its first subscription until it unsubscribed or

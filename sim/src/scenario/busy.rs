@@ -11,5 +11,6 @@ pub(super) fn plan(seed: u64) -> Plan {
     mix.kinds = vec![WorkloadKind::Transactions; 6];
     mix.kinds.extend([WorkloadKind::Counters, WorkloadKind::Registers, WorkloadKind::Queues]);
     mix.pipelined_watch_percent = 50;
+    mix.stale_percent = 0; // the clients expect CLIENT CONSISTENCY to succeed
     plan
 }

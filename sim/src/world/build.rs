@@ -392,6 +392,7 @@ fn add_node(
             conditions: conditions.clone(),
             gate: gate.clone(),
             tap: Some(Arc::new(RaftTracer(SharedTrace::clone(&shared_recorder.trace)))),
+            reads_late: host.config.busy_reply_threshold.is_some(),
         };
         let net = TurmoilNet::new(
             Arc::<Mutex<PersistenceChecker>>::clone(&host_persistence),

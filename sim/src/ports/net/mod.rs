@@ -9,10 +9,12 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
 use steadfast_server::ports::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::base::heap;
@@ -36,6 +38,8 @@ use window::SendWindow;
 pub const PEER_PORT: u16 = 7000;
 /// The port for client connections.
 pub const CLIENT_PORT: u16 = 6379;
+/// See [`NodeEnvironment::reads_late`].
+const READ_PAUSE: Duration = Duration::from_millis(25);
 
 /// The network environment of a node's process, from its start until it exits.
 #[derive(Clone, Default)]
@@ -52,6 +56,9 @@ pub struct NodeEnvironment {
     pub gate: Gate,
     /// An optional additional observer of the frames between nodes.
     pub tap: Option<Arc<dyn Tap>>,
+    /// Whether a connection's task pauses after each read. Requests then wait in the socket, where
+    /// a running script finds them, although no simulated time passes during a script.
+    pub reads_late: bool,
 }
 
 /// The networks for peers and for clients, on top of turmoil.
@@ -119,12 +126,13 @@ impl Listeners for TurmoilNet {
         let inner = self.stream(stream, is_peer);
         let window = (!is_peer).then(|| SendWindow::open(address));
         let reads_until_panic = self.reads_until_panic;
-        Ok((WatchedStream { inner, monitor, window, reads_until_panic }, address))
+        let pause = (self.environment.reads_late && !is_peer).then(|| Box::pin(sleep(READ_PAUSE)));
+        Ok((WatchedStream { inner, monitor, window, pause, reads_until_panic }, address))
     }
 
     fn read_now(&self, stream: &mut WatchedStream, buffer: &mut [u8]) -> io::Result<usize> {
         let mut buffer = ReadBuf::new(buffer);
-        poll_once(|context| Pin::new(stream).poll_read(context, &mut buffer))?;
+        poll_once(|context| stream.read_without_pause(context, &mut buffer))?;
         Ok(buffer.filled().len())
     }
 
@@ -177,7 +185,13 @@ impl Net for TurmoilNet {
                 StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())
             });
             let inner = self.stream(stream, is_peer);
-            let stream = WatchedStream { inner, monitor, window: None, reads_until_panic: None };
+            let stream = WatchedStream {
+                inner,
+                monitor,
+                window: None,
+                pause: None,
+                reads_until_panic: None,
+            };
             Ok(Box::new(stream) as _)
         })
     }
@@ -203,12 +217,31 @@ pub struct WatchedStream {
     monitor: Option<StreamMonitor>,
     /// The send window, which only client streams have.
     window: Option<SendWindow>,
+    /// The pause before the next read of the connection's task.
+    pause: Option<Pin<Box<Sleep>>>,
     reads_until_panic: Option<u32>,
 }
 
 impl AsyncRead for WatchedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+        }
+        let read = ready!(self.read_without_pause(cx, buf));
+        if let Some(pause) = &mut self.pause {
+            pause.as_mut().reset(Instant::now() + READ_PAUSE);
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl WatchedStream {
+    fn read_without_pause(
+        &mut self,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
