@@ -171,11 +171,8 @@ impl<'a> HistoryReader<'a> {
         let first = self.segments.partition_point(starts_early_enough).saturating_sub(1);
         let first =
             Some(first).filter(|at| self.segments.get(*at).is_some_and(starts_early_enough));
-        let is_sole_voter = self.meta.as_ref().is_some_and(|meta| {
-            meta.voter_set.voters == [meta.node_id] && meta.voter_set.outgoing.is_empty()
-        });
         let segments = &self.segments[first.unwrap_or(0)..];
-        RecordStream::new(self.disk, self.storage_id, segments, is_sole_voter)
+        RecordStream::new(self.disk, self.storage_id, segments, self.meta.as_ref())
     }
 
     /// Makes the entries that have been read so far durable. A node that does not sync every write

@@ -11,6 +11,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use super::files::{find_segment, open_anywhere};
 use crate::ports::Disk;
 use crate::storage::error::StoreError;
+use crate::storage::format::meta::NodeMeta;
 use crate::storage::format::names::segment_name;
 use crate::storage::format::record::Group;
 use crate::storage::read::segment::SegmentCursor;
@@ -39,6 +40,8 @@ pub(super) struct RecordStream<'a> {
     cursor: Option<SegmentCursor>,
     /// The segment that was opened last, and the group that must follow the last one read.
     position: (u64, u64),
+    /// In an archive, the length of the open segment, whose records must fill it.
+    archived_bytes: Option<u64>,
     /// Whether the node commits entries by itself, so that it will never replace one.
     is_sole_voter: bool,
     /// The entries that are not yet known to be committed.
@@ -50,18 +53,23 @@ pub(super) struct RecordStream<'a> {
 }
 
 impl<'a> RecordStream<'a> {
+    /// `meta` is `None` for an archive.
     pub(super) fn new(
         disk: &'a dyn Disk,
         storage_id: u128,
         segments: &'a [u64],
-        is_sole_voter: bool,
+        meta: Option<&NodeMeta>,
     ) -> Self {
+        let is_sole_voter = meta.is_some_and(|meta| {
+            meta.voter_set.voters == [meta.node_id] && meta.voter_set.outgoing.is_empty()
+        });
         Self {
             disk,
             storage_id,
             segments,
             cursor: None,
             position: (0, 0),
+            archived_bytes: meta.is_none().then_some(0),
             is_sole_voter,
             held: VecDeque::new(),
             commit: 0,
@@ -75,7 +83,12 @@ impl<'a> RecordStream<'a> {
         if let Some(cursor) = &mut self.cursor {
             match cursor.next_group() {
                 Ok(Some((_, group))) => self.add_group(group),
-                Ok(None) => self.cursor = None,
+                Ok(None) => {
+                    if self.archived_bytes > Some(cursor.offset()) || cursor.is_at_damage()? {
+                        self.report_damage();
+                    }
+                    self.cursor = None;
+                }
                 Err(error) => {
                     self.ready.push_back(LogRecord::Damage(error.without_advice()));
                     self.cursor = None;
@@ -90,11 +103,12 @@ impl<'a> RecordStream<'a> {
                 let (previous, expected) = self.position;
                 let is_next = previous > 0 && previous + 1 == segment;
                 if is_next && header.first_group > expected {
-                    self.report_damage(previous, "has damaged or missing records");
+                    self.report_damage();
                 }
                 if !is_next || header.first_group != expected {
                     self.discard_held();
                 }
+                self.archived_bytes = self.archived_bytes.and(Some(header.bytes));
                 (self.cursor, self.position) = (Some(cursor), (segment, header.first_group));
             }
             Err(error) if error.is_not_found() => {
@@ -109,10 +123,11 @@ impl<'a> RecordStream<'a> {
         Ok(true)
     }
 
-    fn report_damage(&mut self, segment: u64, problem: &str) {
-        let name = segment_name(segment);
+    /// Reports the segment that was opened last, once.
+    fn report_damage(&mut self) {
+        let name = segment_name(std::mem::take(&mut self.position).0);
         let path = open_anywhere(self.disk, &name).map_or(name, |file| file.path);
-        self.ready.push_back(LogRecord::Damage(format!("{path} {problem}")));
+        self.ready.push_back(LogRecord::Damage(format!("{path} has damaged or missing records")));
     }
 
     fn discard_held(&mut self) {

@@ -40,6 +40,17 @@ pub(crate) enum Content {
     Unreadable,
 }
 
+impl Content {
+    /// Returns the last group that these bytes prove to have been durable, or 0.
+    pub(crate) const fn synced(&self) -> u64 {
+        match self {
+            Self::Group(Group { synced, .. })
+            | Self::BrokenRecord { header: Some(RecordHeader { synced, .. }), .. } => *synced,
+            _ => 0,
+        }
+    }
+}
+
 /// Returns whether a record at `start` directly follows one that ends at `end`, given that only
 /// zeroes lie between them. A seal starts at the next sector boundary.
 pub(crate) const fn is_adjacent(end: u64, start: u64) -> bool {
@@ -113,6 +124,24 @@ impl SegmentCursor {
         // A running node may have written the group since the window was read.
         (self.window, self.is_last_window) = (Bytes::new(), false);
         self.next_group()
+    }
+
+    /// After [`Self::next_group`] has returned `None`, returns whether unreadable bytes follow, and
+    /// a later record proves that the missing group was durable.
+    pub(crate) fn is_at_damage(&mut self) -> Result<bool, StoreError> {
+        let (end, mut is_proven) = (self.offset, false);
+        while !is_proven && let Some(Region { range, content }) = self.next_region()? {
+            if range.start == end
+                && range.end > end + SECTOR_BYTES
+                && matches!(content, Content::Zeroes)
+            {
+                break; // the unused part of a segment is not searched
+            }
+            is_proven = content.synced() >= self.group;
+        }
+        // A running node may have completed the group during the search.
+        self.offset = end;
+        Ok(is_proven && self.next_group()?.is_none())
     }
 
     /// Reads the next region. Returns `None` at the end of the file.

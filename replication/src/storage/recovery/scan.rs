@@ -205,17 +205,14 @@ fn check_tail(
     }
     let (missing, mut is_corrupt) = (scan.group.saturating_add(1), false);
     while let Some(Region { range, content }) = cursor.next_region()? {
-        let synced = match &content {
-            Content::Zeroes => continue,
-            Content::Group(group) => group.synced,
-            Content::BrokenRecord { header, .. } => header.map_or(0, |header| header.synced),
-            Content::Unreadable => 0,
-        };
+        if matches!(content, Content::Zeroes) {
+            continue;
+        }
         if std::mem::take(&mut scan.is_tail_zeroed) {
             is_corrupt = is_copy && !is_gap(scan.end, range.start, &content);
             scan.corrupt_offset = is_corrupt.then_some(scan.end);
         }
-        if synced >= missing && !is_injected(Canary::CorruptionTreatedAsEnd) {
+        if content.synced() >= missing && !is_injected(Canary::CorruptionTreatedAsEnd) {
             if is_copy && !is_corrupt {
                 scan.must_erase_tail = true;
                 return Ok(());

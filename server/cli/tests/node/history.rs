@@ -397,6 +397,23 @@ fn damage_shortens_the_history_and_is_reported() {
     assert!(error.contains("is not in the history"), "{error}");
 }
 
+/// No later segment shows that records are missing.
+#[test]
+fn damage_in_the_last_segment_or_in_an_archive_is_reported() {
+    let (mut setup, archive) = (Setup::new(&[]), TempDir::new());
+    setup.send("SET a 1, SET b damaged-value, SET c 1, SET d 1");
+    setup.node.kill();
+    run(&format!("archive --dir {} --to {} --once", setup.dir(), text(archive.path())));
+    let files = [(setup.dir.path(), "log-"), (archive.path(), "archive-log-")];
+    for (dir, prefix) in files {
+        let list = || run(&format!("history list --dir {}", text(dir))).1;
+        assert!(!list().contains("damaged"));
+        corrupt(dir, &format!("{prefix}0000000000000001"), "damaged-value");
+        let warnings = list();
+        assert!(warnings.contains("0001 has damaged or missing records"), "{warnings}");
+    }
+}
+
 /// Replaces `old` by `new` in the first segment, and corrects the record's checksums. For a replay,
 /// this is the same as a release that applies the entry differently.
 fn alter_entry(dir: &Path, old: &[u8], new: &[u8]) {
