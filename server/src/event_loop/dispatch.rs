@@ -242,7 +242,7 @@ impl EventLoop {
             self.front.stats.counters.record_rejection(&error);
         }
         let erased = self.erased_reply(call).filter(|_| error.text().starts_with(b"NOPERM "));
-        let error = fail_transaction(client, argv, error);
+        let error = fail_transaction(client, argv, error, call.served);
         let error = erased.or_else(|| self.explain_loading(call, argv)).unwrap_or(error);
         send_reply(client, call, &Reply::Error(error));
     }
@@ -495,7 +495,16 @@ impl EventLoop {
 }
 
 /// Fails the transaction that a rejected command belongs to, and returns the error for the client.
-pub(super) fn fail_transaction(client: &Client, argv: &[&[u8]], error: ReplyError) -> ReplyError {
+fn fail_transaction(
+    client: &Client,
+    argv: &[&[u8]],
+    error: ReplyError,
+    is_served: bool,
+) -> ReplyError {
+    if !is_served && argv[0].eq_ignore_ascii_case(b"MULTI") {
+        // The commands after it could otherwise run one by one, once the node serves.
+        client.replies.borrow_mut().close_after_replies();
+    }
     let error = if is_exec(argv) {
         // EXEC ends its transaction even if it is rejected
         client.session.borrow_mut().transaction.discard();
@@ -510,18 +519,23 @@ pub(super) fn fail_transaction(client: &Client, argv: &[&[u8]], error: ReplyErro
 
 /// Rejects a command because a script is running or memory is short, and returns the error that was
 /// sent. `argv` may consist of the command's name alone. The caller counts the error.
-pub(super) fn reject_for_now(client: &Client, argv: &[&[u8]], error: ReplyError) -> ReplyError {
+pub(super) fn reject_for_now(
+    client: &Client,
+    argv: &[&[u8]],
+    error: ReplyError,
+    is_served: bool,
+) -> ReplyError {
     // The rest of the pipeline may be able to run. Its EXEC must not succeed without the WATCH.
     if argv[0].eq_ignore_ascii_case(b"WATCH") {
         client.session.borrow_mut().transaction.fail_watch();
     }
-    let error = fail_transaction(client, argv, error);
-    send_counted_reply(client, &Reply::Error(error.clone()));
+    let error = fail_transaction(client, argv, error, is_served);
+    send_outside_dispatch(client, &Reply::Error(error.clone()));
     error
 }
 
-/// Sends a reply outside of dispatch, which would attribute an error to the next command.
-pub(super) fn send_counted_reply(client: &Client, reply: &Reply<'_>) {
+/// Sends a reply, and keeps dispatch from counting an error in it for the next command.
+pub(super) fn send_outside_dispatch(client: &Client, reply: &Reply<'_>) {
     let protocol = client.session.borrow().reply_protocol();
     let mut replies = client.replies.borrow_mut();
     replies.reply(protocol, reply);

@@ -15,20 +15,14 @@ use steadfast_replication::api::Status;
 use super::{BusyStats, NodeParts};
 use crate::client::session::{Endpoints, Session};
 use crate::client::{Client, ReplyTo};
-use crate::commands::{ResolvedCommand, authenticate, find, known_name, run_hello};
+use crate::commands::{Closing, ResolvedCommand, authenticate, find, known_name, run_hello};
 use crate::config::Config;
 use crate::errors;
-use crate::event_loop::dispatch::{is_http, reject_for_now, send_counted_reply};
+use crate::event_loop::dispatch::{is_http, reject_for_now, send_outside_dispatch};
 use crate::frontend::{Access, is_rejected};
 use crate::resp::Protocol;
 
 type Result<T> = std::result::Result<T, ReplyError>;
-
-/// The outcome of a command that was not rejected.
-enum Action<'a> {
-    Reply(Reply<'a>),
-    Close(Option<Reply<'a>>),
-}
 
 /// Answers commands during one pass over the sockets.
 pub(crate) struct Responder<'a> {
@@ -130,23 +124,22 @@ impl<'a> Responder<'a> {
         session.begin_command();
         let found = find(argv);
         session.last_command = found.as_ref().map_or("NULL", |found| found.name());
-        let action = found.and_then(|found| {
+        let outcome = found.and_then(|found| {
             self.check_permission(&session, found, argv)?;
             self.execute(&mut session, found.name(), argv)
         });
         drop(session);
-        let (reply, closes) = match action {
-            Ok(Action::Reply(reply)) => (Some(reply), false),
-            Ok(Action::Close(reply)) => (reply, true),
+        let (reply, closing) = match outcome {
+            Ok(outcome) => outcome,
             Err(error) => return self.reject(client, argv, error),
         };
-        if let Some(reply) = reply {
-            if let Reply::Error(error) = &reply {
-                self.count_error(None, error);
-            }
-            send_counted_reply(client, &reply);
+        if let Reply::Error(error) = &reply {
+            self.count_error(None, error);
         }
-        if closes {
+        if closing != Some(Closing::WithoutReply) {
+            send_outside_dispatch(client, &reply);
+        }
+        if closing.is_some() {
             client.replies.borrow_mut().close_after_replies();
         }
         client.charge_session();
@@ -167,13 +160,18 @@ impl<'a> Responder<'a> {
     }
 
     /// Runs a command that is allowed during a script, and rejects any other.
-    fn execute(&mut self, session: &mut Session, name: &str, argv: &[&[u8]]) -> Result<Action<'a>> {
+    fn execute(
+        &mut self,
+        session: &mut Session,
+        name: &str,
+        argv: &[&[u8]],
+    ) -> Result<(Reply<'a>, Option<Closing>)> {
         let is_subscriber = !self.node.clients.subscriptions(self.access.state, session).is_empty();
         // Subscriptions are part of the state, and the event loop owns the tables of monitors and
         // tracking clients.
         let can_reset = !is_subscriber && !session.is_monitor && session.tracking.is_none();
         let reply = match name {
-            "QUIT" => return Ok(Action::Close(Some(Reply::Ok))),
+            "QUIT" => return Ok((Reply::Ok, Some(Closing::AfterReply))),
             "RESET" if can_reset => {
                 session.reset(self.access.initial_login());
                 Ok(Reply::status("RESET"))
@@ -195,11 +193,11 @@ impl<'a> Responder<'a> {
             }
             "SHUTDOWN" if is_nosave(argv) => {
                 self.node.env.process().request_stop();
-                return Ok(Action::Close(None));
+                return Ok((Reply::Ok, Some(Closing::WithoutReply)));
             }
             _ => return Err(self.busy()),
         };
-        Ok(Action::Reply(reply.unwrap_or_else(Reply::Error)))
+        Ok((reply.unwrap_or_else(Reply::Error), None))
     }
 
     fn kill(&mut self, is_function_kill: bool) -> Result<Reply<'a>> {
@@ -214,7 +212,7 @@ impl<'a> Responder<'a> {
     }
 
     fn reject(&mut self, client: &Client, argv: &[&[u8]], error: ReplyError) {
-        let error = reject_for_now(client, argv, error);
+        let error = reject_for_now(client, argv, error, self.node.lifecycle.serves(client.id));
         self.count_error(known_name(argv), &error);
     }
 

@@ -59,7 +59,9 @@ pub(super) fn reject_request(
     let name = command_name(reader.unread());
     let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
     client.session.borrow_mut().begin_command();
-    let error = reject_for_now(client, &[real.as_deref().unwrap_or(name)], error.clone());
+    let is_served = event_loop.front.lifecycle.serves(client.id);
+    let error =
+        reject_for_now(client, &[real.as_deref().unwrap_or(name)], error.clone(), is_served);
     event_loop.front.stats.activity.record_rejection(None, &error);
     reader.begin_discard();
 }
