@@ -328,6 +328,7 @@ impl StateMachine {
             return Err(error);
         }
         let (stamp, ops) = entry::decode_entry(payload)?;
+        // The decoded requests of a full entry take about a megabyte, which no budget counts.
         let ops: Vec<_> = ops.map(|op| self.check_op(op?)).collect::<Result<_, _>>()?;
         let Self { state, memory, suspended_readers, skipped_requests, .. } = self;
         let executor = Executor {

@@ -6,7 +6,7 @@ use super::ready::ReadyKeys;
 use super::tables::feeds::FeedBuffer;
 use super::users::AclReports;
 
-/// The data of the running request. Between requests it holds nothing that a snapshot would need.
+/// The data of the running request and its entry. A snapshot needs none of it.
 #[derive(Debug, Default)]
 pub(crate) struct RequestState {
     /// The departures of the whole entry.

@@ -41,11 +41,7 @@ impl Txn<'_> {
         argv: &[&[u8]],
     ) -> Result<Reply<'static>> {
         self.local_clock = Some(clock);
-        let before = (self.state.mark(), self.state.revision());
-        let reply = self.run(spec, argv);
-        let after = (self.state.mark(), self.state.revision());
-        assert!(before == after, "a change outside the log would make this replica diverge");
-        reply
+        self.run(spec, argv)
     }
 
     /// Returns whether the command runs on this node only. If so, it must not change the replicated

@@ -72,10 +72,10 @@ fn advice_on_damage(error: &StoreError) -> String {
     }
     format!(
         ". This node will not start, because it may have lost acknowledged data; no file was \
-         changed. In a multi-node cluster, the other nodes have the data: replace this node with \
-         a new one that has an empty directory (steadfast cluster replace). For a single node, \
-         restore a backup: empty the directory, unpack the backup, and wait for `tar` to finish. \
-         To salvage the readable data instead, run this and then start the node from NEW_DIR: {}",
+         changed. In a cluster of three or more voters, replace this node with a new one that has \
+         an empty directory (steadfast cluster replace). Otherwise keep this directory, and run \
+         the following command, which says whether an acknowledged write is missing. Then start \
+         the node from NEW_DIR, or restore a backup into an empty directory: {}",
         error.salvage_command().unwrap_or_else(|| storage::salvage_command("DIR"))
     )
 }

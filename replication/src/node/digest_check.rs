@@ -359,7 +359,7 @@ impl Checkpoints {
                 self.confirm(index);
             }
             Comparison::Diverged(digest) => {
-                self.diverge(raft, repair, Checkpoint { index, digest })
+                self.diverge(raft, repair, Checkpoint { index, digest });
             }
             Comparison::NoMajority(dissenters) if raft.is_leader() => {
                 self.decide(raft, index, &dissenters);

@@ -14,7 +14,7 @@
 //! * Reads: `reads` gets read indexes, from a quorum or from the leader's `lease`.
 //! * Elections: `election` detects a failed leader, and decides when to campaign and to vote.
 //! * Time: `time` keeps log time (`log_clock`) and the offset to wall time (`wall_clocks`).
-//! * The cluster: `peers` records who has responded, `membership` adds and removes members,
+//! * The cluster: `peers` tracks which peers respond, `membership` adds and removes members,
 //!   `transfer` transfers leadership, and `level` raises the semantics level after an upgrade.
 //! * Failures: `digest_check` compares the replicas' states, `repair` replaces a diverged state,
 //!   `rejoin` recovers from a lost log, and `empty_disks` readmits a member that has lost its disk.
@@ -63,6 +63,7 @@ use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry;
+use steadfast_base::entry::{Op, decode_op};
 
 pub use config::{InitialState, KnownVoters, NodeConfig, ReplayedEntries};
 pub use consensus::Consensus;
@@ -185,7 +186,14 @@ impl Node {
             Input::Peer { message, time_sample } => self.peer(now, message, time_sample),
             Input::PartialFrame { from } => self.on_partial_frame(now, from),
             Input::Forwarded { from, ops } => self.admit(from, ops),
-            Input::Proposal { sequence, op } => self.outbox.push(sequence, op),
+            Input::Proposal { sequence, op } => {
+                let own = (raft.id(), raft.incarnation(), sequence);
+                debug_assert!(
+                    matches!(decode_op(&op), Ok(Op::Proposal(it)) if (it.node, it.incarnation, it.sequence) == own),
+                    "a proposal names its origin and its number"
+                );
+                self.outbox.push(sequence, op);
+            }
             Input::Read { round } => self.reads.begin_round(round),
             Input::TickRequested => proposals.request_tick(),
             Input::Applied { index, applied_sequence, registered } => {

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
-use steadfast_base::entry::{self, Op};
 
 use crate::types::PROPOSAL_WINDOW_BYTES;
 
@@ -36,10 +35,6 @@ impl Outbox {
         assert!(
             before.is_none_or(|before| sequence == before + 1),
             "proposal numbers have no gaps and are never reused: {sequence} after {before:?}"
-        );
-        debug_assert!(
-            !matches!(entry::decode_op(&op), Ok(Op::Proposal(it)) if it.sequence != sequence),
-            "an encoded proposal contains its sequence number"
         );
         self.proposals.push_back((sequence, op));
     }

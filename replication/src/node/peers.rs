@@ -1,4 +1,4 @@
-//! What this node has heard from its peers, and when. All times are in ticks.
+//! The messages received from each peer, and their times. All times are in ticks.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ impl Peers {
     /// Records whether this node is the leader.
     pub(super) fn sync_role(&mut self, raft: &Consensus) {
         if raft.is_leader() {
-            self.leader_since.get_or_insert(raft.ticks());
+            self.leader_since.get_or_insert_with(|| raft.ticks());
             return;
         }
         self.last_response.clear();

@@ -29,7 +29,7 @@ pub(super) struct Proposals {
     pending_ops: Vec<Bytes>,
     tick_requested: bool,
     /// The number of entries that this process has proposed.
-    proposals: u64,
+    entry_count: u64,
 }
 
 impl Proposals {
@@ -189,9 +189,9 @@ impl Proposals {
                 bytes += op.len();
                 batch.push(op);
             }
-            self.proposals += 1;
+            self.entry_count += 1;
             let time = UnixMillis(time.log_clock_mut().stamp(now));
-            let seed = mix(raft.config().seed ^ mix(raft.term()) ^ self.proposals);
+            let seed = mix(raft.config().seed ^ mix(raft.term()) ^ self.entry_count);
             let stamp = Stamp { time, seed, wall_offset };
             let payload = entry::encode_entry(stamp, batch.iter().map(|op| &op[..]));
             if let Err(error) = raft.raw_mut().propose(Vec::new(), payload) {

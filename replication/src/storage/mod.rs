@@ -3,8 +3,8 @@
 //!
 //! * Every write that `write_loop` has reported is as durable as the `Fsync` mode guarantees. A
 //!   failed sync stops the node.
-//! * `open` recovers all durable data, or fails with a file name and an offset. Damage is never
-//!   mistaken for the end of the log.
+//! * `open` recovers all durable data, or fails with a file name and an offset. The section below
+//!   says how it tells damage from the end of the log.
 //! * A directory with a file from a newer release is reported as such, and is never changed.
 //! * A member of a multi-node cluster does not start from a copy of its directory, because the copy
 //!   lacks its later votes and acknowledgements.
@@ -43,8 +43,10 @@
 //!    so reveals a tail that was lost together with its proof.
 //!
 //! Without a proof, the tail is discarded. It cannot reappear, because the next write starts a new
-//! segment. A damaged directory is left unchanged. If peers have the data, it is *quarantined*
-//! instead: its files get the prefix `damaged-`, and the node starts a new log.
+//! segment, whose header names the discarded group as its first. Only the last sync before a crash
+//! can be durable and lack a proof. A damaged directory is left unchanged. With three or more
+//! voters (`DamagePolicy`), it is *quarantined* instead: its files get the prefix `damaged-`, and
+//! the node starts a new log.
 //!
 //! A *copy* of a directory is recognized by the creation times that its files record. It may have
 //! been taken while the log was written, so there a run of zeroes is not damage
@@ -59,9 +61,10 @@
 //!   file or another small file into its message in `format/headers.rs`. These are protobuf
 //!   messages: use a new tag, and give the missing value a meaning.
 //! * A fact that must be durable together with entries goes into the `Prologue` of a record, with
-//!   a new flag (`format/record.rs`). Records and segment headers are written by hand, so any
+//!   a new flag (`format/record.rs`). Records and segment headers are not protobuf, so any
 //!   change to them needs a new version of `Format::SEGMENT`.
-//! * Replicated state is not stored by this module. It goes into `core/src/snapshot`.
+//! * Replicated state is not stored by this module. It goes into `core/src/snapshot`, and
+//!   into the state's digest. That format has its own version, to which the rule below applies.
 //!
 //! An older release ignores a protobuf field that it does not know, and drops it when it rewrites
 //! the file. If that would be wrong, also raise the version in the file's `Format`. If the previous

@@ -24,7 +24,8 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// Appends a frame to a buffer.
 pub fn encode(out: &mut Vec<u8>, body: &[u8]) {
-    assert!(body.len() <= FRAME_BYTES_MAX, "the peer would close the link on every attempt");
+    // A faulty peer can forward an op that fills a frame, and must not be able to stop this node.
+    debug_assert!(body.len() <= FRAME_BYTES_MAX, "the receiver would close the link");
     out.extend((body.len() as u32).to_le_bytes());
     out.extend(crc32fast::hash(body).to_le_bytes());
     out.extend_from_slice(body);

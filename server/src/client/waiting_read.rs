@@ -14,6 +14,7 @@ use crate::resp::Protocol;
 pub(crate) struct WaitingRead {
     pub(crate) protocol: Protocol,
     pub(crate) db: usize,
+    /// The login under which the read was sent. The connection may have logged in again since.
     pub(crate) login: Login,
     pub(crate) command: PackedCommands,
     pub(crate) consistency: Consistency,

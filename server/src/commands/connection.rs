@@ -232,7 +232,7 @@ fn client_id(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
 }
 
 fn client_info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let line = node.describe_client(session);
+    let line = node.front.clients.describe(&node.front.env, node.machine(), session);
     Ok(Reply::Verbatim(line.into_bytes().into()))
 }
 
@@ -252,7 +252,7 @@ fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
             ClientListFilter::Ids(ids) => ids.contains(&(session.id as i64)),
         };
         if is_listed {
-            lines += &node.describe_client(session);
+            lines += &clients.describe(&node.front.env, node.machine(), session);
         }
     }
     Ok(Reply::Verbatim(lines.into_bytes().into()))

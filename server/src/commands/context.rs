@@ -56,11 +56,6 @@ impl Context<'_> {
         self.replica.status()
     }
 
-    /// Formats the CLIENT LIST line for a client.
-    pub(super) fn describe_client(&self, session: &Session) -> String {
-        self.front.clients.describe(&self.front.env, self.machine(), session)
-    }
-
     /// Starts or stops MONITOR for a session. Does nothing if the client is gone, because a queued
     /// command may run after its connection has closed.
     pub(super) fn set_monitor(&mut self, session: &Session, enabled: bool) {

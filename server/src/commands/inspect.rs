@@ -29,7 +29,7 @@ const AWAITED: CommandSpec<LocalHandler> = CommandSpec {
     keys: Keys::None,
     flags: flags!(ADMIN | NO_MULTI),
     categories: categories!(),
-    handler: Plain(|session, node, argv| awaited(session, node, argv).into()),
+    handler: Plain(|session, node, argv| awaited(session, node, argv)),
     summary: "Lists the keys that have blocked clients or pending jobs, on any node.",
     syntax: "count",
     since: "0.1.0",
@@ -74,7 +74,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
         CommandSpec {
             name: "INSPECT|SCAN",
             arity: Arity::Exactly(5),
-            handler: Plain(|session, node, argv| scan(session, node, argv).into()),
+            handler: Plain(|session, node, argv| scan(session, node, argv)),
             summary: "Iterates like SCAN, but returns only lock-like keys, lists and streams.",
             syntax: "cursor pattern count",
             complexity: "O(N) for N visited keys",

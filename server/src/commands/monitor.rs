@@ -131,7 +131,7 @@ fn latency_graph(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loc
     let event = argv[2];
     let graph = node.front.stats.activity.latency.graph(event, node.view().wall_us() / 1_000_000);
     let message = || [b"ERR No samples available for event '", event, b"'"].concat();
-    graph.map_or_else(|| Err(ReplyError::new(message())).into(), text)
+    graph.map_or_else(|| Err(ReplyError::new(message())), text)
 }
 
 /// Naming a container command selects all of its subcommands.

@@ -37,7 +37,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(ADMIN | NO_MULTI),
             categories: categories!(),
-            handler: Plain(|_, _, _| Err(errors::NO_REPLICAS).into()),
+            handler: Plain(|_, _, _| Err(errors::NO_REPLICAS)),
             summary: "Not supported, because Redis cannot replicate from a node. Use SYNC to get a \
                  copy of the data.",
             syntax: "replicationid offset",

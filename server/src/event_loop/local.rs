@@ -187,12 +187,16 @@ impl EventLoop {
     /// # Errors
     /// Fails if the command is invalid, or if this node cannot propose it now.
     fn rewrite_for_log(&self, rewrite: RewriteFn, argv: &[&[u8]]) -> Result<OwnedArgv, ReplyError> {
+        self.check_may_propose()?;
+        rewrite(self.config(), argv)
+    }
+
+    fn check_may_propose(&self) -> Result<(), ReplyError> {
         self.replica.check_health()?;
         if !self.front.lifecycle.has_started() {
             return Err(errors::LOADING);
         }
-        self.replica.admit_write(Flags::empty())?;
-        rewrite(self.config(), argv)
+        self.replica.admit_write(Flags::empty())
     }
 
     /// Returns the command to log in place of a queued node-local command, or `None` if this node
@@ -239,11 +243,7 @@ impl EventLoop {
         }
         *config = Some(after);
         let Some(args) = replicated else { return Ok(None) };
-        self.replica.check_health()?;
-        if !self.front.lifecycle.has_started() {
-            return Err(errors::LOADING);
-        }
-        self.replica.admit_write(Flags::empty())?;
+        self.check_may_propose()?;
         Ok(Some(args))
     }
 

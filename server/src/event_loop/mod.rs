@@ -20,7 +20,6 @@ pub(crate) mod listeners;
 mod local;
 mod multi;
 mod pause;
-mod queued_login;
 mod reads;
 mod script_reads;
 mod sentinel;

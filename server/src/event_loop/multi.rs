@@ -18,15 +18,17 @@ use steadfast_core::spec::Flags;
 use super::EventLoop;
 use super::dispatch::{CallState, send_reply};
 use super::local::{LOCAL_BYTES_PER_BYTE, local_bytes};
-use super::queued_login::QueuedLogin;
 use super::reads::waiting_read;
+use crate::client::login::Login;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Session;
 use crate::client::transaction::Exec;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
-use crate::commands::{LocalHandler, ResolvedCommand, find, planned_select, selected_database};
+use crate::commands::{
+    LocalHandler, ResolvedCommand, authenticate, find, planned_select, run_hello, selected_database,
+};
 use crate::errors;
-use crate::frontend::Frontend;
+use crate::frontend::{Access, Frontend};
 use crate::replica::AppliedTransaction;
 use crate::replica::sandbox::contain_read;
 use crate::resp::{Protocol, encoded_bytes_max};
@@ -203,10 +205,14 @@ impl EventLoop {
         // a queued CONFIG SET has not run yet, but already affects later commands
         let mut config = None;
         let (mut plan, mut replacements) = (ExecPlan::default(), Vec::new());
-        let mut login = QueuedLogin::new(&client.session.borrow());
+        let endpoints = client.session.borrow().endpoints.clone();
+        let mut scratch = Session::new(client.id, endpoints, Login::default(), 0);
+        let access = Access { acl_log: None, ..self.access() };
         for argv in calls.commands() {
             let found = find(&argv).ok();
-            if let Some(Err(error)) = found.map(|found| login.admit(self.access(), found, &argv)) {
+            if let Some(Err(error)) =
+                found.map(|found| check_queued_login(&mut scratch, access, found, &argv))
+            {
                 plan.calls.push(PlannedCall::Refused(error));
                 continue;
             }
@@ -304,6 +310,27 @@ impl EventLoop {
         client.record_write(index);
         to.send(&self.front.clients, &reply);
     }
+}
+
+/// Checks the next command of a transaction against the user that an earlier `AUTH` or `HELLO` in
+/// it logs in, as Redis does. Those two run only after the other commands have been applied, so
+/// they are tried in advance on the session `scratch`.
+fn check_queued_login(
+    scratch: &mut Session,
+    access: Access<'_>,
+    found: ResolvedCommand,
+    argv: &[&[u8]],
+) -> Result<(), ReplyError> {
+    // A failed login changes nothing. Its error is reported when the command actually runs.
+    match found.name() {
+        "AUTH" => drop(authenticate(scratch, access, argv)),
+        "HELLO" => drop(run_hello(scratch, access, argv)),
+        _ if scratch.login.is_authenticated() => {
+            access.authorize(scratch, &found.acl_request(argv), AclContext::Multi)?;
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Queues a command inside MULTI.

@@ -2,6 +2,7 @@
 //! clients during a long script (`event_loop/busy`) both use these rules.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use steadfast_core::acl::{AclContext, AclRequest, DEFAULT, Denial, hash_password};
 use steadfast_core::base::error::ReplyError;
@@ -23,6 +24,12 @@ use crate::stats::acl_log::{AclLog, AclLogEvent, AclLogReason};
 const WRONG_PASSWORD: ReplyError =
     ReplyError::from_static("WRONGPASS invalid username-password pair or user is disabled.");
 
+/// Returns a node's estimate of the log time at the monotonic time `now`.
+#[inline]
+pub(crate) fn log_time(status: &Status, state: &State, now: Duration) -> UnixMillis {
+    UnixMillis(status.log_time_ms_at(now)).max(state.last_stamp().time)
+}
+
 /// The parts of a node that access control needs. All of them are available while a script runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Access<'a> {
@@ -41,7 +48,7 @@ impl<'a> Access<'a> {
     }
 
     fn log_time(self) -> UnixMillis {
-        UnixMillis(self.status.log_time_ms_at(self.env.now())).max(self.state.last_stamp().time)
+        log_time(self.status, self.state, self.env.now())
     }
 
     /// Fails with `LOADING` until the node serves clients.

@@ -1,5 +1,5 @@
 //! The client-facing parts of a node, and the operations that involve several of them: admitting,
-//! describing and limiting clients. Nothing here changes the replicated state. The replica gets the
+//! authorizing and limiting clients. Nothing here changes the replicated state. The replica gets the
 //! [`Frontend`] as an argument when it has to answer clients.
 
 mod access;
@@ -8,12 +8,12 @@ mod limits;
 
 use steadfast_core::machine::StateMachine;
 
-pub(crate) use access::Access;
+pub(crate) use access::{Access, log_time};
 pub(crate) use admission::is_rejected;
 
 use crate::client::Clients;
 use crate::client::budget::Budget;
-use crate::client::session::{ConnectionStats, Session};
+use crate::client::session::Session;
 use crate::client::tracking_mode::TrackingMode;
 use crate::config::MemoryPlan;
 use crate::env::Env;
@@ -57,23 +57,6 @@ impl Frontend {
         if old.is_some() {
             self.env.request_flush(); // the table may have to be freed
         }
-    }
-
-    /// Returns totals over all connections. `caller` is the session of the running command. It must
-    /// be passed in because it is already borrowed.
-    pub(crate) fn connections(
-        &self,
-        machine: &StateMachine,
-        caller: Option<&Session>,
-    ) -> ConnectionStats {
-        let (now, mut all) = (self.env.now(), ConnectionStats::default());
-        for client in self.clients.iter() {
-            let other = client.session.try_borrow();
-            if let Some(session) = other.as_deref().ok().or(caller) {
-                all.add(session, self.clients.subscriptions(machine, session), client.usage(now));
-            }
-        }
-        all
     }
 }
 

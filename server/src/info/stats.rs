@@ -69,11 +69,11 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
         counters.get(Counter::OutputLimitDisconnections),
     );
     zeros(out, &["reply_buffer_shrinks", "reply_buffer_expands"]);
-    let denials = node.front.stats.acl_log.borrow().counts();
-    out.put("acl_access_denied_auth", denials.auth);
-    out.put("acl_access_denied_cmd", denials.commands);
-    out.put("acl_access_denied_key", denials.keys);
-    out.put("acl_access_denied_channel", denials.channels);
+    let denials = node.front.stats.acl_log.borrow();
+    out.put("acl_access_denied_auth", denials.count("auth"));
+    out.put("acl_access_denied_cmd", denials.count("command"));
+    out.put("acl_access_denied_key", denials.count("key"));
+    out.put("acl_access_denied_channel", denials.count("channel"));
     state_machine_counters(&machine, out);
     out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
 }

@@ -65,9 +65,17 @@ impl<'a> NodeView<'a> {
             + self.front.clients.paused_count()
     }
 
-    /// Returns totals over all connections. `caller` is the session of the running command, if
-    /// there is one.
+    /// Returns totals over all connections. `caller` is the session of the running command. It must
+    /// be passed in because it is already borrowed.
     pub(super) fn connections(self, caller: Option<&Session>) -> ConnectionStats {
-        self.front.connections(self.machine(), caller)
+        let Frontend { env, clients, .. } = self.front;
+        let (now, mut all) = (env.now(), ConnectionStats::default());
+        for client in clients.iter() {
+            let other = client.session.try_borrow();
+            if let Some(session) = other.as_deref().ok().or(caller) {
+                all.add(session, clients.subscriptions(self.machine(), session), client.usage(now));
+            }
+        }
+        all
     }
 }

@@ -167,19 +167,19 @@ impl Replica {
             }
         }
         let effects = (sink.denials, sink.users);
-        if was_on_hold && !self.skipped.is_on_hold() {
-            self.report_cancellation();
-        }
+        self.report_cancellation(was_on_hold);
         self.raft.report_digests(checkpoints, last_flush);
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok(effects)
     }
 
-    /// Reports that a cancellation has ended the hold.
-    fn report_cancellation(&mut self) {
-        self.observer.cancelled(self.machine.statistics().cancelled_requests);
-        self.raft.send(DriverRequest::HoldEnded);
+    /// Reports a cancellation, if one has ended the hold.
+    fn report_cancellation(&mut self, was_on_hold: bool) {
+        if was_on_hold && !self.skipped.is_on_hold() {
+            self.observer.cancelled(self.machine.statistics().cancelled_requests);
+            self.raft.send(DriverRequest::HoldEnded);
+        }
     }
 
     /// Gives the state machine the node-local settings that it needs to apply entries.

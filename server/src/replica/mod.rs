@@ -70,7 +70,7 @@ use unavailable::StallTracker;
 use crate::client::ReplyTo;
 use crate::config::Config;
 use crate::env::Env;
-use crate::frontend::Frontend;
+use crate::frontend::{Frontend, log_time};
 use crate::lifecycle::{FatalError, Lifecycle};
 use crate::ports::Observer;
 
@@ -188,7 +188,7 @@ impl Replica {
     /// Returns the estimated log time at the monotonic time `now`.
     #[inline]
     pub(crate) fn log_time_at(&self, now: Duration) -> UnixMillis {
-        UnixMillis(self.status().log_time_ms_at(now)).max(self.machine.last_stamp().time)
+        log_time(self.status(), &self.machine, now)
     }
 
     /// Returns this incarnation's gateway record from the replicated state, or `None` if it has not

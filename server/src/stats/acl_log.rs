@@ -68,26 +68,14 @@ struct AclLogEntry {
     updated_ms: u64,
 }
 
-/// The number of denials for each reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct DenialCounts {
-    /// Wrong passwords.
-    pub(crate) auth: u64,
-    /// Denied commands.
-    pub(crate) commands: u64,
-    /// Denied keys.
-    pub(crate) keys: u64,
-    /// Denied channels.
-    pub(crate) channels: u64,
-}
-
 /// The entries of ACL LOG, and the counts of denials.
 #[derive(Debug, Default)]
 pub(crate) struct AclLog {
     /// Newest first.
     entries: VecDeque<AclLogEntry>,
     next_id: i64,
-    counts: DenialCounts,
+    /// The number of denials, by the name of their reason.
+    counts: BTreeMap<&'static str, u64>,
     /// Maps each address to `(time of the last warning, failures since that warning)`.
     failed_logins: BTreeMap<IpAddr, (u64, u64)>,
 }
@@ -102,13 +90,7 @@ impl AclLog {
         let end = (0..=TEXT_BYTES_MAX).rfind(|end| event.client.is_char_boundary(*end));
         event.client.truncate(end.unwrap_or(0));
         event.client.shrink_to_fit();
-        let count = match event.reason.name() {
-            "auth" => &mut self.counts.auth,
-            "key" => &mut self.counts.keys,
-            "channel" => &mut self.counts.channels,
-            _ => &mut self.counts.commands,
-        };
-        *count += 1;
+        *self.counts.entry(event.reason.name()).or_default() += 1;
         let is_same = |entry: &AclLogEntry| {
             let existing = &entry.event;
             existing.reason.name() == event.reason.name()
@@ -174,9 +156,9 @@ impl AclLog {
         }
     }
 
-    /// Returns the number of denials for each reason.
-    pub(crate) const fn counts(&self) -> DenialCounts {
-        self.counts
+    /// Returns the number of denials for a reason, named as in ACL LOG.
+    pub(crate) fn count(&self, reason: &str) -> u64 {
+        self.counts.get(reason).copied().unwrap_or(0)
     }
 
     /// Removes all entries (ACL LOG RESET).
@@ -240,9 +222,9 @@ mod tests {
         let shown: Vec<_> =
             log.entries.iter().map(|it| (&*it.event.object, it.count, it.id)).collect();
         assert_eq!(shown, [(&b"del"[..], 1, 3), (b"get", 1, 2), (b"get", 2, 0)]);
-        assert_eq!(log.counts(), DenialCounts { commands: 5, ..DenialCounts::default() });
+        assert_eq!(log.counts, BTreeMap::from([("command", 5)]));
         log.record(event("get"), 70_002, 0);
-        assert!(log.entries.is_empty() && log.counts().commands == 6);
+        assert!(log.entries.is_empty() && log.count("command") == 6);
     }
 
     /// Each address gets at most one warning per minute, and the warning includes the number of

@@ -193,7 +193,7 @@ fn local_snapshot_does_not_replace_newer_installed_one() {
 fn discarded_entries_do_not_advance_log_time() {
     let stamped = |ms| {
         let stamp = Stamp { time: UnixMillis(ms), ..Stamp::default() };
-        entry::encode_entry(stamp, [&entry::encode_tick()[..]].into_iter())
+        entry::encode_entry(stamp, [&entry::encode_tick()[..]])
     };
     let log_time_ms_after = |replacement: Input| {
         let mut cluster = TestCluster::new(1);

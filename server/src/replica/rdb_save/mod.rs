@@ -63,13 +63,13 @@ pub struct RdbSaves {
     /// The time of the last successful save or of startup, as monotonic time and as Unix
     /// milliseconds.
     last_success: (Duration, u64),
-    /// The value of [`StateMachine::changes`] at the last save. `None` until the node starts
+    /// The value of `KeyspaceStats::changes` at the last save. `None` until the node starts
     /// serving.
     saved_changes: Option<u64>,
     /// Set if the file may be missing changes that were not counted, because they were made before
     /// startup or arrived in a snapshot from the leader.
     may_be_stale: bool,
-    /// The value of [`StateMachine::flushes`] when FLUSHALL was last handled. A higher value
+    /// The value of `KeyspaceStats::flushes` when FLUSHALL was last handled. A higher value
     /// triggers a save.
     handled_flushes: u64,
     /// `(loaded, expired)`: how many keys were loaded from Redis files at startup, and how many

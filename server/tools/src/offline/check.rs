@@ -37,8 +37,8 @@ pub(crate) fn run(directory: &str) -> ExitCode {
             println!("A node cannot start from this directory: {error}");
             if let Some(command) = error.salvage_command() {
                 println!(
-                    "In a cluster of three or more voters, the node can restore its data from its \
-                     peers. For a single node, restore a backup or run: {command}"
+                    "In a cluster of three or more voters, start the node. If it cannot get the \
+                     data from its peers, it says what to do. Otherwise run: {command}"
                 );
             }
         }

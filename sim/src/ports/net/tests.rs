@@ -119,7 +119,7 @@ fn peer_sees_kill_and_reset_but_not_power_cut() {
             stream.write_all(&bytes).await?;
             let mut reply = [0; 108];
             stream.read_exact(&mut reply).await?;
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(1)).await;
             stream.write_all(&bytes).await?;
             let next = timeout(Duration::from_secs(5), stream.read_exact(&mut reply)).await;
             *result_slot.borrow_mut() = next.map_or_else(
@@ -167,7 +167,7 @@ fn slow_client_causes_backpressure() {
             let (mut stream, _) = net.accept(&mut listener).await?;
             while let Ok(count) = stream.write(&[7; 10_000]).await {
                 counted.set(counted.get() + count);
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                sleep(Duration::from_millis(1)).await;
             }
             host_ended.set(true);
             std::future::pending().await
@@ -177,13 +177,13 @@ fn slow_client_causes_backpressure() {
     sim.client("clients", async move {
         let second = Duration::from_secs(1);
         let mut stream = ClientStream::connect(1).await?;
-        tokio::time::sleep(second).await;
+        sleep(second).await;
         assert_eq!(seen.get(), WINDOW_BYTES);
         stream.read_exact(&mut vec![0; 30_000]).await?;
-        tokio::time::sleep(second).await;
+        sleep(second).await;
         assert_eq!(seen.get(), WINDOW_BYTES + 30_000);
         drop(stream);
-        tokio::time::sleep(second).await;
+        sleep(second).await;
         Ok(())
     });
     sim.run().expect("the client finishes");
