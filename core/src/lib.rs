@@ -11,9 +11,10 @@
 //! use steadfast_core::entry::{self, BatchPart};
 //! use steadfast_core::machine::{ReadOutcome, StateMachine};
 //! # use steadfast_core::{script::ScriptEngine, txn::*};
+//! # type Work<'a> = dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor) + 'a;
 //! # struct Engine;
 //! # impl Sandbox for Engine {
-//! #     fn contain(&mut self, work: &mut dyn FnMut(&mut dyn ScriptEngine, &mut dyn ScriptMonitor)) -> bool {
+//! #     fn contain(&mut self, work: &mut Work<'_>) -> bool {
 //! #         work(&mut steadfast_lua::LuaEngine::new(), &mut ());
 //! #         true
 //! #     }

@@ -1,6 +1,6 @@
 //! The client-facing parts of a node, and the operations that involve several of them: admitting,
-//! authorizing and limiting clients. Nothing here changes the replicated state. The replica gets the
-//! [`Frontend`] as an argument when it has to answer clients.
+//! authorizing and limiting clients. Nothing here changes the replicated state. The replica gets
+//! the [`Frontend`] as an argument when it has to answer clients.
 
 mod access;
 mod admission;

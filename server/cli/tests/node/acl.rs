@@ -507,11 +507,6 @@ fn clients_are_unauthenticated_until_users_are_current() {
             ("CLIENT SETNAME early", "+OK"),
         ],
     );
-    // The commands after a rejected MULTI must not run once the node serves.
-    let mut transaction = Client::connect(port).expect("connect to node");
-    assert_replies(&mut transaction, &[("MULTI", "-LOADING…")]);
-    let _ = transaction.send(&["PING"]); // the connection may be closed already
-    assert!(transaction.receive().is_err());
     let mut large = Client::connect(port).expect("connect to node");
     // the node may close the connection before the whole request is sent
     let _ = large.send(&["SET", "a", &"x".repeat(1 << 20)]);

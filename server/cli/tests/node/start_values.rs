@@ -192,7 +192,11 @@ fn a_change_waits_for_a_majority() {
         }
         early
     };
-    restart(&mut cluster.nodes[0]);
+    // The commands after a rejected MULTI must not run once the node serves.
+    let mut transaction = restart(&mut cluster.nodes[0]);
+    assert!(query(&mut transaction, "MULTI").starts_with("-NOAUTH"));
+    let _ = transaction.send(&["PING"]); // the connection may be closed already
+    assert!(transaction.receive().is_err());
     let mut early = restart(&mut cluster.nodes[0]);
     cluster.nodes[1..].iter_mut().for_each(Node::restart);
     assert_logins(&cluster.nodes, &["new"], &["", "old"]);
