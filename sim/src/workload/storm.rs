@@ -98,6 +98,7 @@ impl Storm {
             Ok(Value::Simple(text)) if text == "PONG" => None,
             // With other faults an error is allowed, because the node may be starting.
             Ok(Value::Error(text)) if !self.strict && text != MALFORMED => None,
+            Ok(Value::Error(text)) if text.starts_with("BUSY ") => None, // a script is not a fault
             Ok(other) => {
                 let text = format!("{subject} received the unexpected reply {}", other.readable());
                 Some(Violation::new("protocol", text))
