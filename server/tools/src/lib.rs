@@ -11,7 +11,9 @@ mod cluster;
 mod dev;
 mod entrypoint;
 mod offline;
+mod progress;
 mod redis_cli;
+mod signals;
 mod transfer;
 
 use std::io::{self, Write};
@@ -28,9 +30,12 @@ use offline::{archive, check, export, history, inspect, recover};
 /// global allocator.
 pub fn run(allocator: &SpillingAllocator) -> ExitCode {
     let command = CommandLine::parse_argv(std::env::args_os()).command;
-    if !matches!(command, Command::Server(_) | Command::Container(_)) && has_password_argument() {
-        // fail silently, because scripts parse the output
-        let _ = set_process_title("(arguments hidden)");
+    if !matches!(command, Command::Server(_) | Command::Container(_)) {
+        if has_password_argument() {
+            // fail silently, because scripts parse the output
+            let _ = set_process_title("(arguments hidden)");
+        }
+        signals::handle_if_init_process();
     }
     match command {
         Command::Cli(args) => redis_cli::run(&args.args),

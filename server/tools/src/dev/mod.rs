@@ -12,7 +12,6 @@ mod probe;
 mod process_group;
 mod supervisor;
 
-use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -24,13 +23,15 @@ use clap::{Args, value_parser};
 use steadfast_console::NodeState;
 use steadfast_server::os::fill_entropy;
 use steadfast_server::private_files::create_private_file;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use demo::{Demo, DemoCounts};
 use ports::{FIRST_PORT_MAX, NODES_MAX, PortError, Ports};
 use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory, log_file, secret_file};
+
+use crate::progress::print_result;
+use crate::signals::StopSignals;
 
 /// How often the state of the nodes is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -100,7 +101,7 @@ pub(crate) fn run(args: &DevArgs) -> ExitCode {
 
 /// Runs the cluster until a signal arrives. Returns the final counts of the demo, if it has run.
 async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
-    let stop = stop_signal()?;
+    let mut signals = StopSignals::listen()?;
     let ports = choose_ports(args)?;
     let temporary;
     let dir = if let Some(dir) = &args.dir {
@@ -131,27 +132,11 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
     };
     let result = tokio::select! {
         biased; // a signal must not be reported as a failed start
-        () = stop => Ok(()),
+        () = signals.recv() => Ok(()),
         result = serve => result,
     };
     supervisor.shut_down();
     result.map(|()| demo.as_ref().map(Demo::counts))
-}
-
-/// Installs the handlers for Ctrl-C, SIGTERM and a closed terminal. The future resolves when one of
-/// these signals arrives.
-fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            biased; // all three signals have the same effect
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }
 
 fn choose_ports(args: &DevArgs) -> Result<Ports, PortError> {
@@ -213,19 +198,19 @@ async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), D
 }
 
 fn print_cluster(nodes: &[NodeStatus], ports: Ports, dir: &Path, is_temporary: bool) {
-    print_line(format_args!("{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
+    print_result(format_args!("{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
     for NodeStatus { id, addresses, pid, .. } in nodes {
         let (client, http) = (addresses.client, format!("http://{}", addresses.http));
-        print_line(format_args!("{id:<6}{client:<18}{http:<24}{}", pid.unwrap_or_default()));
+        print_result(format_args!("{id:<6}{client:<18}{http:<24}{}", pid.unwrap_or_default()));
     }
     let lifetime = if is_temporary { " (removed at exit)" } else { "" };
-    print_line(format_args!("\nData and logs: {}{lifetime}", dir.display()));
-    print_line(format_args!(
+    print_result(format_args!("\nData and logs: {}{lifetime}", dir.display()));
+    print_result(format_args!(
         "Connect with:  steadfast cli -p {}",
         nodes[0].addresses.client.port()
     ));
-    print_line(format_args!("Web console:   http://{}", ports.console()));
-    print_line(format_args!("\n{}\nThe cluster is ready. Press Ctrl-C to stop it.", input::HELP));
+    print_result(format_args!("Web console:   http://{}", ports.console()));
+    print_result(format_args!("\n{}\nThe cluster is ready. Press Ctrl-C to stop it.", input::HELP));
 }
 
 /// Prints each change to the state of a node, and the counts of the demo. Never returns.
@@ -242,7 +227,7 @@ async fn print_changes<T>(
         let nodes = supervisor.nodes();
         for (node, _) in nodes.iter().zip(&known).filter(|(node, before)| node != before) {
             let pid = node.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
-            print_line(format_args!("node {} is {}{pid}", node.id, node.state));
+            print_result(format_args!("node {} is {}{pid}", node.id, node.state));
         }
         known = nodes;
         if let Some(demo) = demo.filter(|_| next_report <= Instant::now()) {
@@ -253,10 +238,5 @@ async fn print_changes<T>(
 }
 
 fn print_counts(counts: &DemoCounts) {
-    print_line(format_args!("demo: {counts}"));
-}
-
-/// Prints a line. The cluster keeps running if standard output is closed.
-fn print_line(line: impl Display) {
-    let _ = writeln!(io::stdout(), "{line}");
+    print_result(format_args!("demo: {counts}"));
 }

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use socket2::Socket;
-use tokio::signal::unix::{SignalKind, signal};
 
-/// A handle to the SIGINT handler.
+use crate::signals::{StopSignal, on_stop_signal};
+
+/// A handle to the signal handler.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interrupts(Arc<InterruptState>);
 
@@ -38,18 +39,9 @@ impl Interrupts {
 
     fn install(initial_state: InterruptState) -> io::Result<Self> {
         let shared = Arc::new(initial_state);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        let entered = runtime.enter();
-        let mut signals = signal(SignalKind::interrupt())?;
-        drop(entered);
         let state = Arc::clone(&shared);
-        std::thread::spawn(move || {
-            runtime.block_on(async {
-                while signals.recv().await.is_some() {
-                    state.on_signal();
-                }
-            });
-        });
+        // The handler stays installed until the process ends.
+        std::mem::forget(on_stop_signal(move |signal| state.on_signal(signal))?);
         Ok(Self(shared))
     }
 
@@ -70,7 +62,12 @@ impl Interrupts {
 }
 
 impl InterruptState {
-    fn on_signal(&self) {
+    fn on_signal(&self, signal: StopSignal) {
+        // Only Ctrl-C returns to the prompt. A scan may be blocked on a server that does not
+        // reply, and `timeout` sends no second signal.
+        if !signal.is_ctrl_c() {
+            signal.exit();
+        }
         let socket_to_close =
             self.socket_to_close.lock().unwrap_or_else(PoisonError::into_inner).take();
         let interrupted = self.interrupted.swap(true, Ordering::SeqCst);

@@ -18,6 +18,8 @@ use super::print::print_error;
 use super::session::Session;
 use crate::client::args::{NodeArgs, password};
 use crate::client::io_error_message;
+use crate::progress::print_notice;
+use crate::signals::on_stop_signal;
 
 /// The length of the marker that ends a transfer of unknown length.
 const END_MARK_BYTES: usize = 40;
@@ -139,6 +141,14 @@ fn save(
     let mut temp_path = target.clone().into_os_string();
     temp_path.push(".part");
     let part = PathBuf::from(temp_path);
+    let unfinished = part.clone();
+    let _guard = on_stop_signal(move |signal| {
+        if fs::remove_file(&unfinished).is_ok() {
+            print_notice("interrupted before the transfer was complete. No file was written");
+        }
+        signal.exit()
+    })
+    .map_err(write_error)?;
     let mut out = create_private_file(&part).map_err(write_error)?;
     let written = write(&mut out).and_then(|bytes| {
         let renamed = out.sync_all().and_then(|()| rename_durably(&part, &target));

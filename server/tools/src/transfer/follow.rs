@@ -10,7 +10,6 @@ use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, PROGRESS_INTERVAL};
 use steadfast_server::import::feed::{Batches, ImportStep};
 use steadfast_server::os::spawn_feed;
-use tokio::signal::ctrl_c;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -21,6 +20,7 @@ use super::{connect, existing_data_policy, import_result};
 use crate::client::Endpoint;
 use crate::client::tls::TlsArgs;
 use crate::client::uri::ServerUri;
+use crate::signals::StopSignals;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -107,18 +107,17 @@ impl Follower {
     ) -> Result<(), TransferError> {
         let mut ticker = interval(PROGRESS_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut interrupt = Box::pin(wait_for_ctrl_c());
+        let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
         while !self.is_finished(copier.target.confirmed_offset) {
             tokio::select! {
                 biased; // handle Ctrl-C first
-                () = &mut interrupt => {
+                () = signals.recv() => {
                     if !self.copied || self.final_poll.is_some() {
                         return Err(TransferError::Interrupted);
                     }
                     eprintln!("stopping: waiting to catch up with the source. Press Ctrl-C again to \
                          exit immediately");
                     self.final_poll = Some(self.source_offset.borrow().polls + 2); // one poll may be in flight
-                    interrupt = Box::pin(wait_for_ctrl_c());
                 }
                 batch = self.batches.recv() => {
                     let batch = batch.ok_or(TransferError::ReaderEnded)??;
@@ -189,12 +188,5 @@ impl Follower {
             }
         };
         eprintln!("{}; {status}", copier.stats);
-    }
-}
-
-/// Resolves on Ctrl-C. Never resolves if the signal handler cannot be installed.
-async fn wait_for_ctrl_c() {
-    if ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
     }
 }
