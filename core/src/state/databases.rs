@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::State;
 use super::ready::signal_all;
-use super::tables::feeds::feed_marker;
+use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
 use super::tables::jobs::drop_jobs;
 use crate::keyspace::changed_keys::INDEXED_DB;
@@ -14,7 +14,7 @@ pub(crate) fn flush_database(state: &mut State, db: usize) {
     if db == INDEXED_DB {
         drop_indexes(state);
     }
-    state.flush_keys(db);
+    state.flush_keys(db, holds_data(state, db));
     drop_jobs(state, Some(db));
     feed_marker(state, Some(db), "flush");
 }
@@ -26,7 +26,7 @@ pub(crate) fn flush_all(state: &mut State) {
     let mark = state.mark();
     state.local.tracking.change_all(mark);
     let in_use: Vec<usize> = state.keyspace.databases().in_use().collect();
-    in_use.into_iter().for_each(|db| state.flush_keys(db));
+    in_use.into_iter().for_each(|db| state.flush_keys(db, holds_data(state, db)));
     drop_jobs(state, None);
     feed_marker(state, None, "flush");
 }

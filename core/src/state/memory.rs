@@ -96,7 +96,7 @@ impl Replicated {
     }
 
     /// Returns the most that the state and one request may use together, if there is a limit.
-    pub(crate) fn total_bytes_max(&self) -> Option<u64> {
+    pub fn total_bytes_max(&self) -> Option<u64> {
         self.gateways.min_capacity().map(|capacity| capacity + headroom(capacity))
     }
 

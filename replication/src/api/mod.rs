@@ -20,7 +20,7 @@ pub use status::Status;
 
 use crate::membership::{LearnerGoal, Member};
 use crate::storage::{HistoryLimits, SnapshotStream, StateChunk};
-use crate::types::{Checkpoint, CommittedEntry};
+use crate::types::{Checkpoint, CommittedEntry, DatabaseSet};
 
 /// The capacity of each channel, in messages. It exceeds the number of messages that the protocol
 /// allows in flight. That number is large because all parts of a request are sent together, and the
@@ -77,9 +77,9 @@ pub enum DriverRequest {
     /// The state machine has applied an entry at which all nodes compare their states
     /// (`is_checkpoint`).
     Checkpoint(Checkpoint),
-    /// The state machine has applied an entry that flushed a database. The digest is that of the
-    /// removed keys.
-    Flushed(Checkpoint),
+    /// The state machine has applied an entry that flushed these databases. The digest is that of
+    /// the removed keys.
+    Flushed(Checkpoint, DatabaseSet),
     /// The state has been restored from a snapshot or by replaying the log.
     Restored {
         /// The applied index of the state.

@@ -7,7 +7,7 @@ use super::RunningDriver;
 use crate::api::FatalError;
 use crate::node::io::Input;
 use crate::storage::{HistoryLimits, HistoryPolicy, LogRequest};
-use crate::types::{Checkpoint, RecordedDigests};
+use crate::types::{Checkpoint, DatabaseSet};
 
 /// The interval at which the history's age and the free disk space are checked.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,8 +39,7 @@ impl RunningDriver {
         let confirmed = self.node.confirmed_checkpoint();
         if let Some(checkpoint) = confirmed.filter(|it| it.index > self.history.recorded_index) {
             self.history.recorded_index = checkpoint.index;
-            let digests = RecordedDigests { state: Some(checkpoint.into()), flush: None };
-            self.log.submit(LogRequest::RecordDigests(digests))?;
+            self.log.submit(LogRequest::RecordState(checkpoint))?;
         }
         let applied = self.node.raft().applied_index();
         if self.history.purge_index.take_if(|index| *index <= applied).is_some() {
@@ -63,11 +62,14 @@ impl RunningDriver {
         self.log.submit(LogRequest::TrimHistory(policy))
     }
 
-    pub(super) fn record_flush(&mut self, flush: Checkpoint) -> Result<(), FatalError> {
+    pub(super) fn record_flush(
+        &mut self,
+        flush: Checkpoint,
+        databases: DatabaseSet,
+    ) -> Result<(), FatalError> {
         if self.node.winning_checkpoint().is_some() {
             return Ok(()); // the state has diverged
         }
-        let digests = RecordedDigests { state: None, flush: Some(flush.into()) };
-        self.log.submit(LogRequest::RecordDigests(digests))
+        self.log.submit(LogRequest::RecordFlush(flush, databases))
     }
 }

@@ -437,7 +437,7 @@ impl RunningDriver {
             DriverRequest::Checkpoint(checkpoint) => self.step(Input::Checkpoint(checkpoint)),
             DriverRequest::HoldEnded => self.step(Input::HoldEnded),
             DriverRequest::SetHasClosedClients(it) => self.step(Input::HasClosedClients(it)),
-            DriverRequest::Flushed(flush) => self.record_flush(flush)?,
+            DriverRequest::Flushed(flush, databases) => self.record_flush(flush, databases)?,
             DriverRequest::SetHistoryLimits(limits) => {
                 self.history.limits = limits;
                 self.trim_history()?;

@@ -373,7 +373,7 @@ impl RecoveredNode {
     pub fn expected_digests(&self) -> LogDigests {
         let mut digests = LogDigests::default();
         if !self.meta.has_peers() {
-            digests.add(self.digests);
+            digests.add(&self.digests);
         }
         digests
     }

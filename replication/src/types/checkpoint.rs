@@ -4,6 +4,8 @@
 use steadfast_base::entry::DIGEST_VERSION;
 use steadfast_base::stamp::UnixMillis;
 
+use super::flushes::LastFlushes;
+
 /// The maximum number of entries between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 64;
 /// Log time is divided into periods of this length, and the first entry in each period is also a
@@ -31,14 +33,6 @@ pub struct RecordedDigest {
     pub version: u32,
 }
 
-impl RecordedDigest {
-    /// Returns a flush record without a digest. It says that the node skipped the entries up to
-    /// `index` by installing a snapshot, so any of them may have been a flush.
-    pub const fn unknown_flush(index: u64) -> Self {
-        Self { index, digest: 0, version: 0 }
-    }
-}
-
 impl From<Checkpoint> for RecordedDigest {
     fn from(Checkpoint { index, digest }: Checkpoint) -> Self {
         Self { index, digest, version: DIGEST_VERSION }
@@ -46,12 +40,14 @@ impl From<Checkpoint> for RecordedDigest {
 }
 
 /// The digests in one record of the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordedDigests {
     /// The digest of the state at a checkpoint that the voters have confirmed.
     pub state: Option<RecordedDigest>,
     /// The digest of the keys that the last flush removed. No later state digest covers them.
     pub flush: Option<RecordedDigest>,
+    /// The last flush of each database.
+    pub last_flushes: Option<LastFlushes>,
 }
 
 /// Returns whether the entry at `index` is a checkpoint. `before` and `after` are the log times of

@@ -35,8 +35,7 @@ pub struct LogDigests {
 impl LogDigests {
     /// Adds the digests of the next record. If an entry was applied again after a restart, its
     /// first digest is the original and is kept.
-    pub fn add(&mut self, RecordedDigests { state, flush }: RecordedDigests) {
-        let flush = flush.filter(|it| *it != RecordedDigest::unknown_flush(it.index));
+    pub fn add(&mut self, &RecordedDigests { state, flush, .. }: &RecordedDigests) {
         for (digests, recorded) in [(&mut self.state, state), (&mut self.flush, flush)] {
             if let Some(recorded) = recorded {
                 digests.entry(recorded.index).or_insert(recorded);
@@ -70,6 +69,12 @@ impl LogDigests {
     /// Returns the indexes in `range` that have a digest of flushed keys, in order.
     pub fn flushes_in(&self, range: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = u64> {
         indexes_in(&self.flush, range)
+    }
+
+    /// Returns the digest of the keys that the entry at `index` has flushed, if it is recorded and
+    /// this release can compare it.
+    pub fn flushed_at(&self, index: u64) -> Option<u128> {
+        self.flush.get(&index).filter(|it| it.version == DIGEST_VERSION).map(|it| it.digest)
     }
 
     /// Compares the result of the entry at `index` with its digests. `flushed` is the digest of the
@@ -117,7 +122,7 @@ mod tests {
     fn digest_in_the_log_does_not_hide_that_of_a_snapshot() {
         let state = Some(RecordedDigest { index: 7, digest: 1, version: DIGEST_VERSION });
         let mut digests = LogDigests::default();
-        digests.add(RecordedDigests { state, flush: None });
+        digests.add(&RecordedDigests { state, ..RecordedDigests::default() });
         digests.add_snapshot(7, 2);
         assert_eq!(digests.check(7, 0, || 1), Err(DigestError::Mismatch(7)));
     }

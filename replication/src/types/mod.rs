@@ -4,6 +4,7 @@
 mod checkpoint;
 mod crashes;
 mod digests;
+mod flushes;
 mod log;
 mod progress;
 mod write_order;
@@ -17,6 +18,8 @@ pub use checkpoint::{
 };
 pub use crashes::{EarlierRuns, Hold, HoldReport};
 pub use digests::{DigestError, LogDigests};
+pub(crate) use flushes::LastFlush;
+pub use flushes::{DatabaseSet, LastFlushes};
 pub(crate) use log::stamp_of;
 pub use log::{CommittedEntry, EntryKind, EntryRange, HardState, LogEntry, SnapshotMeta};
 pub use progress::{Progress, UNAVAILABLE_AFTER, Unavailability};

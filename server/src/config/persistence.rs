@@ -178,7 +178,8 @@ pub(super) const TABLE: &[Directive] = &[
         ValueSyntax::Text("memory | auto"),
         "disk space for this node's history. The oldest history is removed first, and the state \
          before the last flush is removed last. `auto` is the node's data limit, at most 1gb, but \
-         always covers the last flush. The node also removes history when the disk runs low on \
+         always covers the last flush of three databases. \
+         The node also removes history when the disk runs low on \
          space. 0 keeps no history",
         Effect::Runtime(Custom(
             |c| match c.persistence.history {

@@ -3,9 +3,10 @@
 //!
 //! [`History::open`] scans the log once, to find the ranges that can be replayed and the digests
 //! that the node has recorded. `point` names an entry in those ranges. `past` rebuilds the state
-//! there. `replay` streams a snapshot and the entries after it, and reports each digest that does
-//! not match.
+//! there, and `flush` the state before a flush. `replay` streams a snapshot and the entries after
+//! it, and reports each digest that does not match.
 
+mod flush;
 mod past;
 mod point;
 mod replay;
@@ -22,8 +23,9 @@ use steadfast_replication::types::{DigestError, LogDigests, LogEntry};
 
 pub use past::PastState;
 pub use point::{Point, Position, format_time};
-pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource};
+pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource, Step};
 
+use flush::FlushCandidates;
 use replay::Stream;
 
 /// An error from reading or replaying the history. Nothing is changed by either.
@@ -44,15 +46,15 @@ pub enum HistoryError {
     Diverged,
     #[error("{point} is not in the history, which has {}", describe_ranges(.ranges))]
     Unreachable { point: Point, ranges: Vec<Range> },
-    #[error("there is no flush in the history, which has {}", describe_ranges(.0))]
-    NoFlush(Vec<Range>),
+    #[error("there is no flush{} in the history, which has {}", describe_database(*.db), describe_ranges(.ranges))]
+    NoFlush { db: Option<usize>, ranges: Vec<Range> },
     #[error(
         "the last flush in this history is at entry {0}, but a later flush may be in a part of the \
          log that is missing. Use the directory of another node, or name this flush with `before-flush:{0}`"
     )]
     LaterFlush(u64),
-    #[error("entry {0} flushed no key. `steadfast history list` shows the flushes")]
-    NotAFlush(u64),
+    #[error("entry {index} flushed no key{}. `steadfast history list` shows the flushes", describe_database(*.db))]
+    NotAFlush { db: Option<usize>, index: u64 },
     #[error(
         "cannot load the snapshot at entry {index}: {reason}. Use the directory of another node"
     )]
@@ -66,6 +68,10 @@ pub enum HistoryError {
     /// The caller's progress function has ended the work, for this reason.
     #[error("{0}")]
     Stopped(String),
+}
+
+fn describe_database(db: Option<usize>) -> String {
+    db.map(|db| format!(" of database {db}")).unwrap_or_default()
 }
 
 fn describe_ranges(ranges: &[Range]) -> String {
@@ -102,11 +108,11 @@ pub struct History<'a> {
     reader: HistoryReader<'a>,
     context: ReplayContext<'a>,
     ranges: Vec<Range>,
-    /// The highest index at which the node has recorded a flush, or cannot rule one out.
-    flush_bound: u64,
+    flushes: FlushCandidates,
     /// The current Unix time in milliseconds if a node is running on the directory, or 0.
     current_until_ms: u64,
     warnings: Vec<String>,
+    is_damaged: bool,
 }
 
 /// What a scan has learned about the entries.
@@ -131,6 +137,7 @@ impl<'a> History<'a> {
         }
         let mut history = Self {
             warnings: reader.damage().to_vec(),
+            is_damaged: !reader.damage().is_empty(),
             reader,
             context: ReplayContext::new(
                 Cancellations::default(),
@@ -138,7 +145,7 @@ impl<'a> History<'a> {
                 on_progress,
             ),
             ranges: Vec::new(),
-            flush_bound: 0,
+            flushes: FlushCandidates::default(),
             current_until_ms: 0,
         };
         let entries = history.scan()?;
@@ -156,17 +163,33 @@ impl<'a> History<'a> {
     }
 
     /// Declares that a node is running on the directory, so that its newest state is also the state
-    /// at any later time up to the Unix time `now_ms`.
+    /// at any later time up to the Unix time `now_ms`. Its log ended at `last_index` when the
+    /// operator started the tool, so later scripts are not searched for a flush.
     #[must_use]
-    pub fn with_running_node(self, now_ms: u64) -> Self {
+    pub fn with_running_node(mut self, now_ms: u64, last_index: u64) -> Self {
+        self.flushes.trust_records_after(last_index);
         Self { current_until_ms: now_ms, ..self }
     }
 
     /// Reads every snapshot, and returns a description of each damaged one.
-    pub fn verify_snapshots(&self) -> Vec<String> {
-        let results =
-            self.reader.snapshots().iter().map(|it| self.reader.verify_snapshot(it.index));
-        results.filter_map(Result::err).map(|error| error.without_advice()).collect()
+    ///
+    /// # Errors
+    /// The progress function has ended the work.
+    pub fn verify_snapshots(&self) -> Result<Vec<String>, HistoryError> {
+        let total = self.reader.snapshots().iter().map(|it| it.bytes).sum();
+        let (mut damage, mut done) = (Vec::new(), 0);
+        for snapshot in self.reader.snapshots() {
+            self.context.report(Step::Verifying, done, total)?;
+            let error = self.reader.verify_snapshot(snapshot.index).err();
+            damage.extend(error.map(|error| error.without_advice()));
+            done += snapshot.bytes;
+        }
+        Ok(damage)
+    }
+
+    /// Returns whether any of the warnings is about a damaged or missing file.
+    pub const fn is_damaged(&self) -> bool {
+        self.is_damaged
     }
 
     /// Returns the ranges that can be replayed, oldest first.
@@ -186,15 +209,18 @@ impl<'a> History<'a> {
         for record in self.reader.records_after(0) {
             match record? {
                 LogRecord::Entry(entry) => {
-                    self.context.report(Progress::Reading(entry.index))?;
+                    let first = found.runs.first().map_or(entry.index, |run| run.first);
+                    let total = self.reader.recorded_end().saturating_sub(first);
+                    self.context.report(Step::Reading, entry.index - first, total)?;
+                    self.flushes.add_entry(&entry);
                     end = entry.index;
                     self.context.cancellations.append(end, entry.state_machine_payload());
                     let is_snapshot = snapshots.binary_search_by_key(&end, |it| it.index).is_ok();
                     found.add(&entry, is_snapshot);
                 }
                 LogRecord::Digests(digests) => {
-                    self.context.digests.add(digests);
-                    self.flush_bound = self.flush_bound.max(digests.flush.map_or(0, |it| it.index));
+                    self.context.digests.add(&digests);
+                    self.flushes.add_record(digests);
                 }
                 LogRecord::Damage(damage) => {
                     self.warnings.push(damage);
@@ -215,8 +241,9 @@ impl<'a> History<'a> {
         }
         // Each segment repeats the last flush, so only damage at the end of the log can hide one.
         if damaged_after == Some(end) {
-            self.flush_bound = u64::MAX;
+            self.flushes.set_end_damaged();
         }
+        self.is_damaged |= damaged_after.is_some();
         Ok(found)
     }
 

@@ -4,10 +4,10 @@ use steadfast_core::entry::Request;
 use steadfast_core::machine::{Sink, StateMachine};
 
 use super::replay::Replay;
-use super::{History, HistoryError, Position, format_time};
+use super::{History, HistoryError, Point, Position, format_time};
 
 /// A sink that skips the requests of an entry after the first few.
-struct FirstRequests(u64);
+pub(super) struct FirstRequests(pub(super) u64);
 
 impl Sink for FirstRequests {
     fn should_skip(&mut self, _request: &Request<'_>) -> bool {
@@ -21,11 +21,23 @@ pub struct PastState {
     pub machine: StateMachine,
     /// The position of the state in the log.
     pub position: Position,
+    /// The ID of the state's cluster, as INFO reports it in `master_replid`.
+    pub cluster_id: String,
+    /// For the state before a flush, the databases that the flush has emptied, in ascending order.
+    /// For FLUSHALL these are all databases, because one without keys may have had pending jobs.
+    pub flushed_databases: Option<Vec<usize>>,
+    /// The other databases that the entry of that flush has flushed.
+    pub also_flushed: Vec<usize>,
     /// The last index at which the replay matched a digest. It may be later than the state.
     verified: u64,
 }
 
 impl PastState {
+    pub(super) fn new(machine: StateMachine, position: Position, verified: u64) -> Self {
+        let (cluster_id, also_flushed) = (format!("{:040x}", machine.cluster_id()), Vec::new());
+        Self { machine, position, cluster_id, flushed_databases: None, also_flushed, verified }
+    }
+
     /// Tells the operator which state this is, and how far it has been checked.
     pub fn describe(&self) -> String {
         let (index, verified) = (self.position.index, self.verified);
@@ -40,8 +52,8 @@ impl PastState {
             )
         };
         let state = match self.position.requests {
-            0 => format!("at entry {index}"),
-            _ => format!("before the flush in entry {}", index + 1),
+            None => format!("at entry {index}"),
+            Some(_) => format!("before the flush in entry {}", index + 1),
         };
         format!("using the state {state} ({time}); {check}")
     }
@@ -57,32 +69,34 @@ impl History<'_> {
         Replay::start(&self.context, self, bases)?.ok_or(HistoryError::Trimmed(index))
     }
 
-    /// Rebuilds the state at `position`. A first replay continues to the next recorded
-    /// digest, so that the entries since the previous digest are checked too.
+    /// Rebuilds the state at `point`. With `db`, only the flushes of that database count.
     ///
     /// # Errors
-    /// Fails if `position` is in no range, or if the replay differs from a recorded digest.
-    pub fn state_at(&self, position: Position) -> Result<PastState, HistoryError> {
-        let Position { index, requests } = position;
+    /// Fails if the history lacks that state, or if the replay differs from a recorded digest.
+    pub fn state_at(&self, point: Point, db: Option<usize>) -> Result<PastState, HistoryError> {
+        match point {
+            Point::BeforeFlush => self.before_last_flush(db),
+            Point::BeforeFlushAt(index) => self.before_flush_at(index, db),
+            _ => self.state_after(self.resolve(point, db)?),
+        }
+    }
+
+    /// Rebuilds the state after entry `index`. A first replay continues to the next recorded
+    /// digest, so that the entries since the previous digest are checked too.
+    fn state_after(&self, index: u64) -> Result<PastState, HistoryError> {
         let range = self.range_of(index)?;
         // A replay that starts from a snapshot learns nothing from that snapshot's digest.
         let later = index + u64::from(range.bases.contains(&index))..=range.last;
         let digests = &self.context.digests;
         let next = digests.states_in(later.clone()).chain(digests.flushes_in(later)).next();
-        let next = next.unwrap_or(index);
-        let (base, mut verified) = self.context.verified.get();
-        if next > index && !(base <= index && next <= verified) {
-            self.replay_from(index)?.run_to(next)?;
-            verified = self.context.verified.get().1;
-        } else if base > index {
-            verified = 0;
-        }
         let mut replay = self.replay_from(index)?;
-        replay.run_to(index)?;
-        if requests > 0 {
-            replay.apply_next(&mut FirstRequests(requests))?;
+        replay.run_to(next.unwrap_or(index))?;
+        let verified = replay.verified_index();
+        if replay.index() > index {
+            drop(replay);
+            replay = self.replay_from(index)?;
+            replay.run_to(index)?;
         }
-        let verified = verified.max(self.context.verified.get().1);
-        Ok(PastState { machine: replay.into_machine(), position, verified })
+        Ok(PastState::new(replay.into_machine(), Position { index, requests: None }, verified))
     }
 }

@@ -4,12 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat};
-use steadfast_core::entry::Request;
-use steadfast_core::machine::Sink;
-use steadfast_core::state::State;
-use steadfast_core::state::local::tracking::TrackedKeys;
 
-use super::{History, HistoryError, Progress, ReplaySource as _};
+use super::{History, HistoryError, ReplaySource as _, Step};
 
 /// A past state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,8 +14,8 @@ pub enum Point {
     Index(u64),
     /// The state at this Unix time in milliseconds.
     Time(u64),
-    /// The state before the last request in which FLUSHALL or FLUSHDB removed a key. If an entry has
-    /// several such requests, the first one counts.
+    /// The state before the last request in which FLUSHALL or FLUSHDB removed a key. If an entry
+    /// flushes a database several times, the first time counts.
     BeforeFlush,
     /// The state before the flush in the entry with this index.
     BeforeFlushAt(u64),
@@ -72,65 +68,34 @@ impl fmt::Display for Point {
 pub struct Position {
     /// The index of the last entry that is applied completely.
     pub index: u64,
-    /// The number of requests of the next entry that are applied too, because they precede a flush.
-    pub requests: u64,
+    /// For the state before a flush, the number of requests that precede it in the next entry.
+    pub requests: Option<u64>,
 }
 
 impl Position {
     /// Returns the value of `--to` that names this position.
     pub fn argument(self) -> String {
         match self.requests {
-            0 => self.index.to_string(),
-            _ => Point::BeforeFlushAt(self.index + 1).to_string(),
-        }
-    }
-}
-
-/// A sink that finds the first request of an entry that flushes a key.
-struct FlushFinder {
-    flushed_keys: u64,
-    started: u64,
-    /// The number of requests before the flush.
-    found: Option<u64>,
-}
-
-impl Sink for FlushFinder {
-    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
-        self.started += 1;
-        false
-    }
-
-    fn keys_touched(&mut self, _client: Option<u64>, _: &TrackedKeys, state: &State) {
-        if state.stats().flushed().count > self.flushed_keys {
-            self.found.get_or_insert_with(|| self.started.saturating_sub(1));
+            None => self.index.to_string(),
+            Some(_) => Point::BeforeFlushAt(self.index + 1).to_string(),
         }
     }
 }
 
 impl History<'_> {
-    /// Returns the position of the state that `point` names.
+    /// Returns the index of the last entry that the state at `point` includes completely. With
+    /// `db`, only the flushes of that database count.
     ///
     /// # Errors
     /// Fails with the available ranges if the history does not have that state.
-    pub fn resolve(&self, point: Point) -> Result<Position, HistoryError> {
-        let after = |index| Position { index, requests: 0 };
+    pub fn resolve(&self, point: Point, db: Option<usize>) -> Result<u64, HistoryError> {
         match point {
-            Point::Index(index) => self.range_of(index).map(|_| after(index)),
-            Point::Time(unix_ms) => self.index_at(unix_ms).map(after),
-            Point::BeforeFlush => self.last_flush(),
-            Point::BeforeFlushAt(index) => {
-                if self.range_of(index)?.first == index {
-                    return Err(self.unreachable(point));
-                }
-                self.last_flush_in(index - 1, index)?.ok_or(HistoryError::NotAFlush(index))
+            Point::Index(index) => self.range_of(index).map(|_| index),
+            Point::Time(unix_ms) => self.index_at(unix_ms),
+            Point::BeforeFlush | Point::BeforeFlushAt(_) => {
+                Ok(self.state_at(point, db)?.position.index)
             }
         }
-    }
-
-    /// Returns the index of the last flush before `position` that the node has recorded.
-    pub fn earlier_flush(&self, position: Position) -> Option<u64> {
-        let mut earlier = self.context.digests.flushes_in(0..=position.index);
-        earlier.rfind(|index| self.range_of(index.saturating_sub(1)).is_ok())
     }
 
     fn index_at(&self, unix_ms: u64) -> Result<u64, HistoryError> {
@@ -154,45 +119,9 @@ impl History<'_> {
             if entry.index != index {
                 return Err(HistoryError::Trimmed(index));
             }
-            self.context.report(Progress::Reading(index))?;
+            self.context.report(Step::Reading, index - range.first, range.last - range.first)?;
         }
         Ok(index)
-    }
-
-    /// Returns the position before the last flush. Only a replay can tell whether a command has
-    /// flushed anything, so this replays the parts between the snapshots, newest first.
-    fn last_flush(&self) -> Result<Position, HistoryError> {
-        for range in self.ranges.iter().rev() {
-            let mut end = range.last;
-            for base in range.bases.iter().copied().rev() {
-                match self.last_flush_in(base, end)? {
-                    Some(found) if self.flush_bound > found.index + 1 => {
-                        return Err(HistoryError::LaterFlush(found.index + 1));
-                    }
-                    Some(found) => return Ok(found),
-                    None => end = base,
-                }
-            }
-        }
-        Err(HistoryError::NoFlush(self.ranges.clone()))
-    }
-
-    /// Returns the position before the last flush in the entries after `start`, up to `end`.
-    fn last_flush_in(&self, start: u64, end: u64) -> Result<Option<Position>, HistoryError> {
-        if start >= end {
-            return Ok(None);
-        }
-        let (mut replay, mut last) = (self.replay_from(start)?, None);
-        replay.run_to(start)?;
-        replay.track_keys();
-        for index in start..end {
-            let flushed_keys = replay.machine().stats().flushed().count;
-            let mut finder = FlushFinder { flushed_keys, started: 0, found: None };
-            if replay.step(&mut finder)? > 0 {
-                last = Some(Position { index, requests: finder.found.unwrap_or(0) });
-            }
-        }
-        Ok(last)
     }
 }
 

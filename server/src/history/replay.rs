@@ -1,8 +1,6 @@
 //! Loads a snapshot, applies the entries after it, and compares the result with the digests that
 //! the node has recorded. Every tool replays a log with this. A digest covers the semantics level.
 
-use std::cell::Cell;
-
 use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::entry::cancel::Cancellations;
 use steadfast_core::machine::{Sink, StateMachine};
@@ -42,18 +40,26 @@ impl ReplaySource for Salvage {
 
 /// The step that a long operation has reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
-    /// The log is being read, and this is the index of the current entry.
-    Reading(u64),
-    /// A snapshot is being loaded.
-    Loading {
-        /// The snapshot's index.
-        index: u64,
-        /// How much of it has been loaded.
-        percent: u64,
-    },
-    /// The entry with this index is being applied.
-    Replaying(u64),
+pub enum Step {
+    /// Reading the log, counted in entries.
+    Reading,
+    /// Verifying the checksums of the snapshots, counted in bytes.
+    Verifying,
+    /// Loading a snapshot, counted in bytes.
+    Loading,
+    /// Applying the log, counted in entries.
+    Replaying,
+}
+
+/// How far a long operation has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Progress {
+    /// The current step.
+    pub step: Step,
+    /// How much of the step is done.
+    pub done: u64,
+    /// The size of the step. It can be too low, and is 0 if it is unknown.
+    pub total: u64,
 }
 
 /// Called for each entry and each chunk of a snapshot. An error ends the operation with
@@ -65,8 +71,6 @@ pub struct ReplayContext<'a> {
     pub(super) cancellations: Cancellations,
     pub(super) digests: LogDigests,
     pub(super) supported_level: u32,
-    /// The start of the latest replay, and the last index at which it matched a digest.
-    pub(super) verified: Cell<(u64, u64)>,
     on_progress: OnProgress<'a>,
 }
 
@@ -78,12 +82,11 @@ impl<'a> ReplayContext<'a> {
         on_progress: OnProgress<'a>,
     ) -> Self {
         digests.remove_cancelled(&cancellations);
-        let (supported_level, verified) = (SEMANTICS_LEVEL, Cell::default());
-        Self { cancellations, digests, supported_level, verified, on_progress }
+        Self { cancellations, digests, supported_level: SEMANTICS_LEVEL, on_progress }
     }
 
-    pub(super) fn report(&self, progress: Progress) -> Result<(), HistoryError> {
-        (self.on_progress)(progress).map_err(HistoryError::Stopped)
+    pub(super) fn report(&self, step: Step, done: u64, total: u64) -> Result<(), HistoryError> {
+        (self.on_progress)(Progress { step, done, total }).map_err(HistoryError::Stopped)
     }
 
     fn load(&self, source: &dyn ReplaySource, index: u64) -> Result<StateMachine, HistoryError> {
@@ -96,7 +99,7 @@ impl<'a> ReplayContext<'a> {
             let (bytes, chunks) = source.state(index).map_err(|error| failed(&error))?;
             let (mut decoder, mut loaded) = (SnapshotDecoder::default(), 0);
             for chunk in chunks {
-                self.report(Progress::Loading { index, percent: loaded * 100 / bytes })?;
+                self.report(Step::Loading, loaded, bytes)?;
                 let chunk = chunk.map_err(|error| failed(&error))?;
                 decoder.feed(&chunk).map_err(|error| failed(&error))?;
                 loaded += chunk.len() as u64;
@@ -115,6 +118,9 @@ pub struct Replay<'a> {
     entries: Stream<'a, LogEntry>,
     /// The index at which the replay started.
     base: u64,
+    /// The index at which the replay is expected to end.
+    end: u64,
+    verified: u64,
 }
 
 impl<'a> Replay<'a> {
@@ -137,9 +143,16 @@ impl<'a> Replay<'a> {
                 }
                 loaded => loaded?,
             };
-            context.verified.set((base, base));
             let (lua, entries) = (LuaSandbox::new(), source.entries_after(base));
-            return Ok(Some(Self { context, machine, lua, entries, base }));
+            return Ok(Some(Self {
+                context,
+                machine,
+                lua,
+                entries,
+                base,
+                end: base,
+                verified: base,
+            }));
         }
         failure.map_or(Ok(None), Err)
     }
@@ -160,8 +173,13 @@ impl<'a> Replay<'a> {
     }
 
     /// Returns the last index at which the replay matched a digest, or its start.
-    pub fn verified_index(&self) -> u64 {
-        self.context.verified.get().1
+    pub const fn verified_index(&self) -> u64 {
+        self.verified
+    }
+
+    /// Announces that the replay will reach `index`, so that its progress has a total.
+    pub fn expect_end(&mut self, index: u64) {
+        self.end = self.end.max(index);
     }
 
     /// Makes later steps call `Sink::keys_touched`.
@@ -174,26 +192,26 @@ impl<'a> Replay<'a> {
     /// # Errors
     /// See [`Self::step`].
     pub fn run_to(&mut self, index: u64) -> Result<(), HistoryError> {
+        self.expect_end(index);
         while self.index() < index {
             self.step(&mut ())?;
         }
         Ok(())
     }
 
-    /// Applies the next entry, which must be in the same range. Returns the number of keys that the
-    /// entry has flushed.
+    /// Applies the next entry, which must be in the same range.
     ///
     /// # Errors
     /// Fails if the entry cannot be read or applied. After [`HistoryError::Digest`], the entry has
     /// been applied and the replay can go on.
-    pub fn step(&mut self, sink: &mut dyn Sink) -> Result<u64, HistoryError> {
+    pub fn step(&mut self, sink: &mut dyn Sink) -> Result<(), HistoryError> {
         let before = self.machine.stats().flushed();
         self.apply_next(sink)?;
         let flushed = self.machine.stats().flushed().since(before).unwrap_or_default();
         if self.context.digests.check(self.index(), flushed.digest, || self.machine.digest())? {
-            self.context.verified.set((self.base, self.index()));
+            self.verified = self.index();
         }
-        Ok(flushed.count)
+        Ok(())
     }
 
     /// Like [`Self::step`], but compares no digest. Use it once `sink` has skipped a request.
@@ -202,7 +220,7 @@ impl<'a> Replay<'a> {
     /// Fails if the entry cannot be read or applied.
     pub fn apply_next(&mut self, sink: &mut dyn Sink) -> Result<(), HistoryError> {
         let index = self.index() + 1;
-        self.context.report(Progress::Replaying(index))?;
+        self.context.report(Step::Replaying, index - self.base, self.end - self.base)?;
         let entry = self.entries.next().transpose()?.filter(|entry| entry.index == index);
         let entry = entry.ok_or(HistoryError::Trimmed(index))?;
         let payload =

@@ -10,6 +10,7 @@ use std::{fs, ptr};
 
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use steadfast_core::base::xxh3::xxh3_64;
+use steadfast_core::entry::cancel::RequestPosition;
 
 use super::platform;
 use crate::apply_tracker::ApplyRecord;
@@ -38,6 +39,11 @@ pub fn open_apply_record(dir: Option<&Path>) -> (&'static ApplyRecord, Option<u6
         }
     }
     (Box::leak(Box::default()), None)
+}
+
+/// Returns the request in which the stopped node of `dir` has died twice in a row, if there is one.
+pub fn read_repeated_death(dir: &Path) -> Option<RequestPosition> {
+    ApplyRecord::repeated_death(&fs::read(dir.join(FILE_NAME)).ok()?)
 }
 
 fn map(dir: &Path, path: &Path) -> io::Result<&'static ApplyRecord> {

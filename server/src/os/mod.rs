@@ -40,7 +40,7 @@ mod unix_socket;
 mod watchdog;
 
 pub use allocator::set_up_allocator;
-pub use apply_record::open_apply_record;
+pub use apply_record::{open_apply_record, read_repeated_death};
 pub use clients::ClientNet;
 pub use clock::SystemClock;
 pub use disk::{FileDisk, LOCK_FILE};
@@ -56,7 +56,7 @@ pub use process::SystemProcess;
 pub use redis_files::{read_redis_files, spawn_feed, verify_redis_files};
 pub(crate) use service::reap_orphans;
 pub use service::{daemonize, notify_parent};
-pub use shared_limit::SharedMemoryLimit;
+pub use shared_limit::{limit_tool_memory, temporary_dir_on_disk};
 pub use spill::SpillingAllocator;
 pub(crate) use sync_thread::offload_syncs;
 pub(crate) use thread::spawn_thread;

@@ -1,77 +1,71 @@
-//! Keeps a tool that runs in a node's container from taking the memory that the node needs.
+//! Keeps a tool that rebuilds a state within its container's memory limit, which it may share with
+//! a running node.
+//!
+//! The node can grow to its full size at any time, and does so after a flush. Next to a node, the
+//! tool therefore keeps nearly all of its heap in a file. The kernel caches as much of that file as
+//! the node leaves room for.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io, process};
 
-use super::detect_memory_limit;
+use super::{SpillingAllocator, detect_memory_limit, set_up_allocator};
 use crate::config::Config;
 
-/// A memory limit that applies to this process and a running node together.
-pub struct SharedMemoryLimit {
-    node_pid: String,
-    bytes: u64,
-}
+/// Next to a node, a tool may use this fraction of the limit as ordinary memory. That is less than
+/// the reserve in the node's memory plan.
+const SHARED_DIVISOR: u64 = 32;
 
-impl SharedMemoryLimit {
-    /// Returns the limit if the process that holds `lock` is in this process's cgroup. A node in
-    /// another container is not listed in /proc/locks. Always returns `None` on macOS.
-    pub fn find(lock: &Path) -> Option<Self> {
-        let locks = fs::read_to_string("/proc/locks").ok()?;
-        let cgroup = |pid: &str| fs::read_to_string(format!("/proc/{pid}/cgroup")).ok();
-        let inode = fs::metadata(lock).ok()?.ino();
-        let node_pid = lock_holders(&locks, inode).find(|pid| cgroup(pid) == cgroup("self"))?;
-        let mut config = Config::default();
-        detect_memory_limit(&mut config);
-        let bytes = Some(config.memory_limit).filter(|bytes| *bytes > 0)?;
-        // One entry can allocate a lot between two checks. The kernel must then kill this process,
-        // not the node. The checks still apply if this fails.
-        let _ = fs::write("/proc/self/oom_score_adj", "1000");
-        Some(Self { node_pid: node_pid.to_owned(), bytes })
+/// Makes `allocator` use a file in `dir` for what does not fit into the container's memory.
+///
+/// # Errors
+/// A node shares the memory limit, and the file cannot be created. The tool must then stop.
+pub fn limit_tool_memory(allocator: &SpillingAllocator, dir: &Path) -> io::Result<()> {
+    set_up_allocator();
+    let mut config = Config::default();
+    detect_memory_limit(&mut config);
+    let Some(plan) = config.memory_plan() else { return Ok(()) };
+    if !has_node_in_cgroup() {
+        // Without the file, a state that a node of this size has held still fits.
+        let _ = allocator.set_limit(plan.spill_threshold(), dir);
+        return Ok(());
     }
-
-    /// Measures the memory of both processes.
-    ///
-    /// # Errors
-    /// This process must stop to leave enough memory for the node. The text is for the operator.
-    pub fn check(&self) -> Result<(), String> {
-        let (node, tool) = (anonymous_bytes(&self.node_pid), anonymous_bytes("self"));
-        if fits(self.bytes, node, tool) {
-            return Ok(());
-        }
-        Err(format!(
-            "this tool shares a memory limit of {} MiB with the running node, which uses {} MiB, and \
-             the replay would take memory that the node needs. Nothing was changed. Run the same \
-             command in its own container: docker run --rm --volumes-from NODE:ro --network \
-             container:NODE -e REDIS_PASSWORD IMAGE steadfast ...",
-            self.bytes >> 20,
-            node >> 20
-        ))
+    // If memory runs out anyway, the kernel must kill this process, not the node.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    if is_in_memory(dir) {
+        return Err(io::Error::other("that directory is not on a disk"));
     }
+    allocator.set_limit(plan.spill_threshold(), dir)?;
+    allocator.lower_limit(config.memory_limit / SHARED_DIVISOR);
+    Ok(())
 }
 
-/// The tool's memory counts twice, because the node needs as much again for the restored keys. An
-/// eighth of the limit stays free for the node's clients.
-const fn fits(limit: u64, node: u64, tool: u64) -> bool {
-    node + 2 * tool <= limit - limit / 8
+/// Returns a directory for large temporary files: the first of `TMPDIR`, /var/tmp and `fallback`
+/// that is writable and on a disk, or else `TMPDIR`. Files in a tmpfs count against a memory limit.
+pub fn temporary_dir_on_disk(fallback: &Path) -> PathBuf {
+    let mut candidates = [env::temp_dir(), "/var/tmp".into(), fallback.into()].into_iter();
+    let found = candidates.find(|dir| !is_in_memory(dir) && tempfile::tempfile_in(dir).is_ok());
+    found.unwrap_or_else(env::temp_dir)
 }
 
-/// Returns the ids of the processes in /proc/locks that have locked a file with this inode number.
-fn lock_holders(locks: &str, inode: u64) -> impl Iterator<Item = &str> {
-    locks.lines().filter_map(move |line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, "FLOCK", _, "WRITE", pid, file, ..] if file.ends_with(&format!(":{inode}")) => {
-            Some(pid)
-        }
+fn is_in_memory(dir: &Path) -> bool {
+    const TMPFS_MAGIC: i128 = 0x0102_1994;
+    rustix::fs::statfs(dir).is_ok_and(|it| i128::from(it.f_type) == TMPFS_MAGIC)
+}
+
+/// Returns whether another process in this cgroup has locked a file, as a node does. That node need
+/// not be the one whose directory the tool reads. Always returns false on macOS.
+fn has_node_in_cgroup() -> bool {
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    let cgroup = |pid: u32| fs::read_to_string(format!("/proc/{pid}/cgroup")).ok();
+    lock_holders(&locks).any(|pid| pid != process::id() && cgroup(pid) == cgroup(process::id()))
+}
+
+/// Returns the ids of the processes in /proc/locks that hold an exclusive `flock`.
+fn lock_holders(locks: &str) -> impl Iterator<Item = u32> {
+    locks.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, "FLOCK", _, "WRITE", pid, ..] => pid.parse().ok(),
         _ => None,
     })
-}
-
-/// Returns the resident memory of a process that the kernel cannot reclaim, or 0 if it has exited.
-fn anonymous_bytes(pid: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok())
-        .map_or(0, |kib: u64| kib << 10)
 }
 
 #[cfg(test)]
@@ -79,17 +73,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tool_leaves_memory_for_the_node_and_the_restored_keys() {
-        assert!(fits(256, 24, 100) && !fits(256, 24, 101) && !fits(256, 225, 0));
+    fn lock_holders_are_found() {
+        let locks = "1: POSIX  ADVISORY  WRITE 5 fe:01:77 0 EOF\n\
+                     2: FLOCK  ADVISORY  READ 6 fe:01:177 0 EOF\n\
+                     3: FLOCK  ADVISORY  WRITE 7 fe:01:77 0 EOF\n";
+        assert_eq!(lock_holders(locks).collect::<Vec<_>>(), [7]);
     }
 
     #[test]
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
-    fn lock_holder_and_its_memory_are_found() {
-        let locks = "1: POSIX  ADVISORY  WRITE 5 fe:01:77 0 EOF\n\
-                     2: FLOCK  ADVISORY  WRITE 6 fe:01:177 0 EOF\n\
-                     3: FLOCK  ADVISORY  WRITE 7 fe:01:77 0 EOF\n";
-        assert_eq!(lock_holders(locks, 77).collect::<Vec<_>>(), ["7"]);
-        assert!(anonymous_bytes("self") > 0);
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/shm")]
+    fn tmpfs_is_not_a_disk() {
+        assert!(is_in_memory(Path::new("/dev/shm")) && !is_in_memory(Path::new("/proc")));
     }
 }

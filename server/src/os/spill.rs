@@ -21,7 +21,7 @@ use std::{io, ptr};
 
 use dlmalloc::Dlmalloc;
 use rustix::fs::{FallocateFlags, fallocate};
-use rustix::mm::{MapFlags, ProtFlags, mmap};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap};
 
 use super::allocator::release_memory;
 
@@ -84,7 +84,7 @@ pub struct SpillingAllocator {
 struct SpillHeap {
     heap: Mutex<Dlmalloc<MappedFile>>,
     /// The target upper bound on the process's resident anonymous memory, in bytes.
-    resident_max: usize,
+    resident_max: AtomicUsize,
     statm: File,
     /// Bytes that may spill before free pages are returned to the OS again.
     until_release: AtomicUsize,
@@ -119,13 +119,24 @@ impl SpillingAllocator {
         let until_release = AtomicUsize::new(0);
         self.spill.get_or_init(|| SpillHeap {
             heap: Mutex::new(heap),
-            resident_max: bytes,
+            resident_max: AtomicUsize::new(bytes),
             statm,
             until_release,
         });
         HAS_FILE.store(true, Relaxed);
         MEMORY_CREDIT.set(0);
         Ok(())
+    }
+
+    /// Lowers the limit, for a process that keeps most of its heap in the file.
+    pub(super) fn lower_limit(&self, bytes: u64) {
+        let Some(spill) = self.spill.get() else { return };
+        spill.resident_max.fetch_min(bytes as usize, Relaxed);
+        MEMORY_CREDIT.set(0);
+        // Otherwise each page fault reads up to megabytes, and evicts as much.
+        let start = ptr::with_exposed_provenance_mut(self.start.load(Relaxed));
+        // SAFETY: this is the range of the mapping, and the advice does not change its contents.
+        let _ = unsafe { madvise(start, self.length.load(Relaxed), Advice::Random) };
     }
 
     /// Returns the file-backed heap if an allocation of `bytes` does not fit in memory.
@@ -194,7 +205,7 @@ impl SpillHeap {
     /// Measures resident memory and resets this thread's credits. Returns whether an allocation of
     /// `bytes` fits in memory.
     fn fits(&self, bytes: usize) -> bool {
-        let left = self.resident_max.saturating_sub(self.anonymous_bytes());
+        let left = self.resident_max.load(Relaxed).saturating_sub(self.anonymous_bytes());
         let after = left.checked_sub(bytes);
         if left >= 4 * RELEASE_GAIN_BYTES && after.is_some() {
             self.until_release.store(0, Relaxed);

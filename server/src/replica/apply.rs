@@ -127,7 +127,7 @@ impl Replica {
             users: UserEvents::default(),
             tracking_effects: DeferredTracking::default(),
         };
-        let (mut checkpoints, mut last_flush) = (Vec::new(), None);
+        let (mut checkpoints, mut flushes) = (Vec::new(), Vec::new());
         for &CommittedEntry { index, term, ref payload, .. } in entries {
             let skip = self.skipped.begin_entry(index, payload)?;
             let payload =
@@ -159,16 +159,18 @@ impl Replica {
             }
             check_replay(&self.expected_digests, &self.machine, flushed)?;
             if let Some(removed) = self.machine.stats().flushed().since(flushed) {
-                last_flush = Some(Checkpoint { index, digest: removed.digest });
+                let databases = || self.machine.stats().flushed_databases();
+                flushes.push((Checkpoint { index, digest: removed.digest }, databases().collect()));
+                let Some(first) = databases().next() else { continue };
                 let is_flushall = self.machine.stats().flushes() != flushall_count;
-                let (keys, db) = (removed.count, removed.database());
-                let flush = Event::Flush { index, keys, db, is_flushall };
+                let db = databases().all(|db| db == first).then_some(first as u64);
+                let flush = Event::Flush { index, keys: removed.count, db, is_flushall };
                 sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
             }
         }
         let effects = (sink.denials, sink.users);
         self.report_cancellation(was_on_hold);
-        self.raft.report_digests(checkpoints, last_flush);
+        self.raft.report_digests(checkpoints, flushes);
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok(effects)

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use steadfast_replication::api::{DriverRequest, MembershipChange, Status};
-use steadfast_replication::types::Checkpoint;
+use steadfast_replication::types::{Checkpoint, DatabaseSet};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -199,15 +199,18 @@ impl RaftHandle {
         ticket
     }
 
-    /// Sends the digests of the checkpoints and of the last flush among the applied entries.
+    /// Sends the digests of the checkpoints and of the flushes among the applied entries.
     #[inline]
     pub(super) fn report_digests(
         &mut self,
         checkpoints: Vec<Checkpoint>,
-        flush: Option<Checkpoint>,
+        flushes: Vec<(Checkpoint, DatabaseSet)>,
     ) {
+        // The tools rely on this order: a recorded checkpoint means that earlier flushes are recorded.
+        for (flush, databases) in flushes {
+            self.send(DriverRequest::Flushed(flush, databases));
+        }
         checkpoints.into_iter().for_each(|it| self.send(DriverRequest::Checkpoint(it)));
-        flush.into_iter().for_each(|it| self.send(DriverRequest::Flushed(it)));
     }
 
     /// Sends the queued control requests.

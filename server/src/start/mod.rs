@@ -67,7 +67,7 @@ fn hide_arguments(config: &Config) {
 }
 
 /// Makes `allocator` spill to a file in `dir` near the memory limit. Logs a warning if it cannot.
-pub fn limit_allocator(allocator: &SpillingAllocator, config: &Config, dir: &Path) {
+fn limit_allocator(allocator: &SpillingAllocator, config: &Config, dir: &Path) {
     let threshold = config.memory_plan().map_or(0, MemoryPlan::spill_threshold);
     if let Err(error) = allocator.set_limit(threshold, dir) {
         tracing::warn!(

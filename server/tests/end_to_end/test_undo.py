@@ -80,18 +80,19 @@ def test_the_tool_does_not_take_the_memory_of_the_node(processes, binary, requir
         node.argv = cgroup.wrap(node.argv)
         client = redis.Redis(port=node.start().wait().port)
 
-        def restore(wrap):
-            return subprocess.run(wrap(restore_argv(binary, node)), cwd=node.directory, capture_output=True, text=True)
+        def run(argv):
+            done = subprocess.run(cgroup.wrap(argv), cwd=node.directory, capture_output=True, text=True)
+            assert done.returncode == 0, done
+            return done.stdout
 
-        client.set("small", "value")
-        client.flushall()
-        assert restore(cgroup.wrap).stdout == "restored 1 key\n"
+        def fill(prefix):
+            for number in range(600):
+                client.set(f"{prefix}:{number}", b"x" * 100_000)
 
-        for number in range(600):
-            client.set(f"key:{number}", b"x" * 100_000)
+        fill("old")
         client.flushall()
-        refused = restore(cgroup.wrap)
-        assert refused.returncode == 1 and "in its own container" in refused.stderr, refused
-        assert client.dbsize() == 0
-        assert restore(list).stdout == "restored 601 keys\n"
+        fill("new")
+        assert "600 keys removed" in run([binary, "history", "list"])
+        client.delete(*client.keys())
+        assert run(restore_argv(binary, node)).startswith("restored 600 keys")
         assert cgroup.oom_kills() == 0

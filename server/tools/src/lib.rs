@@ -17,13 +17,14 @@ mod signals;
 mod transfer;
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use steadfast_server::config::Config;
-use steadfast_server::os::{SpillingAllocator, detect_memory_limit, set_process_title};
+use steadfast_server::os::{SpillingAllocator, limit_tool_memory, set_process_title};
 use steadfast_server::start;
 
 use args::{Command, CommandLine, server_options, server_version};
+use offline::past::DirArgs;
 use offline::{archive, check, export, history, inspect, recover};
 
 /// Runs the command in the process's arguments, and returns its exit code. `allocator` must be the
@@ -37,6 +38,16 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         }
         signals::handle_if_init_process();
     }
+    if let Some(dir) = spill_dir(&command)
+        && let Err(error) = limit_tool_memory(allocator, &dir)
+    {
+        eprintln!(
+            "steadfast: this tool shares its memory limit with a node, and cannot create a temporary \
+             file in {}: {error}. Nothing was changed. Set TMPDIR to a writable directory on a disk.",
+            dir.display()
+        );
+        return ExitCode::FAILURE;
+    }
     match command {
         Command::Cli(args) => redis_cli::run(&args.args),
         Command::Check { dir } => check::run(&dir),
@@ -49,20 +60,22 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Export(args) => export::run(&args),
         Command::History(command) => history::run(&command),
         Command::Archive(args) => archive::run(&args),
-        Command::Recover(args) => {
-            let mut config = Config::default();
-            detect_memory_limit(&mut config);
-            // Choose a directory for the allocator's spill file. The output directory may not exist
-            // yet, and the input directories must not be modified.
-            let output_parent = args.output.parent().unwrap_or(&args.output);
-            let dir = if args.output.is_dir() { &args.output } else { output_parent };
-            start::limit_allocator(allocator, &config, dir);
-            recover::run(&args)
-        }
+        Command::Recover(args) => recover::run(&args),
         Command::Container(args) => entrypoint::run(&args.args),
         Command::Server(args) => serve(&args.args, allocator),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
+    }
+}
+
+/// For a tool that rebuilds a state, returns where to keep the part that does not fit into memory.
+fn spill_dir(command: &Command) -> Option<PathBuf> {
+    match command {
+        Command::Restore(args) => args.to.map(|_| args.dir.temporary_dir()),
+        Command::Export(args) => Some(args.dir.temporary_dir()),
+        Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
+        Command::Recover(args) => Some(args.temporary_dir()),
+        _ => None,
     }
 }
 

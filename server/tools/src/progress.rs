@@ -89,7 +89,12 @@ impl Progress {
 
     /// Prints a line to standard error, above the bar.
     pub(crate) fn notice(&self, line: impl Display) {
-        self.bar.suspend(|| print_notice(line));
+        self.suspend(|| print_notice(line));
+    }
+
+    /// Hides the bar while `print` runs.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
     }
 }
 

@@ -137,7 +137,7 @@ impl Operator {
 
         let disk = self.image.copy().mount();
         let history = History::open(&disk, &|_| Ok(()))?;
-        let past = history.state_at(history.resolve(Point::BeforeFlush)?)?.machine;
+        let past = history.state_at(Point::BeforeFlush, None)?.machine;
         let undo = PastRestore {
             pattern: b"*",
             db: None,

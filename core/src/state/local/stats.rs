@@ -1,5 +1,6 @@
 //! Counters for INFO. They start at 0 when the replica is created or restored.
 
+use alloc::vec::Vec;
 use core::cell::Cell;
 
 use crate::keyspace::Database;
@@ -20,10 +21,6 @@ pub struct FlushedKeys {
     pub count: u64,
     /// The sum of the digests of the flushed databases.
     pub digest: u128,
-    /// How many databases were flushed.
-    database_count: u64,
-    /// The sum of the numbers of the flushed databases.
-    database_sum: u64,
 }
 
 impl FlushedKeys {
@@ -33,15 +30,7 @@ impl FlushedKeys {
         (self.count != earlier.count).then(|| Self {
             count: self.count - earlier.count,
             digest: self.digest.wrapping_sub(earlier.digest),
-            database_count: self.database_count - earlier.database_count,
-            database_sum: self.database_sum - earlier.database_sum,
         })
-    }
-
-    /// Returns the number of the database that held the keys, if one flush of one database has
-    /// removed them all.
-    pub fn database(self) -> Option<u64> {
-        (self.database_count == 1).then_some(self.database_sum)
     }
 }
 
@@ -91,6 +80,8 @@ pub struct KeyspaceStats {
     changes: u64,
     flushes: u64,
     flushed: FlushedKeys,
+    /// Each database that the current entry has flushed, and whether it lost data.
+    flushed_in_entry: Vec<(usize, bool)>,
 }
 
 impl KeyspaceStats {
@@ -129,16 +120,18 @@ impl KeyspaceStats {
         self.flushes += 1;
     }
 
-    pub(in crate::state) fn add_flushed(&mut self, db: usize, database: &Database) {
-        self.flushed.database_count += 1;
-        self.flushed.database_sum += db as u64;
+    pub(in crate::state) fn begin_entry(&mut self) {
+        self.flushed_in_entry = Vec::new();
+    }
+
+    pub(in crate::state) fn add_flushed(&mut self, db: usize, database: &Database, has_data: bool) {
+        self.flushed_in_entry.push((db, has_data));
         self.flushed.count += database.key_count() as u64;
         self.flushed.digest = self.flushed.digest.wrapping_add(database.digest());
     }
 
-    pub(in crate::state) fn undo_flushed(&mut self, db: usize, database: &Database) {
-        self.flushed.database_count -= 1;
-        self.flushed.database_sum -= db as u64;
+    pub(in crate::state) fn undo_flushed(&mut self, database: &Database) {
+        self.flushed_in_entry.pop();
         self.flushed.count -= database.key_count() as u64;
         self.flushed.digest = self.flushed.digest.wrapping_sub(database.digest());
     }
@@ -146,6 +139,12 @@ impl KeyspaceStats {
     /// Returns the keys that flushes have removed.
     pub const fn flushed(&self) -> FlushedKeys {
         self.flushed
+    }
+
+    /// Returns the databases whose keys the last stamped entry has flushed, in that order. It leaves
+    /// out a database that held only the records of an earlier flush in its feeds.
+    pub fn flushed_databases(&self) -> impl Iterator<Item = usize> {
+        self.flushed_in_entry.iter().filter(|(_, has_data)| *has_data).map(|(db, _)| *db)
     }
 
     /// Returns how many times FLUSHALL has run, including runs that were rolled back.

@@ -246,8 +246,8 @@ impl State {
         })
     }
 
-    /// Empties a database.
-    pub(in crate::state) fn flush_keys(&mut self, db: usize) {
+    /// Empties a database. `has_data` is false if its keys are not worth restoring.
+    pub(in crate::state) fn flush_keys(&mut self, db: usize, has_data: bool) {
         self.local.tracking.change_all(self.pending.undo.len());
         let keys = self.keyspace.db(db).key_count();
         if keys == 0 {
@@ -257,7 +257,7 @@ impl State {
             let revision = state.touch();
             state.local.stats.count_changes(keys as u64 - 1);
             let old = Box::new(state.replicated.keyspace.flush(db, revision));
-            state.local.stats.add_flushed(db, &old);
+            state.local.stats.add_flushed(db, &old, has_data);
             state.local.lazy_free.record_allocation(DATABASE_FREE_COST, 0);
             let is_repeated = old.flushed_at() > state.pending.committed_revision;
             state.pending.undo.push(Undo::Flushed { db, old, is_repeated });

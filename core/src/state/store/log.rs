@@ -24,6 +24,7 @@ impl State {
         let time = stamp.time.max(self.stamp.time).min(UnixMillis(NEVER - 1));
         self.replicated.stamp = Stamp { time, ..stamp };
         self.local.lru.set_time(time.0);
+        self.local.stats.begin_entry();
         // Once memory is available again, newly written keys may be evictable.
         let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
         if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {

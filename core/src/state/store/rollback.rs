@@ -149,7 +149,7 @@ impl State {
             Undo::Moved { from, to } => self.move_value(to, from),
             Undo::Renamed { db, key, was_listed } => drop(pending.moved.set(db, &key, was_listed)),
             Undo::Flushed { db, old, .. } => {
-                local.stats.undo_flushed(db, &old);
+                local.stats.undo_flushed(&old);
                 keyspace.undo_flush(db, *old);
             }
             Undo::Swapped { one, other, swapped_at } => {

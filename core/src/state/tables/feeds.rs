@@ -214,6 +214,17 @@ fn stream_at<'s>(state: &'s Replicated, db: usize, key: &[u8]) -> Option<&'s Str
     item.record.value.as_collection().and_then(Stream::of)
 }
 
+/// Returns whether a database has any key besides feeds whose only entry records a flush.
+pub(crate) fn holds_data(state: &Replicated, db: usize) -> bool {
+    let feeds = all_feeds(state).filter(|feed| feed.db == db);
+    let streams = feeds.filter_map(|feed| stream_at(state, db, feed.key));
+    let markers = streams.filter(|stream| stream.len() == 1).filter(|stream| {
+        let event = stream.last().and_then(|entry| entry.fields().nth(2));
+        event.is_some_and(|(name, value)| *name == *b"event" && *value == *b"flush")
+    });
+    state.keyspace.db(db).key_count() > markers.count()
+}
+
 /// Returns how many bytes the entries of a feed may use. While memory is full, a feed does not
 /// grow beyond its `current` size.
 fn feed_bytes_max(state: &Replicated, current: u64) -> u64 {

@@ -6,8 +6,9 @@
 //! record header  = magic u32 · length u32 (of the body) · segment u64 · group u64 · synced u64 · crc32 u32 (of the body)
 //!                  · crc32 u32 (of the storage id and the preceding header bytes)
 //! body           = flags u8 · [1: term u64 · vote u64 · commit u64] · [2: index u64 · term u64] · [4: previous index u64]
-//!                  · [8: digest] · [16: digest] · entry*
+//!                  · [8: digest] · [16: digest] · [32: skipped index u64 · count u8 · flush*] · entry*
 //! digest         = index u64 · digest u128 · digest version u32
+//! flush          = index u64 · databases u64 (one bit each) · previous index u64
 //! entry          = index u64 · term u64 · kind u8 · length u32 · payload
 //! ```
 //!
@@ -27,14 +28,17 @@
 //! detected.
 //!
 //! Flag 8 is a digest of the state, and flag 16 a digest of the keys that the last flush removed
-//! (see `history`). The first record of each segment repeats the latter.
-//! A flush digest of version 0 stands for the entries that an installed snapshot has skipped.
+//! (see `history`). Flag 32 is the last flush of each database. The first record of each segment
+//! repeats flags 16 and 32.
 
 use bitflags::bitflags;
 use bytes::{Buf as _, Bytes};
 use steadfast_base::canary::{Canary, is_injected};
 
-use crate::types::{EntryKind, HardState, LogEntry, RecordedDigest, RecordedDigests};
+use crate::types::{
+    DatabaseSet, EntryKind, HardState, LastFlush, LastFlushes, LogEntry, RecordedDigest,
+    RecordedDigests,
+};
 
 pub(crate) const RECORD_HEADER_BYTES: usize = 40;
 pub(crate) const ALIGNMENT: usize = 8;
@@ -48,6 +52,8 @@ pub(crate) const SECTOR_BYTES: u64 = 512;
 const HEADER_CHECKSUMMED_BYTES: usize = 36;
 const PROLOGUE_BYTES_MAX: usize = 49;
 const DIGEST_BYTES: usize = 28;
+const FLUSHES_HEADER_BYTES: usize = 9;
+const FLUSH_BYTES: usize = 24;
 const ENTRY_HEADER_BYTES: usize = 21;
 pub(crate) const RECORD_MAGIC: u32 = 0x5245_4346;
 
@@ -60,6 +66,7 @@ bitflags! {
         const PREV_INDEX = 4;
         const STATE_DIGEST = 8;
         const FLUSH_DIGEST = 16;
+        const LAST_FLUSHES = 32;
     }
 }
 
@@ -81,7 +88,7 @@ pub(crate) struct RecordHeader {
 }
 
 /// The optional fields that precede a record's entries. See the module documentation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Prologue {
     pub(crate) hard_state: Option<HardState>,
     /// The index and term of an installed snapshot.
@@ -107,7 +114,7 @@ pub(crate) fn encode_group(
     out: &mut Vec<u8>,
     segment_id: SegmentId,
     (group, synced): (u64, u64),
-    prologue: Prologue,
+    prologue: &Prologue,
     entries: &[LogEntry],
 ) {
     assert!(synced < group, "a record cannot prove that it is durable itself");
@@ -122,6 +129,7 @@ pub(crate) fn encode_group(
     fields.set(PrologueFlags::PREV_INDEX, prev_index.is_some());
     fields.set(PrologueFlags::STATE_DIGEST, digests.state.is_some());
     fields.set(PrologueFlags::FLUSH_DIGEST, digests.flush.is_some());
+    fields.set(PrologueFlags::LAST_FLUSHES, digests.last_flushes.is_some());
     out.push(fields.bits());
     if let Some(hard_state) = hard_state {
         out.extend(hard_state.term.to_le_bytes());
@@ -138,6 +146,7 @@ pub(crate) fn encode_group(
         out.extend(recorded.digest.to_le_bytes());
         out.extend(recorded.version.to_le_bytes());
     }
+    digests.last_flushes.iter().for_each(|flushes| encode_flushes(out, flushes));
     for entry in entries {
         out.extend(entry.index.to_le_bytes());
         out.extend(entry.term.to_le_bytes());
@@ -165,11 +174,31 @@ pub(crate) fn encode_group(
     out.resize(start + bytes, 0);
 }
 
+fn encode_flushes(out: &mut Vec<u8>, last: &LastFlushes) {
+    out.extend(last.skipped_index.to_le_bytes());
+    out.push(last.flushes.len() as u8);
+    for flush in &last.flushes {
+        let fields = [flush.index, flush.databases.0, flush.previous_index];
+        out.extend(fields.map(u64::to_le_bytes).as_flattened());
+    }
+}
+
+fn decode_flushes(reader: &mut &[u8]) -> Option<LastFlushes> {
+    let (skipped_index, count) = (reader.try_get_u64_le().ok()?, reader.try_get_u8().ok()?);
+    let mut next = || reader.try_get_u64_le().ok();
+    let flushes = (0..count).map(|_| {
+        Some(LastFlush { index: next()?, databases: DatabaseSet(next()?), previous_index: next()? })
+    });
+    Some(LastFlushes { flushes: flushes.collect::<Option<_>>()?, skipped_index })
+}
+
 /// Returns an upper bound on the size of a record with these entries and digests.
 pub(crate) fn group_bytes(entries: &[LogEntry], digests: &RecordedDigests) -> usize {
     let body: usize = entries.iter().map(|entry| ENTRY_HEADER_BYTES + entry.payload.len()).sum();
+    let flushes = digests.last_flushes.as_ref();
+    let flushes = flushes.map_or(0, |it| FLUSHES_HEADER_BYTES + it.flushes.len() * FLUSH_BYTES);
     let digests = digests.state.iter().chain(&digests.flush).count() * DIGEST_BYTES;
-    padded(RECORD_HEADER_BYTES + PROLOGUE_BYTES_MAX + digests + body)
+    padded(RECORD_HEADER_BYTES + PROLOGUE_BYTES_MAX + digests + flushes + body)
 }
 
 fn padded(bytes: usize) -> usize {
@@ -240,6 +269,9 @@ pub(crate) fn decode_group(bytes: &Bytes, segment_id: SegmentId) -> Option<Group
             *recorded = Some(RecordedDigest { index, digest, version });
         }
     }
+    if fields.contains(PrologueFlags::LAST_FLUSHES) {
+        prologue.digests.last_flushes = Some(decode_flushes(&mut reader)?);
+    }
     let mut entries = Vec::new();
     while !reader.is_empty() {
         let (index, term) = (reader.try_get_u64_le().ok()?, reader.try_get_u64_le().ok()?);
@@ -268,14 +300,18 @@ mod tests {
         let entries = [entry(7, b"seven"), entry(8, b"")];
         let hard_state = Some(HardState { term: 3, vote: 2, commit: 6 });
         let digest = |index| Some(RecordedDigest { index, digest: 1 << 100, version: 6 });
-        let digests = RecordedDigests { state: digest(5), flush: digest(4) };
+        let mut flushes = LastFlushes { skipped_index: 2, ..LastFlushes::default() };
+        flushes.add(3, DatabaseSet::ALL);
+        flushes.add(4, DatabaseSet::from_iter([1]));
+        let digests =
+            RecordedDigests { state: digest(5), flush: digest(4), last_flushes: Some(flushes) };
         for prologue in [
             Prologue::default(),
             Prologue { hard_state, base: Some((6, 2)), prev_index: Some(9), digests },
             Prologue { prev_index: Some(6), ..Prologue::default() },
         ] {
             let mut bytes = Vec::new();
-            encode_group(&mut bytes, SEGMENT_ID, (9, 8), prologue, &entries);
+            encode_group(&mut bytes, SEGMENT_ID, (9, 8), &prologue, &entries);
             assert!(
                 bytes.len() <= group_bytes(&entries, &prologue.digests)
                     && bytes.len() % ALIGNMENT == 0
@@ -298,7 +334,7 @@ mod tests {
     #[test]
     fn corrupted_or_truncated_record_is_rejected() {
         let mut bytes = Vec::new();
-        encode_group(&mut bytes, SEGMENT_ID, (9, 8), Prologue::default(), &[entry(7, b"seven")]);
+        encode_group(&mut bytes, SEGMENT_ID, (9, 8), &Prologue::default(), &[entry(7, b"seven")]);
         let covered = RECORD_HEADER_BYTES + 1 + 21 + 5;
         for bit in 0..covered * 8 {
             let mut changed = bytes.clone();

@@ -17,7 +17,7 @@ use crate::storage::format::headers::{HEADER_BYTES, SegmentHeader};
 use crate::storage::format::names::{archive_name, segment_name, snapshot_name};
 use crate::storage::format::record::{Prologue, SegmentId, encode_group};
 use crate::storage::read::snapshot::CHUNK_BYTES;
-use crate::types::{HardState, LogEntry, RecordedDigests};
+use crate::types::{DatabaseSet, HardState, LastFlushes, LogEntry, RecordedDigests};
 
 const SEGMENT_TEMP_NAME: &str = "archive-log.part";
 const SNAPSHOT_TEMP_NAME: &str = "archive-snapshot.part";
@@ -85,6 +85,8 @@ pub struct Archive<'a> {
     last_entry: Option<(u64, u32)>,
     /// The highest indexes of the archived state digests and flush digests.
     digest_indexes: (u64, u64),
+    /// The highest index in the archived [`LastFlushes`].
+    last_flushes_index: u64,
     segment: Option<OpenSegment>,
     /// The entries for the next record, and their size.
     entries: Vec<LogEntry>,
@@ -105,6 +107,7 @@ impl<'a> Archive<'a> {
             end: 0,
             last_entry: None,
             digest_indexes: (0, 0),
+            last_flushes_index: 0,
             segment: None,
             entries: Vec::new(),
             entry_bytes: 0,
@@ -263,7 +266,10 @@ impl<'a> Archive<'a> {
         let flush = digests.flush.filter(|digest| digest.index > flush_index);
         self.digest_indexes =
             (state.map_or(state_index, |it| it.index), flush.map_or(flush_index, |it| it.index));
-        RecordedDigests { state, flush }
+        let latest = |flushes: &LastFlushes| flushes.latest_possible(DatabaseSet::ALL);
+        let last_flushes = digests.last_flushes.filter(|it| latest(it) > self.last_flushes_index);
+        self.last_flushes_index = last_flushes.as_ref().map_or(self.last_flushes_index, latest);
+        RecordedDigests { state, flush, last_flushes }
     }
 
     /// Writes the buffered entries and `digests` as one record, unless both are empty.
@@ -295,7 +301,7 @@ impl<'a> Archive<'a> {
         segment.groups += 1;
         let (segment_id, mut bytes) =
             (SegmentId { storage_id, segment: self.last_segment + 1 }, Vec::new());
-        encode_group(&mut bytes, segment_id, (segment.groups, 0), prologue, &entries);
+        encode_group(&mut bytes, segment_id, (segment.groups, 0), &prologue, &entries);
         let written = segment.file.write_at(&bytes, segment.bytes);
         segment.bytes += bytes.len() as u64;
         written.context(|| format!("write {}", self.disk.describe(SEGMENT_TEMP_NAME)))

@@ -2,8 +2,10 @@
 //!
 //! A replay starts at a *base*: a snapshot, or the empty state before entry 1. The history is
 //! trimmed one base at a time, oldest first, and a segment is kept while a base needs it. The base
-//! before the last flush is the exception: unless it is too old, it is removed last.
+//! before the last flush of each database is *protected*: unless it is too old, it is removed after
+//! all others. Among the protected bases, those of routine flushes are removed first.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_base::canary::{Canary, is_injected};
@@ -13,7 +15,13 @@ use crate::storage::format::headers::SnapshotHeader;
 use crate::storage::format::names::{
     history_name, segment_name, segment_of, snapshot_name, snapshot_of,
 };
-use crate::types::LogEntry;
+use crate::types::{LastFlush, LogEntry};
+
+/// How many protected bases may exceed the default size limit.
+const PROTECTED_BASES_MAX: usize = 3;
+
+/// The flushes that depend on each protected base, oldest first.
+type ProtectedBases = BTreeMap<u64, Vec<LastFlush>>;
 
 /// What the log writer needs to know to trim the history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -75,8 +83,7 @@ pub(crate) struct RetainedFiles {
     /// derived from the next base each time, because that one may be trimmed first.
     end_times: BTreeMap<u64, u64>,
     log_start: LogStart,
-    /// The index of the last entry that flushed a database, or 0.
-    last_flush: u64,
+    flushes: Vec<LastFlush>,
 }
 
 impl RetainedFiles {
@@ -88,8 +95,8 @@ impl RetainedFiles {
         self.policy = policy;
     }
 
-    pub(crate) const fn set_last_flush(&mut self, index: u64) {
-        self.last_flush = index;
+    pub(crate) fn set_flushes(&mut self, flushes: &[LastFlush]) {
+        flushes.clone_into(&mut self.flushes);
     }
 
     /// Returns whether [`Self::observe`] needs more entries.
@@ -185,16 +192,19 @@ impl RetainedFiles {
             return dropped;
         }
         self.update_end_times(current);
-        while let Some(base) = self.oldest_base(None).filter(|base| self.is_expired(*base)) {
+        while let Some(base) =
+            self.oldest_base(&ProtectedBases::new()).filter(|base| self.is_expired(*base))
+        {
             dropped.extend(self.drop_base(base));
         }
-        dropped.extend(self.drop_segments(current, None));
+        dropped.extend(self.drop_segments(current, &ProtectedBases::new()));
         let bytes_max =
             limits.bytes_max.saturating_sub(if limits.is_auto { tail_bytes } else { 0 });
         while self.bytes() > bytes_max {
+            let may_exceed = (1..=PROTECTED_BASES_MAX).contains(&self.protected(current).len());
             match self.shrink_except_flush(current) {
                 Some(names) => dropped.extend(names),
-                None if limits.is_auto && self.base_before_flush(current).is_some() => break,
+                None if limits.is_auto && may_exceed => break,
                 None => dropped.extend(self.shrink(current)),
             }
         }
@@ -219,25 +229,33 @@ impl RetainedFiles {
         if let Some(dropped) = self.shrink_except_flush(current) {
             return dropped;
         }
-        if self.base_before_flush(current).is_some() {
+        let mut protected = self.protected(current);
+        let most_routine = protected.iter().max_by_key(|(base, flushes)| {
+            (flushes.iter().map(|flush| flush.previous_index).min(), Reverse(**base))
+        });
+        let Some((&base, _)) = most_routine else { return self.clear() };
+        for LastFlush { index, .. } in protected.remove(&base).into_iter().flatten() {
             tracing::warn!(
-                "removed the state before the last flush from the history, so that flush can no \
-                 longer be undone. Raise history-max-bytes, or free disk space"
+                "removed the state before the flush in entry {index} from the history, so that \
+                 flush can no longer be undone. Raise history-max-bytes, or free disk space"
             );
         }
-        self.clear()
+        let mut dropped = Vec::from_iter(self.drop_base(base));
+        dropped.extend(self.drop_segments(current, &protected));
+        dropped
     }
 
-    /// Like [`Self::shrink`], but returns `None` if the last flush needs all that is left.
+    /// Like [`Self::shrink`], but returns `None` if the last flushes need all that is left.
     fn shrink_except_flush(&mut self, current: &[SnapshotHeader]) -> Option<Vec<String>> {
-        let protected = self.base_before_flush(current);
-        if let Some(base) = self.oldest_base(protected) {
+        let mut protected = self.protected(current);
+        if let Some(base) = self.oldest_base(&protected) {
             let mut dropped = Vec::from_iter(self.drop_base(base));
-            dropped.extend(self.drop_segments(current, protected.filter(|it| *it < base)));
+            protected.retain(|older, _| *older < base);
+            dropped.extend(self.drop_segments(current, &protected));
             return Some(dropped);
         }
         let segments = self.segments.len();
-        let dropped = self.drop_segments(current, protected);
+        let dropped = self.drop_segments(current, &protected);
         (self.segments.len() < segments).then_some(dropped)
     }
 
@@ -247,16 +265,21 @@ impl RetainedFiles {
         has_start.then_some(0).into_iter().chain(self.snapshots.keys().copied())
     }
 
-    fn oldest_base(&self, except: Option<u64>) -> Option<u64> {
-        self.bases().find(|base| Some(*base) != except)
+    fn oldest_base(&self, except: &ProtectedBases) -> Option<u64> {
+        self.bases().find(|base| !except.contains_key(base))
     }
 
-    /// Returns the base that the state before the last flush depends on, if it is in the history.
-    fn base_before_flush(&self, current: &[SnapshotHeader]) -> Option<u64> {
-        let base = self.bases().rfind(|base| *base < self.last_flush)?;
-        let is_later =
-            |header: &SnapshotHeader| (base..self.last_flush).contains(&header.meta.index);
-        (!current.iter().any(is_later)).then_some(base)
+    /// Returns the bases in the history that the states before the last flushes depend on.
+    fn protected(&self, current: &[SnapshotHeader]) -> ProtectedBases {
+        let mut protected = ProtectedBases::new();
+        for flush in &self.flushes {
+            if let Some(base) = self.bases().rfind(|base| *base < flush.index)
+                && !current.iter().any(|it| (base..flush.index).contains(&it.meta.index))
+            {
+                protected.entry(base).or_default().push(*flush);
+            }
+        }
+        protected
     }
 
     /// Ends each new base where the next one begins.
@@ -291,28 +314,40 @@ impl RetainedFiles {
         self.forget(&snapshot_name(base))
     }
 
-    /// Drops the segments that no base needs. The base `until_flush` needs only the segments up to
-    /// the last flush, and one more, which may hold the commit index that covers the flush.
+    /// Returns the segments that a replay from `base` reads, each with the last index up to its end.
+    fn segments_after(&self, base: u64) -> impl Iterator<Item = (u64, u64)> {
+        // A segment without entries belongs to the same bases as the one before it.
+        let segments = self.segments.iter().scan(0, |reached, (segment, retained)| {
+            *reached = retained.last_index.max(*reached);
+            Some((*segment, *reached))
+        });
+        segments.filter(move |(_, reached)| base == 0 || *reached > base)
+    }
+
+    /// Drops the segments that no base needs. A base in `until_flush` needs only the segments up to
+    /// its last flush, and one more, which may hold the commit index that covers the flush.
     fn drop_segments(
         &mut self,
         current: &[SnapshotHeader],
-        until_flush: Option<u64>,
+        until_flush: &ProtectedBases,
     ) -> Vec<String> {
         let current = current.iter().map(|header| header.meta.index);
         let oldest = current.chain(self.oldest_base(until_flush)).min().unwrap_or(u64::MAX);
-        let mut from_flush =
-            self.segments.iter().skip_while(|(_, it)| it.last_index < self.last_flush);
-        let last_for_flush = from_flush.nth(1).map_or(u64::MAX, |(segment, _)| *segment);
-        let (mut unneeded, mut reached) = (Vec::new(), 0);
-        for (segment, retained) in &self.segments {
-            // A segment without entries belongs to the same bases as the one before it.
-            reached = reached.max(retained.last_index);
-            let is_needed_by = |base| base == 0 || reached > base;
-            let is_for_flush = until_flush.is_some_and(is_needed_by) && *segment <= last_for_flush;
-            if !is_needed_by(oldest) && !is_for_flush {
-                unneeded.push(segment_name(*segment));
+        let mut needed: BTreeSet<u64> = self.segments_after(oldest).map(|(it, _)| it).collect();
+        for (base, flushes) in until_flush {
+            let (flush, mut previous) = (flushes.last().map_or(0, |it| it.index), None);
+            for (segment, reached) in self.segments_after(*base) {
+                if previous.is_some_and(|(previous, _)| previous + 1 != segment) {
+                    break; // a replay cannot cross a gap
+                }
+                needed.insert(segment);
+                if previous.replace((segment, reached)).is_some_and(|(_, end)| end >= flush) {
+                    break;
+                }
             }
         }
+        let unneeded = self.segments.keys().filter(|segment| !needed.contains(segment));
+        let unneeded: Vec<String> = unneeded.map(|segment| segment_name(*segment)).collect();
         unneeded.iter().filter_map(|name| self.forget(name)).collect()
     }
 }

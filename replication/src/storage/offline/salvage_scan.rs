@@ -217,8 +217,8 @@ impl LogScan {
 
     fn add_group(&mut self, group: &Group, location: RecordLocation) {
         self.group = group.number;
-        let prologue = group.prologue;
-        self.digests.add(prologue.digests);
+        let prologue = &group.prologue;
+        self.digests.add(&prologue.digests);
         self.commit = self.commit.max(prologue.hard_state.map_or(0, |state| state.commit));
         self.reached.index = prologue.prev_index.unwrap_or(self.reached.index);
         if let Some((index, term)) = prologue.base {

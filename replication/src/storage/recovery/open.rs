@@ -224,7 +224,7 @@ fn read_directory(
     for chunk in SpanReader::new(disk, &span(cached))? {
         recovered.entries.extend(chunk?);
     }
-    (recovered.snapshot, recovered.digests) = (snapshot, scan.digests);
+    (recovered.snapshot, recovered.digests) = (snapshot, scan.digests.clone());
     recovered.assert_consistent();
     recovered.cancellations = std::mem::take(&mut scan.cancellations);
     recovered.notes.extend(scan.note.take());
@@ -299,7 +299,7 @@ async fn apply_plan(
         last_index: scan.last_index,
         hard_state: recovered.hard_state,
         new_base,
-        last_flush: scan.digests.flush,
+        digests: scan.digests.clone(),
     };
     let mut store = LogStore::new(disk, config, meta, log, retained);
     store.load_history(&scan.stale)?;

@@ -134,7 +134,7 @@ fn scan_segment(
     scan.end = HEADER_BYTES;
     while let Some((offset, group)) = cursor.next_group()? {
         let damaged = |reason| Err(cursor.file().damaged(offset, reason));
-        let Prologue { hard_state, base, prev_index: last_index, digests } = group.prologue;
+        let Prologue { hard_state, base, prev_index: last_index, ref digests } = group.prologue;
         if base.is_some_and(|(index, _)| is_snapshot_missing(index)) {
             (scan.must_erase_tail, scan.end) = (true, offset);
             break;
@@ -152,6 +152,9 @@ fn scan_segment(
         scan.hard_state = hard_state.unwrap_or(scan.hard_state);
         scan.digests.state = digests.state.or(scan.digests.state);
         scan.digests.flush = digests.flush.or(scan.digests.flush);
+        if digests.last_flushes.is_some() {
+            scan.digests.last_flushes.clone_from(&digests.last_flushes);
+        }
         if let Some((index, _)) = base {
             scan.entries.clear();
             scan.cancellations = Cancellations::default();

@@ -8,7 +8,7 @@ use super::worker::{SnapshotStream, StateChunk};
 use crate::storage::error::StoreError;
 use crate::storage::format::meta::NodeMeta;
 use crate::storage::history::retention::{HistoryPolicy, HistorySummary};
-use crate::types::{EntryRange, HardState, LogEntry, RecordedDigests, SnapshotMeta};
+use crate::types::{Checkpoint, DatabaseSet, EntryRange, HardState, LogEntry, SnapshotMeta};
 
 /// A request from the driver to the log writer.
 #[derive(Debug)]
@@ -85,8 +85,10 @@ pub enum LogRequest {
         /// The index of an entry that has been written, echoed in the response.
         index: u64,
     },
-    /// Stores digests in the next record. Causes no write and has no response.
-    RecordDigests(RecordedDigests),
+    /// Stores the digest of a confirmed state in the next record.
+    RecordState(Checkpoint),
+    /// Stores a flush of these databases, and the digest of the removed keys, in the next record.
+    RecordFlush(Checkpoint, DatabaseSet),
     /// Trims the retained history. The time in the policy also becomes the save time of the
     /// snapshots that follow.
     TrimHistory(HistoryPolicy),

@@ -38,9 +38,7 @@ use crate::storage::history::load::load_history;
 use crate::storage::history::retention::{HistoryPolicy, HistorySummary, RetainedFiles};
 use crate::storage::read::file::list;
 use crate::storage::read::span::{EntryBatches, LogSpan, SegmentInfo, SpanReader};
-use crate::types::{
-    EntryRange, HardState, LogEntry, RecordedDigest, RecordedDigests, SnapshotMeta,
-};
+use crate::types::{DatabaseSet, EntryRange, HardState, LogEntry, RecordedDigest, SnapshotMeta};
 
 /// The size of the first segment on a full disk. It fits in the space that `reserve` holds.
 const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
@@ -254,11 +252,10 @@ impl LogStore {
         self.wal.sync().await
     }
 
-    /// Queues digests for the next record.
-    pub(super) fn record_digests(&mut self, digests: RecordedDigests) {
-        if let (true, Some(flush)) = (self.wal.record_digests(digests), digests.flush) {
-            self.history.set_last_flush(flush.index);
-        }
+    /// Queues a flush for the next record, and protects the state before it.
+    pub(super) fn record_flush(&mut self, flush: RecordedDigest, databases: DatabaseSet) {
+        self.wal.record_flush(flush, databases);
+        self.history.set_flushes(self.wal.last_flushes());
     }
 
     /// Closes the active segment and starts the next one. Every segment but the last is fully
@@ -475,9 +472,7 @@ impl LogStore {
         let first_segment = self.wal.segments().front().map_or(0, |info| info.segment);
         let (log, current) = ((first_segment, self.wal.written_index()), self.snapshots.headers());
         load_history(&*self.disk, self.meta.storage_id, &mut self.history, log, current)?;
-        let flush =
-            self.wal.last_flush().filter(|it| *it != RecordedDigest::unknown_flush(it.index));
-        self.history.set_last_flush(flush.map_or(0, |flush| flush.index));
+        self.history.set_flushes(self.wal.last_flushes());
         self.make_space(0)
     }
 

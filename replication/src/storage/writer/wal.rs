@@ -31,7 +31,7 @@ use crate::storage::format::record::{
 };
 use crate::storage::read::file::creation_time;
 use crate::storage::read::span::SegmentInfo;
-use crate::types::{HardState, LogEntry, RecordedDigest, RecordedDigests};
+use crate::types::{DatabaseSet, HardState, LastFlush, LogEntry, RecordedDigest, RecordedDigests};
 
 /// A write buffer that has grown beyond this size is freed after use.
 const BUFFER_CAPACITY_MAX: usize = 1 << 20;
@@ -53,7 +53,8 @@ pub(crate) struct RecoveredLog {
     pub(crate) hard_state: HardState,
     /// The index and term of a snapshot that the log has yet to record as its base.
     pub(crate) new_base: Option<(u64, u64)>,
-    pub(crate) last_flush: Option<RecordedDigest>,
+    /// The latest digests in the log.
+    pub(crate) digests: RecordedDigests,
 }
 
 /// An open write-ahead log.
@@ -78,10 +79,10 @@ pub(crate) struct Wal {
     /// The index and term of an installed snapshot that the next group must record as the log's
     /// base.
     new_base: Option<(u64, u64)>,
-    /// The digests to store in the next record.
-    unwritten_digests: RecordedDigests,
-    /// The latest flush that has been recorded.
-    last_flush: Option<RecordedDigest>,
+    /// The state digest for the next record, and the latest flushes, which each segment repeats.
+    digests: RecordedDigests,
+    /// Whether the flushes in `digests` have changed since the last record.
+    has_unwritten_flush: bool,
     buffer: Vec<u8>,
     sync_durations: Arc<LatencyHistogram>,
 }
@@ -111,7 +112,7 @@ impl From<StoreError> for AppendError {
 
 impl Wal {
     pub(crate) fn new(disk: Arc<IsolatedDisk>, fsync: Fsync, log: RecoveredLog) -> Self {
-        let RecoveredLog { segments, group, last_index, hard_state, new_base, last_flush } = log;
+        let RecoveredLog { segments, group, last_index, hard_state, new_base, digests } = log;
         for (info, next) in segments.iter().zip(segments.iter().skip(1)) {
             assert_eq!(info.segment + 1, next.segment, "segments are numbered consecutively");
             assert!(info.first_group <= next.first_group, "groups are numbered across segments");
@@ -131,8 +132,8 @@ impl Wal {
             unsynced: UnsyncedWrites::new(fsync),
             written_index: last_index,
             new_base,
-            unwritten_digests: RecordedDigests::default(),
-            last_flush,
+            digests: RecordedDigests { state: None, ..digests },
+            has_unwritten_flush: false,
             buffer: Vec::new(),
             sync_durations: Arc::default(),
         }
@@ -227,8 +228,8 @@ impl Wal {
         self.new_base = Some((index, term));
     }
 
-    pub(crate) const fn last_flush(&self) -> Option<RecordedDigest> {
-        self.last_flush
+    pub(crate) fn last_flushes(&self) -> &[LastFlush] {
+        self.digests.last_flushes.as_ref().map_or(&[], |last| &last.flushes)
     }
 
     pub(super) const fn unsynced(&self) -> &UnsyncedWrites {
@@ -251,17 +252,19 @@ impl Wal {
         self.new_base.map_or(self.written_index, |(index, _)| index)
     }
 
-    /// Queues digests for the next record. They never cause a write of their own. Returns whether
-    /// they include a new flush.
-    pub(crate) fn record_digests(&mut self, digests: RecordedDigests) -> bool {
-        self.unwritten_digests.state = digests.state.or(self.unwritten_digests.state);
+    /// Queues a state digest for the next record. It never causes a write of its own.
+    pub(super) const fn record_state(&mut self, state: RecordedDigest) {
+        self.digests.state = Some(state);
+    }
+
+    /// Queues a flush for the next record. It never causes a write of its own.
+    pub(super) fn record_flush(&mut self, flush: RecordedDigest, databases: DatabaseSet) {
         // A flush is reported again when the log is replayed. The first report is the original.
-        let known = self.last_flush.map_or(0, |flush| flush.index);
-        let flush = digests.flush.filter(|flush| flush.index > known);
-        if flush.is_some() {
-            (self.last_flush, self.unwritten_digests.flush) = (flush, flush);
+        if self.digests.flush.is_none_or(|known| known.index < flush.index) {
+            self.digests.flush = Some(flush);
+            self.digests.last_flushes.get_or_insert_default().add(flush.index, databases);
+            self.has_unwritten_flush = true;
         }
-        flush.is_some()
     }
 
     /// Removes and returns the oldest segment if it ends before `group` and has no entry above
@@ -275,13 +278,12 @@ impl Wal {
     /// Prepares for a group with these entries. Returns its size if it needs a new segment.
     pub(super) fn prepare_group(&mut self, entries: &[LogEntry]) -> Option<u64> {
         if let Some((index, _)) = self.new_base
-            && self.last_flush.is_some_and(|flush| flush.index < index)
+            && let Some(last_flushes) = &mut self.digests.last_flushes
         {
-            self.last_flush = Some(RecordedDigest::unknown_flush(index));
-            self.unwritten_digests.flush = self.last_flush;
+            last_flushes.skipped_index = index;
+            self.has_unwritten_flush = true;
         }
-        let digests = RecordedDigests { flush: self.last_flush, ..self.unwritten_digests };
-        let needed = group_bytes(entries, &digests) as u64;
+        let needed = group_bytes(entries, &self.digests) as u64;
         self.active.as_ref().is_none_or(|it| it.offset + needed > it.bytes).then_some(needed)
     }
 
@@ -303,14 +305,15 @@ impl Wal {
                 .then_some(hard_state_now),
             base: self.new_base,
             prev_index: first.then_some(self.written_index),
-            digests: RecordedDigests {
-                flush: if first { self.last_flush } else { self.unwritten_digests.flush },
-                ..self.unwritten_digests
+            digests: if first || self.has_unwritten_flush {
+                self.digests.clone()
+            } else {
+                RecordedDigests { state: self.digests.state, ..RecordedDigests::default() }
             },
         };
         self.buffer.clear();
         let numbers = (self.group + 1, self.synced);
-        encode_group(&mut self.buffer, active.id, numbers, prologue, entries);
+        encode_group(&mut self.buffer, active.id, numbers, &prologue, entries);
         assert!(
             active.offset + self.buffer.len() as u64 <= active.bytes,
             "a record fits its segment"
@@ -323,7 +326,7 @@ impl Wal {
             self.buffer = Vec::new();
         }
         self.group += 1;
-        self.unwritten_digests = RecordedDigests::default();
+        (self.digests.state, self.has_unwritten_flush) = (None, false);
         (self.hard_state, self.written_hard_state) = (hard_state_now, hard_state_now);
         info.last_index = entries.iter().map(|entry| entry.index).fold(info.last_index, u64::max);
         let base = self.new_base.take().map(|(index, _)| index);

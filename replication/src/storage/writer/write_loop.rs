@@ -259,7 +259,10 @@ impl LogWriter {
                         self.write().await?;
                     }
                 }
-                LogRequest::RecordDigests(digests) => self.store.record_digests(digests),
+                LogRequest::RecordState(state) => self.store.wal_mut().record_state(state.into()),
+                LogRequest::RecordFlush(flush, databases) => {
+                    self.store.record_flush(flush.into(), databases)
+                }
                 other => {
                     // A trim arrives every second. If each one ended the batch, a disk with slower
                     // syncs would fall further and further behind.
@@ -300,7 +303,9 @@ impl LogWriter {
 
     async fn handle_request(&mut self, request: LogRequest) -> Result<bool, StoreError> {
         match request {
-            LogRequest::Append { .. } | LogRequest::RecordDigests(_) => {}
+            LogRequest::Append { .. }
+            | LogRequest::RecordState(_)
+            | LogRequest::RecordFlush(..) => {}
             LogRequest::TrimHistory(policy) => self.trim_history(policy).await?,
             LogRequest::PurgeHistory { ticket } => self.begin_purge(ticket).await?,
             LogRequest::SaveSnapshot { meta, chunks, compact_to } => {

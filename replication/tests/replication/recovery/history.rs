@@ -10,7 +10,7 @@ use steadfast_replication::storage::{
     Archive, ArchiveError, ArchiveReport, HistoryLimits, HistoryPolicy, HistoryReader, LogConfig,
     LogEvent, LogRecord, LogRequest,
 };
-use steadfast_replication::types::{Checkpoint, HardState, LogEntry, RecordedDigests};
+use steadfast_replication::types::{Checkpoint, DatabaseSet, HardState, LogEntry};
 use tokio::time::Instant;
 
 use super::log_harness::{LogHarness, LogOp, SMALL_SEGMENTS, SplitMix64, entry, run};
@@ -48,9 +48,9 @@ async fn trim(harness: &mut LogHarness, bytes_max: u64, now_ms: u64) {
     assert!(harness.execute(&LogOp::Idle).await);
 }
 
-async fn record_flush(harness: &mut LogHarness, index: u64) {
-    let flush = Some(Checkpoint { index, digest: 7 }.into());
-    harness.send(LogRequest::RecordDigests(RecordedDigests { state: None, flush })).await;
+async fn record_flush(harness: &mut LogHarness, index: u64, db: usize) {
+    let flush = Checkpoint { index, digest: 7 };
+    harness.send(LogRequest::RecordFlush(flush, DatabaseSet::from_iter([db]))).await;
 }
 
 fn reader(disk: &MemoryDisk) -> HistoryReader<'_> {
@@ -135,7 +135,7 @@ fn state_before_the_last_flush_is_trimmed_last() {
         let mut harness = start(&disk).await;
         rounds(&mut harness, 2).await;
         append(&mut harness, 3).await;
-        record_flush(&mut harness, 43).await;
+        record_flush(&mut harness, 43, 0).await;
         rounds(&mut harness, 5).await;
         harness.close().await;
         let (mut harness, mut seen) = (start(&disk).await, vec![snapshots(&disk)]);
@@ -163,7 +163,7 @@ fn history_covers_the_retention_time_and_no_more() {
             trim(&mut harness, u64::MAX, seconds * 1000).await;
             rounds(&mut harness, 1).await;
         }
-        record_flush(&mut harness, 41).await;
+        record_flush(&mut harness, 41, 0).await;
         trim(&mut harness, u64::MAX, 120_000).await;
         assert!(snapshots(&disk)[0] == 20 && has_entries(&disk, 21..=120));
         assert!(!has_entries(&disk, 1..=1));
@@ -265,7 +265,7 @@ fn archive_continues_where_it_ended_and_reports_gaps() {
     run(async {
         let (disk, archive) = (MemoryDisk::default(), MemoryDisk::default());
         let mut harness = start(&disk).await;
-        record_flush(&mut harness, 1).await;
+        record_flush(&mut harness, 1, 0).await;
         append(&mut harness, 7).await;
         assert_eq!(update(&archive, &disk).await.expect("update").entries, 7);
         let (first, old_log) = (archive.files(), MemoryDisk::with_files(disk.files()));
@@ -299,13 +299,41 @@ fn default_limit_never_drops_the_state_before_the_last_flush() {
         let mut harness = start(&disk).await;
         rounds(&mut harness, 2).await;
         append(&mut harness, 5).await;
-        record_flush(&mut harness, 45).await;
+        record_flush(&mut harness, 45, 0).await;
         rounds(&mut harness, 4).await;
         let limits = HistoryLimits { bytes_max: 1, is_auto: true, ..LIMITS };
         harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, ..Default::default() })).await;
         assert!(harness.execute(&LogOp::Idle).await);
         assert_eq!(snapshots(&disk), [40, 105, 125]);
         assert!(has_entries(&disk, 41..=45));
+    });
+}
+
+/// Database 0 is flushed once, and then five others twice each, with a snapshot after each flush.
+#[test]
+fn routine_flushes_do_not_push_out_the_flush_of_another_database() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 2).await;
+        for (round, db) in (1..).zip([0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5]) {
+            record_flush(&mut harness, round * 20 + 3, db).await;
+            rounds(&mut harness, 1).await;
+        }
+        harness.close().await;
+        let mut harness = start(&disk).await;
+        let limits = HistoryLimits { bytes_max: 1, is_auto: true, ..LIMITS };
+        harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, ..Default::default() })).await;
+        assert!(harness.execute(&LogOp::Idle).await);
+        assert_eq!(snapshots(&disk), [20, 140, 160, 240, 260]);
+        assert!([20, 140, 160].iter().all(|base| has_entries(&disk, base + 1..=base + 3)));
+        assert!([35, 155, 175, 183].iter().all(|index| !has_entries(&disk, *index..=*index)));
+
+        harness.close().await;
+        let mut harness = start(&disk).await;
+        trim(&mut harness, bytes(&disk, "history-") / 2, 0).await;
+        assert_eq!(snapshots(&disk), [20, 240, 260]);
+        assert!(has_entries(&disk, 21..=23));
     });
 }
 

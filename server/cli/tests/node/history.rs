@@ -1,6 +1,7 @@
 //! Tests of point-in-time recovery with real nodes: `steadfast history`, `restore --to`, `export
 //! --to` and `archive`.
 
+use std::cell::Cell;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,8 +14,8 @@ use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
-use steadfast_server::history::format_time;
-use steadfast_server::os::SystemClock;
+use steadfast_server::history::{History, Point, Progress, Step, format_time};
+use steadfast_server::os::{FileDisk, SystemClock};
 
 use crate::harness::{
     Client, Node, TempDir, next_reply, query, startup_error, steadfast, wait_for,
@@ -35,8 +36,12 @@ fn text(path: &Path) -> &str {
 
 /// Runs a tool that must succeed, and returns its standard output and its standard error.
 fn run(line: &str) -> (String, String) {
+    run_with_exit_code(line, 0)
+}
+
+fn run_with_exit_code(line: &str, code: i32) -> (String, String) {
     let output = steadfast(&line.split(' ').collect::<Vec<_>>()).output().expect("the tool runs");
-    assert!(output.status.success(), "{line}: {output:?}");
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
     (text(&output.stdout), text(&output.stderr))
 }
@@ -84,6 +89,21 @@ impl Setup {
                 (self.number("snapshot_index") >= index).then_some(())
             });
         }
+    }
+
+    /// Returns the flushed databases and the number of keys before the last flush of `db`, and the
+    /// number of replays that it took to find them.
+    fn before_flush(&self, db: Option<usize>) -> (Vec<usize>, u64, u64) {
+        let (disk, replays) = (FileDisk::unlocked(self.dir()).expect("it exists"), Cell::new(0));
+        let count = |it: Progress| {
+            replays.set(replays.get() + u64::from((it.step, it.done) == (Step::Replaying, 1)));
+            Ok(())
+        };
+        let history = History::open(&disk, &count).expect("the history is readable");
+        let past = history.state_at(Point::BeforeFlush, db).expect("there is a flush");
+        assert_eq!(Some(past.cluster_id), self.node.info("master_replid"));
+        let databases = past.flushed_databases.expect("the point is a flush");
+        (databases, past.machine.memory_stats().keys, replays.get())
     }
 
     fn files_with(&self, marker: &str) -> Vec<String> {
@@ -160,6 +180,62 @@ fn writes_in_the_entry_of_the_flush_are_restored() {
     assert_eq!(setup.restore(earlier.expect("the earlier flush is named")), "restored 2 keys");
     assert_eq!(setup.send("MGET a b c"), "[1 2 Nil]");
     assert!(error_of(&setup.restore_line("before-flush:1")).contains("flushed no key"));
+}
+
+#[test]
+fn last_flush_of_each_database_is_found() {
+    let mut setup = Setup::new(&[]);
+    setup.send("MSET a 1 b 1 c 1, FLUSHDB");
+    setup.save(1);
+    setup.send("SELECT 1, MSET a 1 b 1, EVAL redis.call('flushdb') 0");
+    setup.save(1);
+    setup.send("SELECT 2, SET a 1, SELECT 3, SET a 1, MULTI, FLUSHDB, SELECT 2, FLUSHDB, EXEC");
+    setup.save(1);
+    assert_eq!(setup.before_flush(Some(0)), (vec![0], 3, 1));
+    assert_eq!(setup.before_flush(Some(1)), (vec![1], 2, 2));
+    assert_eq!(setup.before_flush(None), (vec![2, 3], 2, 2));
+    assert!(
+        error_of(&setup.restore_line("before-flush --db 4")).contains("no flush of database 4")
+    );
+    // The node may not have recorded this flush yet.
+    setup.send("SET a 1, EVAL redis.call('flushall') 0");
+    assert_eq!(setup.before_flush(None), ((0..16).collect(), 1, 2));
+    assert_ne!(setup.node.info("master_replid"), Setup::new(&[]).node.info("master_replid"));
+}
+
+#[test]
+fn each_flush_of_a_pipeline_is_undone() {
+    let mut setup = Setup::new(&[]);
+    let pipeline = b"SET a 0\r\nFLUSHDB\r\nSELECT 1\r\nSET a 1\r\nFLUSHDB\r\n";
+    setup.client.send_raw(pipeline).expect("the connection is open");
+    (0..5).for_each(|_| assert_eq!(next_reply(&mut setup.client), "OK"));
+    assert_eq!(setup.before_flush(None).0, [1]);
+    let list = run(&format!("history list --dir {}", setup.dir())).0;
+    for (_, flags) in list.lines().filter_map(|line| line.split_once("undo with --to ")) {
+        setup.restore(flags);
+    }
+    assert_eq!(setup.send("GET a, SELECT 0, GET a"), "1, OK, 0");
+}
+
+#[test]
+fn flush_of_only_the_record_of_a_flush_does_not_hide_that_flush() {
+    let mut setup = Setup::new(&[]);
+    let replies = setup.send("FEED SET feed MAXLEN 9 CHANNELS *, MSET a 1 b 1, FLUSHALL, DBSIZE");
+    assert_eq!(replies, "OK, OK, OK, 1");
+    setup.send("FLUSHALL, SET later 1");
+    assert_eq!(setup.before_flush(None).1, 3);
+}
+
+#[test]
+fn log_is_printed_after_a_clean_stop_and_damage_is_an_error() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET a first-value, SET b damaged-value, SET c 1");
+    setup.node.signal("TERM");
+    assert_eq!(setup.node.exit_code(), Some(0));
+    let inspect = format!("inspect log {}", setup.dir());
+    assert!(run(&inspect).0.contains("first-value"));
+    corrupt(setup.dir.path(), "log-0000000000000001", "damaged-value");
+    assert!(run_with_exit_code(&inspect, 1).1.contains("the log is damaged"));
 }
 
 #[test]
@@ -390,7 +466,7 @@ fn damage_shortens_the_history_and_is_reported() {
             corrupt(setup.dir.path(), prefix, "in-the-first-segment");
         }
     }
-    let (list, warnings) = run(&format!("history list --dir {}", setup.dir()));
+    let (list, warnings) = run_with_exit_code(&format!("history list --dir {}", setup.dir()), 1);
     assert!(list.matches("recoverable").count() == 2 && list.contains("1 key removed"), "{list}");
     assert!(warnings.contains("log-0000000000000001 has damaged or missing records"), "{warnings}");
     let error = error_of(&format!("export {0}/out.rdb --dir {0} --to {index}", setup.dir()));
@@ -406,10 +482,10 @@ fn damage_in_the_last_segment_or_in_an_archive_is_reported() {
     run(&format!("archive --dir {} --to {} --once", setup.dir(), text(archive.path())));
     let files = [(setup.dir.path(), "log-"), (archive.path(), "archive-log-")];
     for (dir, prefix) in files {
-        let list = || run(&format!("history list --dir {}", text(dir))).1;
-        assert!(!list().contains("damaged"));
+        let list = |code| run_with_exit_code(&format!("history list --dir {}", text(dir)), code).1;
+        assert!(!list(0).contains("damaged"));
         corrupt(dir, &format!("{prefix}0000000000000001"), "damaged-value");
-        let warnings = list();
+        let warnings = list(1);
         assert!(warnings.contains("0001 has damaged or missing records"), "{warnings}");
     }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
@@ -11,6 +13,7 @@ use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
+use steadfast_server::apply_tracker::ApplyRecord;
 
 use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wait_for};
 use crate::three_nodes::Cluster;
@@ -64,6 +67,16 @@ pub(crate) fn locate(dir: &Path, marker: &str) -> (u64, u64) {
     let line: serde_json::Value = serde_json::from_str(line).expect("the line is JSON");
     let number = |name: &str| line[name].as_u64().expect("the line describes a request");
     (number("entry"), number("request"))
+}
+
+/// Leaves the record of a node that has died twice in this request.
+pub(crate) fn record_two_deaths(dir: &Path, (index, request): (u64, u64)) {
+    let mut record = [0; size_of::<ApplyRecord>() / 8];
+    for word in [0, record.len() - 5] {
+        record[word..word + 2].copy_from_slice(&[index, request]);
+    }
+    let bytes = record.map(u64::to_le_bytes);
+    fs::write(dir.join("apply-position"), bytes.as_flattened()).expect("the directory is writable");
 }
 
 pub(crate) fn write(client: &mut Client, lines: &[&str]) {
@@ -294,6 +307,53 @@ fn wrong_arguments_are_refused() {
     Recovery::run(&[&dir], &[ACCEPT, "--skip", &format!("{index}:7")]).fails_with("no request");
 }
 
+#[test]
+fn a_request_that_replays_normally_is_not_skipped() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &SMALL_SEGMENTS);
+    write(&mut node.client(), &["SET a 1", "FLUSHALL", "SET b 1"]);
+    node.kill();
+    let (index, request) = locate(dir.path(), "FLUSHALL");
+    record_two_deaths(dir.path(), (index + 1, request));
+    for skip in [index.to_string(), format!("{index}:{request}")] {
+        Recovery::run(&[&dir], &["--skip", &skip, ACCEPT])
+            .assert_reports("FLUSHALL (user default) replays normally")
+            .fails_with(&format!("restore --to before-flush:{index}"));
+    }
+}
+
+/// Creates a directory in which request 2:3 never ends.
+fn directory_with_endless_request() -> TempDir {
+    let limit = "CONFIG SET script-instructions-max 50000000000";
+    let requests = batch(&[limit, "SET a 1", "EVAL while(1)do\tend 0", "SET b 2"]);
+    directory_with(&[(FUTURE, vec![entry::encode_proposal(1, 1, 1, BatchPart::Whole, &requests)])])
+}
+
+#[test]
+fn an_endless_request_is_skipped_with_a_warning() {
+    let dir = directory_with_endless_request();
+    Recovery::run(&[&dir], &["--skip", "2:2", ACCEPT]).fails_with("replays normally");
+    let recovery = Recovery::run(&[&dir], &["--skip", "2:3", ACCEPT])
+        .assert_reports("cannot get past 2:3: it exceeds 5 seconds")
+        .assert_reports("later conditional writes");
+    assert_eq!(recovery.query_recovered("MGET a b"), "[1 2]");
+}
+
+#[test]
+fn a_signal_ends_a_recovery_without_output() {
+    let (dir, output) = (directory_with_endless_request(), TempDir::new());
+    let mut tool = steadfast(&["recover", "--dir", path_str(dir.path()), "--output"]);
+    tool.arg(output.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut tool = tool.spawn().expect("the tool starts");
+    tool.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("the report begins");
+    let kill = Command::new("sh").args(["-c", &format!("kill {}", tool.id())]).status();
+    assert!(kill.is_ok_and(|status| status.success()));
+    let result = tool.wait_with_output().expect("the tool ends");
+    let report = String::from_utf8_lossy(&result.stderr).into_owned();
+    Recovery { report, succeeded: result.status.success(), output }
+        .fails_with("interrupted. Nothing was recovered");
+}
+
 /// A skipped write still consumes its revision, so a later write that refers to a fencing token
 /// still applies.
 #[test]
@@ -305,6 +365,7 @@ fn a_skipped_write_does_not_shift_later_fencing_tokens() {
     let token = query(&mut client, "FENCE lock mine");
     write(&mut client, &[&format!("FENCED lock {token} SET guarded 1"), "SAVE"]);
     node.kill();
+    record_two_deaths(dir.path(), locate(dir.path(), "unwanted"));
     let skip = locate(dir.path(), "unwanted").0.to_string();
     Recovery::run(&[&dir], &["--skip", &skip]).fails_with(ACCEPT);
     let recovery = Recovery::run(&[&dir], &["--skip", &skip, ACCEPT]);
@@ -370,11 +431,10 @@ fn only_the_named_request_is_skipped() {
     ]);
     assert_eq!(locate(dir.path(), "poison"), (3, 2));
     assert_eq!(locate(dir.path(), "\"d\""), (3, 3));
-    for (skips, list) in [
-        (&["--skip", "3:2"][..], "[a c d e f]"),
-        (&["--skip", "3"], "[a e f]"),
-        (&["--skip", "4:1", "--skip", "3:2"], "[a c d f]"),
-    ] {
+    record_two_deaths(dir.path(), (3, 2));
+    Recovery::run(&[&dir], &["--skip", "4:1", "--skip", "3:2", ACCEPT])
+        .fails_with("--skip 4:1 is refused");
+    for (skips, list) in [(&["--skip", "3:2"][..], "[a c d e f]"), (&["--skip", "3"], "[a e f]")] {
         let recovery = Recovery::run(&[&dir], &[skips, &[ACCEPT]].concat());
         let recovery = recovery
             .assert_reports("Skipped: request 3:2 SETBIT \"poison\"")

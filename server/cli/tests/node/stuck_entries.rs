@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use steadfast_server::os::read_repeated_death;
+
 use crate::harness::{Node, TempDir, query, wait_for};
 
 /// Waits for a line of the log file that contains `text`, and returns that line.
@@ -65,6 +67,9 @@ fn an_endless_request_is_named_and_cancelled_after_two_restarts() {
     kill_when_stuck_again(&mut node, &log);
     let warning = wait_for_log_line(&log, "the previous process ended");
     assert!(warning.contains(&position) && warning.contains(&command), "{warning}");
+
+    let death = read_repeated_death(&data).expect("the node has died twice");
+    assert_eq!((&*death.index.to_string(), death.number), (index, 3));
 
     node.restart();
     assert!(wait_for_log_line(&log, "cancelled 2 request(s)").contains(&position));

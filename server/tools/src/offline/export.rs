@@ -29,7 +29,7 @@ pub(crate) struct ExportArgs {
     file: PathBuf,
     /// The source. Without --to, the node must be stopped.
     #[command(flatten)]
-    dir: DirArgs,
+    pub(crate) dir: DirArgs,
     /// Export the state at this point of the history: `before-flush`, the index of an entry, or an
     /// RFC 3339 time. The node may be running; without this flag, it must be stopped.
     #[arg(long, value_name = "POINT")]
@@ -70,7 +70,7 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
         return Err(ExportError::FileExists(args.file.clone()));
     }
     let (machine, note) = match args.to {
-        Some(point) => (past::load(&args.dir, point)?.machine, String::new()),
+        Some(point) => (past::load(&args.dir, point, None)?.machine, String::new()),
         None => load_state(&args.dir.path())?,
     };
     let mut temp_path = args.file.clone().into_os_string();

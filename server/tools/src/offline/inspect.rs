@@ -22,14 +22,13 @@ use crate::offline::{exit_code, replay};
 /// The subcommands of `steadfast inspect`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum InspectTarget {
-    /// Print the log entries after the newest snapshot, one line per request.
+    /// Print the entries in the log, one line per request.
     Log {
         /// The data directory.
         dir: String,
-        /// The first entry to print. It may be older than the newest snapshot if the log has not
-        /// been compacted.
-        #[arg(long)]
-        from: Option<u64>,
+        /// The first entry to print.
+        #[arg(long, default_value_t = 1)]
+        from: u64,
         /// The last entry to print.
         #[arg(long, default_value_t = u64::MAX)]
         to: u64,
@@ -53,9 +52,13 @@ pub(crate) enum InspectTarget {
     },
 }
 
-/// An error from loading the snapshot.
+/// An error from reading the log or the snapshot.
 #[derive(Debug, thiserror::Error)]
 enum InspectError {
+    #[error(
+        "the log is damaged, so only its readable entries were printed. The warnings name the damage."
+    )]
+    Damaged,
     #[error("there is no snapshot yet; all data is in the log. Use `steadfast inspect log`.")]
     NoSnapshot,
     #[error("cannot read the snapshot: {0}.")]
@@ -122,7 +125,7 @@ impl OutputLine {
 }
 
 /// Runs `steadfast inspect`. Fails if the directory cannot be read. For a damaged log, prints a
-/// warning and the readable entries.
+/// warning and the readable entries, and then fails.
 pub(crate) fn run(target: &InspectTarget) -> ExitCode {
     let (InspectTarget::Log { json, .. } | InspectTarget::Snapshot { json, .. }) = target;
     let mut print = |line: &OutputLine| {
@@ -150,15 +153,14 @@ pub(crate) fn run(target: &InspectTarget) -> ExitCode {
 
 fn print_log(
     dir: &str,
-    from: Option<u64>,
+    from: u64,
     to: u64,
     no_values: bool,
     print: &mut impl FnMut(&OutputLine),
 ) -> Result<(), Box<dyn Error>> {
     let log = replay::open(Path::new(dir))?;
     log.damage().for_each(|damage| eprintln!("steadfast: warning: {damage}"));
-    let from = from.unwrap_or_else(|| log.newest_snapshot() + 1);
-    let mut numbers = RequestNumbers::default();
+    let (mut numbers, mut printed) = (RequestNumbers::default(), None);
     // Start at the beginning of the log, because earlier entries may hold the first parts of a
     // large request.
     for entry in log.entries(0..=to) {
@@ -166,8 +168,23 @@ fn print_log(
         let is_shown = entry.index >= from;
         let lines = entry_lines(&entry, no_values || !is_shown, &mut numbers);
         lines.iter().filter(|_| is_shown).for_each(&mut *print);
+        if is_shown {
+            printed.get_or_insert((entry.index, 0)).1 = entry.index;
+        }
     }
-    Ok(())
+    match printed {
+        Some((first, last)) => eprintln!("printed entries {first} to {last}"),
+        None => eprintln!(
+            "the log has none of the selected entries. It ends at entry {}",
+            log.end().index
+        ),
+    }
+    if log.newest_snapshot() >= from && printed.is_none_or(|(first, _)| first > from.max(1)) {
+        eprintln!(
+            "a snapshot has replaced the older entries. See `steadfast inspect snapshot` and `steadfast history`"
+        );
+    }
+    if log.damage().next().is_some() { Err(InspectError::Damaged.into()) } else { Ok(()) }
 }
 
 /// Returns one line for each operation and command in an entry.

@@ -10,6 +10,7 @@ mod logged_requests;
 pub(crate) mod past;
 pub(crate) mod recover;
 mod replay;
+mod steps;
 
 use std::fmt::Display;
 use std::process::ExitCode;

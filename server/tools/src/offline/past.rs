@@ -1,23 +1,33 @@
 //! Opens the history of a data directory or an archive for a tool. Shows progress, and keeps the
-//! tool from taking memory that a running node needs.
+//! tool from taking disk space that a running node needs.
 
 use std::cell::Cell;
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use steadfast_replication::ports::Clock;
-use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
+use steadfast_replication::storage::{HistoryReader, LogConfig, LogRecord, StoreError};
 use steadfast_server::config::Config;
-use steadfast_server::history::{History, HistoryError, PastState, Point, Progress};
+use steadfast_server::history::{History, HistoryError, PastState, Point};
 use steadfast_server::import::copier::PROGRESS_INTERVAL;
-use steadfast_server::os::{FileDisk, LOCK_FILE, SharedMemoryLimit, SystemClock};
+use steadfast_server::os::{
+    FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir_on_disk,
+};
+use steadfast_server::ports::Process;
+
+use super::steps::StepDisplay;
+use crate::progress::print_notice;
+use crate::signals::StopSignals;
 
 /// How long to wait for a running node to record that its newest entries are committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The temporary file may grow by this much between two checks of the free space.
+const SPACE_MARGIN_BYTES: u64 = 16 << 20;
 
 /// The flag that names a data directory or an archive.
 #[derive(Debug, Clone, Args)]
@@ -33,6 +43,12 @@ impl DirArgs {
         let is_here = || is_data_directory(Path::new("."));
         let default = || if is_here() { ".".to_owned() } else { Config::default().dir }.into();
         self.dir.clone().unwrap_or_else(default)
+    }
+
+    /// Returns a writable directory on a disk. It may be the data directory, so create only files
+    /// without a name in it.
+    pub(crate) fn temporary_dir(&self) -> PathBuf {
+        temporary_dir_on_disk(&self.path())
     }
 
     /// Opens the directory for reading, even if a node is running on it.
@@ -77,57 +93,112 @@ impl Throttle {
 /// Opens the history, prints its warnings, and runs `work` on it.
 pub(crate) fn with_history<T, E: From<HistoryError>>(
     dir: &DirArgs,
-    work: impl FnOnce(&History<'_>) -> Result<T, E>,
+    work: impl FnOnce(&History<'_>, &StepDisplay) -> Result<T, E>,
 ) -> Result<T, E> {
     let (disk, lock) = (dir.open()?, dir.path().join(LOCK_FILE));
     // An archiver locks its archive in the same way.
     let is_running = is_data_directory(&dir.path())
         && File::open(&lock)
             .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
-    let shared = is_running.then(|| SharedMemoryLimit::find(&lock)).flatten();
-    let check_memory = || shared.as_ref().map_or(Ok(()), SharedMemoryLimit::check);
-    check_memory().map_err(HistoryError::Stopped)?;
-    if is_running {
-        wait_for_commit(&disk).map_err(HistoryError::from)?;
-    }
-    let (messages, checks) = (Throttle::for_progress(), Throttle::new(MEMORY_CHECK_INTERVAL));
-    let on_progress = |progress| {
-        if messages.is_due() {
-            match progress {
-                Progress::Reading(index) => eprintln!("reading entry {index}"),
-                Progress::Replaying(index) => eprintln!("replaying entry {index}"),
-                Progress::Loading { index, percent } => {
-                    eprintln!("loading the snapshot at entry {index}, {percent} %");
-                }
-            }
+    let last_index = is_running.then(|| wait_for_commit(&disk)).transpose();
+    let last_index = last_index.map_err(HistoryError::from)?;
+    let temporary_dir = dir.temporary_dir();
+    let reserved_bytes = if is_running { bytes_for_node(&dir.path(), &temporary_dir) } else { 0 };
+    let (display, checks) = (StepDisplay::default(), Throttle::new(SPACE_CHECK_INTERVAL));
+    // Without a listener, a signal ends the process, which has changed nothing yet.
+    let signals = StopSignals::listen().ok();
+    let check_signals = || match &signals {
+        Some(signals) if signals.has_arrived() => {
+            Err("interrupted while reading the history".to_owned())
         }
-        if checks.is_due() { check_memory() } else { Ok(()) }
+        _ => Ok(()),
+    };
+    let on_progress = |progress| {
+        display.show(progress);
+        check_signals()?;
+        if checks.is_due() { check_space(&temporary_dir, reserved_bytes) } else { Ok(()) }
     };
     let mut history = History::open(&disk, &on_progress)?;
-    if is_running {
-        history = history.with_running_node(SystemClock.wall_ms());
+    if let Some(last_index) = last_index {
+        history = history.with_running_node(SystemClock.wall_ms(), last_index);
     }
-    history.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
-    work(&history)
+    for warning in history.warnings() {
+        display.suspend(|| print_notice(format!("warning: {warning}")));
+    }
+    let result = work(&history, &display)?;
+    check_signals().map_err(HistoryError::Stopped)?;
+    Ok(result)
 }
 
-/// Rebuilds the state at `point`, and tells the operator which state that is.
-pub(crate) fn load(dir: &DirArgs, point: Point) -> Result<PastState, HistoryError> {
-    let state = with_history(dir, |history| {
-        let position = history.resolve(point)?;
-        if let Some(index) = history.earlier_flush(position).filter(|_| point == Point::BeforeFlush)
-        {
-            eprintln!("note: an earlier flush is not undone. Its point is before-flush:{index}");
-        }
-        history.state_at(position)
+/// Estimates the space that must stay free in `temporary_dir` for the node of `data_dir`. With
+/// less, that node would refuse writes, or remove the history that the tool is reading.
+fn bytes_for_node(data_dir: &Path, temporary_dir: &Path) -> u64 {
+    // The root of a container is another device than its volume, but usually on the same disk.
+    let size = |dir| rustix::fs::statvfs(dir).ok().map(|disk| disk.f_blocks);
+    if size(data_dir) != size(temporary_dir) {
+        return 0;
+    }
+    let sizes = |prefix: &'static str| {
+        let files = fs::read_dir(data_dir).into_iter().flatten().flatten();
+        let files = files.filter(move |it| it.file_name().to_string_lossy().starts_with(prefix));
+        files.filter_map(|file| Some(file.metadata().ok()?.size()))
+    };
+    let (config, snapshot) = (LogConfig::default(), sizes("snapshot-").max().unwrap_or(0));
+    let log = config.reserve_bytes + 2 * config.segment_bytes;
+    match sizes("history-").sum::<u64>() {
+        0 => log + snapshot,
+        history => history.max(log + 3 * snapshot),
+    }
+}
+
+/// Fails if the tool keeps memory in a file in `dir`, and that file leaves too little space.
+fn check_space(dir: &Path, reserved_bytes: u64) -> Result<(), String> {
+    let free =
+        rustix::fs::statvfs(dir).map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize));
+    let (spilled, needed) =
+        (SystemProcess::default().spilled_bytes().0, reserved_bytes + SPACE_MARGIN_BYTES);
+    if spilled == 0 || free >= needed {
+        return Ok(());
+    }
+    Err(format!(
+        "the past state does not fit into a temporary file in {}, where {} MiB must stay free. Set \
+         TMPDIR to a directory on another disk, or run the same command in its own container: \
+         docker run --rm --volumes-from NODE:ro --network container:NODE -e REDIS_PASSWORD IMAGE \
+         steadfast ...",
+        dir.display(),
+        needed >> 20
+    ))
+}
+
+/// Rebuilds the state at `point`, and tells the operator which state that is. With `db`, only the
+/// flushes of that database count.
+pub(crate) fn load(
+    dir: &DirArgs,
+    point: Point,
+    db: Option<usize>,
+) -> Result<PastState, HistoryError> {
+    let (earlier, state) = with_history(dir, |history, _| {
+        history.state_at(point, db).map(|state| (history.earlier_flush(state.position, db), state))
     })?;
-    eprintln!("{}", state.describe());
+    if let Some(index) = earlier.filter(|_| point == Point::BeforeFlush) {
+        print_notice(format!(
+            "note: an earlier flush is not undone. Its point is before-flush:{index}"
+        ));
+    }
+    for other in state.also_flushed.iter().filter(|_| db.is_none()) {
+        print_notice(format!(
+            "note: another flush in the same entry is not undone. Select it with --to {} --db {other}",
+            state.position.argument()
+        ));
+    }
+    print_notice(state.describe());
     Ok(state)
 }
 
 /// Waits until the entries that the log has now are known to be committed. A member records that a
-/// moment after it has replied, and until then `before-flush` would find an older flush.
-fn wait_for_commit(disk: &FileDisk) -> Result<(), StoreError> {
+/// moment after it has replied, and until then `before-flush` would find an older flush. Returns
+/// the index of the last committed entry.
+fn wait_for_commit(disk: &FileDisk) -> Result<u64, StoreError> {
     let (started, mut awaited) = (Instant::now(), None);
     while let Some(reader) = HistoryReader::open(disk)? {
         let (mut committed, mut last) = (0, 0);
@@ -140,9 +211,9 @@ fn wait_for_commit(disk: &FileDisk) -> Result<(), StoreError> {
         }
         if last.min(*awaited.get_or_insert(last)) <= committed || started.elapsed() > COMMIT_TIMEOUT
         {
-            break;
+            return Ok(committed);
         }
         std::thread::sleep(COMMIT_POLL_INTERVAL);
     }
-    Ok(())
+    Ok(0)
 }

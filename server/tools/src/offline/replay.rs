@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::{Sink, StateMachine};
+use steadfast_core::state::State;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Replay, ReplayContext};
@@ -20,9 +21,10 @@ use steadfast_server::os::{DirectoryError, FileDisk};
 use steadfast_server::start::MARKER_FILE;
 
 use crate::offline::logged_requests::summary;
+use crate::offline::steps::StepDisplay;
 
-/// A request that runs longer than this is reported, so that the operator can skip it.
-const SLOW_REQUEST: Duration = Duration::from_secs(3);
+/// A request that runs longer than this is reported, and the operator may skip it.
+pub(super) const SLOW_REQUEST: Duration = Duration::from_secs(5);
 
 /// An error from reading or replaying a data directory.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +79,27 @@ pub(crate) struct Skip {
     /// The number of the request within the entry, starting at 1. `None` skips all client requests
     /// of the entry.
     pub(crate) request: Option<u64>,
+}
+
+impl Skip {
+    /// Returns whether this names `request`, which is request `number` of entry `index`.
+    fn matches(self, index: u64, number: u64, request: &Request<'_>) -> bool {
+        // Keep unblock requests. Otherwise the client would stay blocked and consume a later
+        // element.
+        let is_command = request.client != INTERNAL_CLIENT
+            && !matches!(request.body, RequestBody::Unblock { .. });
+        self.index == index && self.request.map_or(is_command, |wanted| wanted == number)
+    }
+}
+
+/// Observes some requests of a replay.
+pub(super) trait RequestObserver {
+    /// Returns the requests to observe. They run even if they are among the skips.
+    fn target(&self) -> Skip;
+    /// Called before each observed request, with the bytes that the node's limits leave for it.
+    fn started(&self, request: &Request<'_>, bytes_max: Option<u64>);
+    /// Called after each request, observed or not.
+    fn finished(&self);
 }
 
 impl FromStr for Skip {
@@ -139,12 +162,29 @@ pub(crate) fn replay(
     to: u64,
     skips: &BTreeSet<Skip>,
 ) -> Result<ReplayResult, ReplayError> {
-    let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
+    replay_observed(log, to, skips, None)
+}
+
+/// Like [`replay`], but reports the requests that `observer` selects.
+pub(super) fn replay_observed(
+    log: &Salvage,
+    to: u64,
+    skips: &BTreeSet<Skip>,
+    observer: Option<&dyn RequestObserver>,
+) -> Result<ReplayResult, ReplayError> {
+    let first =
+        skips.first().copied().into_iter().chain(observer.map(RequestObserver::target)).min();
+    let latest_start = first.map_or(to, |skip| skip.index - 1);
     let is_usable =
         |range: &RangeInclusive<u64>| *range.start() <= latest_start && to <= *range.end();
     let bases = log.ranges().filter(is_usable).map(|range| *range.start());
+    let display = StepDisplay::default();
+    let on_progress = |progress| {
+        display.show(progress);
+        Ok(())
+    };
     let context =
-        ReplayContext::new(log.cancellations().clone(), log.digests().clone(), &|_| Ok(()));
+        ReplayContext::new(log.cancellations().clone(), log.digests().clone(), &on_progress);
     let Some(replay) = Replay::start(&context, log, bases)? else {
         let ranges = log.ranges().map(|range| format!("{} to {}", range.start(), range.end()));
         return Err(ReplayError::OutOfRange {
@@ -153,19 +193,29 @@ pub(crate) fn replay(
             available: ranges.collect(),
         });
     };
-    with_watchdog(|current| run_with_skips(replay, to, skips, current))
+    with_watchdog(|current| run_with_skips(replay, to, skips, observer, current))
 }
 
 fn run_with_skips(
     mut replay: Replay<'_>,
     to: u64,
     skips: &BTreeSet<Skip>,
+    observer: Option<&dyn RequestObserver>,
     current: &CurrentRequest,
 ) -> Result<ReplayResult, ReplayError> {
-    let mut sink =
-        SkippingSink { current, pending: Vec::new(), used: BTreeSet::new(), lines: Vec::new() };
+    let mut sink = SkippingSink {
+        current,
+        observer,
+        bytes_max: None,
+        pending: Vec::new(),
+        used: BTreeSet::new(),
+        lines: Vec::new(),
+    };
     let (mut rejected_before_skip, mut digest_error) = (None, None);
+    replay.expect_end(to);
     for index in replay.index() + 1..=to {
+        let state = replay.machine();
+        sink.bytes_max = state.total_bytes_max().map(|it| it.saturating_sub(state.stored_bytes()));
         current.index.store(index, Ordering::Relaxed);
         current.request.store(0, Ordering::Relaxed);
         sink.pending.clear();
@@ -175,11 +225,7 @@ fn run_with_skips(
         }
         // The digests mean nothing after a skipped request.
         let is_checked = rejected_before_skip.is_none() && digest_error.is_none();
-        match if is_checked {
-            replay.step(&mut sink).map(drop)
-        } else {
-            replay.apply_next(&mut sink)
-        } {
+        match if is_checked { replay.step(&mut sink) } else { replay.apply_next(&mut sink) } {
             Err(HistoryError::Digest(error)) => digest_error = Some(error),
             applied => applied?,
         }
@@ -233,6 +279,9 @@ fn with_watchdog<T>(work: impl FnOnce(&CurrentRequest) -> T) -> T {
 /// Counts the requests of an entry and skips the selected ones.
 struct SkippingSink<'a> {
     current: &'a CurrentRequest,
+    observer: Option<&'a dyn RequestObserver>,
+    /// The bytes that the node's limits leave for a request of the current entry.
+    bytes_max: Option<u64>,
     /// The skips that apply to the current entry.
     pending: Vec<Skip>,
     /// The skips that have matched a request.
@@ -243,18 +292,22 @@ struct SkippingSink<'a> {
 impl Sink for SkippingSink<'_> {
     fn should_skip(&mut self, request: &Request<'_>) -> bool {
         let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
-        // Keep unblock requests. Otherwise the client would stay blocked and consume a later
-        // element.
-        let is_command = request.client != INTERNAL_CLIENT
-            && !matches!(request.body, RequestBody::Unblock { .. });
-        let mut matching = self
-            .pending
-            .iter()
-            .filter(|skip| skip.request.map_or(is_command, |wanted| wanted == number))
-            .peekable();
+        let index = self.current.index.load(Ordering::Relaxed);
+        if let Some(observer) =
+            self.observer.filter(|it| it.target().matches(index, number, request))
+        {
+            observer.started(request, self.bytes_max);
+            return false;
+        }
+        let mut matching =
+            self.pending.iter().filter(|skip| skip.matches(index, number, request)).peekable();
         let Some(skip) = matching.peek() else { return false };
         self.lines.push(format!("{}:{number} {}", skip.index, summary(request)));
         self.used.extend(matching);
         true
+    }
+
+    fn request_finished(&mut self, _state: &State) {
+        self.observer.inspect(|observer| observer.finished());
     }
 }

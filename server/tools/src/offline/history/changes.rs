@@ -48,22 +48,15 @@ pub(super) struct Change {
     /// `None` for an expiry or an eviction, and for a blocked command from before the replay.
     #[serde(flatten)]
     author: Option<Author>,
-    /// The database that the request has flushed, if it has flushed exactly one.
+    /// The databases that the request has flushed.
     #[serde(skip)]
-    flushed_db: Option<u64>,
+    pub(super) flushed: Vec<usize>,
 }
 
 impl Change {
-    /// Returns the flag that limits a restore to the database of a FLUSHDB, with a leading space.
-    /// It is empty for other requests.
-    pub(super) fn db_flag(&self) -> String {
-        let is_flushdb =
-            self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"));
-        match self.flushed_db {
-            _ if !is_flushdb => String::new(),
-            Some(db) => format!(" --db {db}"),
-            None => " --db DB".to_owned(),
-        }
+    /// Returns whether the request names FLUSHDB.
+    pub(super) fn is_flushdb(&self) -> bool {
+        self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"))
     }
 }
 
@@ -109,8 +102,10 @@ pub(super) struct ChangeRecorder<'a> {
     blocked: BTreeMap<(u64, u32, u64), Author>,
     /// The client whose blocked request has just run again, and whether it changed the subject.
     unblocked: Option<(u64, bool)>,
-    /// The event, the author and the flushed database of each change in the current entry.
-    changes: Vec<(String, Option<Author>, Option<u64>)>,
+    /// The event, the author and the flushed databases of each change in the current entry.
+    changes: Vec<(String, Option<Author>, Vec<usize>)>,
+    /// How many databases the current entry has flushed so far.
+    flushed_count: usize,
 }
 
 impl<'a> ChangeRecorder<'a> {
@@ -128,14 +123,16 @@ impl<'a> ChangeRecorder<'a> {
             blocked: BTreeMap::new(),
             unblocked: None,
             changes: Vec::new(),
+            flushed_count: 0,
         }
     }
 
     /// Returns the changes in the entry that has just been applied to `state`.
     pub(super) fn finish_entry(&mut self, state: &State) -> Vec<Change> {
-        let change = |(event, author, flushed_db)| {
+        self.flushed_count = 0;
+        let change = |(event, author, flushed)| {
             let time = format_time(state.last_stamp().wall_ms());
-            Change { entry: state.applied_index(), time, event, author, flushed_db }
+            Change { entry: state.applied_index(), time, event, author, flushed }
         };
         self.changes.drain(..).map(change).collect()
     }
@@ -165,15 +162,18 @@ impl Sink for ChangeRecorder<'_> {
         let before = std::mem::replace(&mut self.before, now);
         let removed = now.flushed_keys.since(before.flushed_keys).unwrap_or_default();
         let flushed = removed.count;
+        let databases: Vec<_> =
+            state.stats().flushed_databases().skip(self.flushed_count).collect();
+        self.flushed_count += databases.len();
         let by_request = self.running.as_ref().filter(|_| client.is_some());
         let is_internal = by_request.is_none_or(|author| author.client == 0);
         let event = match (before.revision, now.revision) {
-            _ if matches!(self.subject, Subject::Flushes) && flushed > 0 => {
+            _ if matches!(self.subject, Subject::Flushes) && !databases.is_empty() => {
                 Some(format!("{flushed} key{} removed", if flushed == 1 { "" } else { "s" }))
             }
             (before, now) if before == now => None,
             (_, None) if is_internal && now.evicted_keys > before.evicted_keys => {
-                self.changes.push(("evicted".to_owned(), None, None));
+                self.changes.push(("evicted".to_owned(), None, Vec::new()));
                 return;
             }
             (_, None) if client.is_none() => Some("expired".to_owned()),
@@ -183,7 +183,7 @@ impl Sink for ChangeRecorder<'_> {
             (Some(_), Some(_)) => Some("changed".to_owned()),
         };
         self.unblocked = client.filter(|_| by_request.is_none()).map(|it| (it, event.is_some()));
-        self.changes.extend(event.map(|event| (event, by_request.cloned(), removed.database())));
+        self.changes.extend(event.map(|event| (event, by_request.cloned(), databases)));
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {

@@ -4,9 +4,11 @@
 mod changes;
 mod purge;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::ffi::OsString;
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
@@ -17,6 +19,8 @@ use changes::{Change, ChangeRecorder, Subject};
 use purge::PurgeArgs;
 
 use crate::offline::past::{self, DirArgs};
+use crate::offline::steps::StepDisplay;
+use crate::progress::print_notice;
 
 /// The subcommands of `steadfast history`.
 #[derive(Debug, Subcommand)]
@@ -27,6 +31,16 @@ pub(crate) enum HistoryCommand {
     Key(KeyArgs),
     /// Erase deleted and overwritten data from the disk of one node.
     Purge(Box<PurgeArgs>),
+}
+
+impl HistoryCommand {
+    /// Returns the directory that the subcommand replays, if any.
+    pub(crate) const fn replayed_dir(&self) -> Option<&DirArgs> {
+        match self {
+            Self::List(dir) | Self::Key(KeyArgs { dir, .. }) => Some(dir),
+            Self::Purge(_) => None,
+        }
+    }
 }
 
 /// Flags of `steadfast history key`.
@@ -54,13 +68,15 @@ pub(crate) struct KeyArgs {
 pub(crate) fn run(command: &HistoryCommand) -> ExitCode {
     let result = match command {
         HistoryCommand::List(dir) => past::with_history(dir, list),
-        HistoryCommand::Key(args) => past::with_history(&args.dir, |history| key(history, args)),
+        HistoryCommand::Key(args) => {
+            past::with_history(&args.dir, |history, display| key(history, display, args))
+        }
         HistoryCommand::Purge(args) => purge::run(args).and_then(|text| Ok(print(&text)?)),
     };
     let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
     match result {
         Err(error) if !error.downcast_ref().is_some_and(is_closed) => {
-            eprintln!("steadfast: {}.", error.to_string().trim_end_matches('.'));
+            print_notice(format!("steadfast: {}.", error.to_string().trim_end_matches('.')));
             ExitCode::FAILURE
         }
         _ => ExitCode::SUCCESS,
@@ -71,51 +87,81 @@ fn print(line: &str) -> io::Result<()> {
     writeln!(io::stdout(), "{line}")
 }
 
-fn list(history: &History<'_>) -> Result<(), Box<dyn Error>> {
-    history.verify_snapshots().iter().for_each(|damage| eprintln!("warning: {damage}"));
+fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Error>> {
+    let print = |line: &str| display.suspend(|| print(line));
+    let damage = history.verify_snapshots()?;
+    display.suspend(|| damage.iter().for_each(|it| print_notice(format!("warning: {it}"))));
     for range in history.ranges() {
         print(&format!("recoverable: {range}"))?;
     }
-    let mut last_entry = None;
-    for_each_change(history, 0, Subject::Flushes, false, |change| {
-        if last_entry.replace(change.entry) == Some(change.entry) {
-            return print(&format!("flush: {change}; only an entry's first flush can be undone"));
-        }
-        let point = Point::BeforeFlushAt(change.entry);
-        let db = change.db_flag();
-        print(&format!("flush: {change}; undo with --to {point} --missing-only{db}"))
-    })?;
-    Ok(if last_entry.is_none() { print("no flush") } else { Ok(()) }?)
-}
-
-fn key(history: &History<'_>, args: &KeyArgs) -> Result<(), Box<dyn Error>> {
-    let since = args.since.map_or(Ok(0), |point| history.resolve(point).map(|it| it.index))?;
-    for range in history.ranges().iter().filter(|range| range.last >= since) {
-        eprintln!("searching {range}");
+    let (mut last_entry, mut flushed_in_entry) = (None, BTreeSet::new());
+    for_each_change(
+        history,
+        history.parts_with_flushes(None),
+        Subject::Flushes,
+        false,
+        |change| {
+            if last_entry.replace(change.entry) != Some(change.entry) {
+                flushed_in_entry.clear();
+            }
+            let mut databases = change.flushed.clone();
+            databases.retain(|db| flushed_in_entry.insert(*db));
+            let undo =
+                format!("undo with --to {} --missing-only", Point::BeforeFlushAt(change.entry));
+            print(&match databases[..] {
+                [] => format!(
+                    "flush: {change}; only a database's first flush in an entry can be undone"
+                ),
+                [db] if change.is_flushdb() => format!("flush: {change}; {undo} --db {db}"),
+                _ => format!("flush: {change}; {undo}"),
+            })
+        },
+    )?;
+    if last_entry.is_none() {
+        print("no flush")?;
     }
-    let subject = Subject::Key { db: args.db.into(), key: args.key.as_bytes() };
-    for_each_change(history, since, subject, !args.no_values, |change| {
-        print(&if args.json { serde_json::to_string(change)? } else { change.to_string() })
-    })
+    check_complete(history.is_damaged() || !damage.is_empty())
 }
 
-/// Replays the entries after `since`, and reports each change to `subject`.
+fn key(history: &History<'_>, display: &StepDisplay, args: &KeyArgs) -> Result<(), Box<dyn Error>> {
+    let db = args.db.into();
+    let since = args.since.map_or(Ok(0), |point| history.resolve(point, Some(db)))?;
+    let mut parts = Vec::new();
+    for range in history.ranges().iter().filter(|range| range.last >= since) {
+        display.suspend(|| print_notice(format!("searching {range}")));
+        parts.push(since.max(range.first) + 1..=range.last);
+    }
+    let subject = Subject::Key { db, key: args.key.as_bytes() };
+    for_each_change(history, parts, subject, !args.no_values, |change| {
+        let line = if args.json { serde_json::to_string(change)? } else { change.to_string() };
+        display.suspend(|| print(&line))
+    })?;
+    check_complete(history.is_damaged())
+}
+
+fn check_complete(is_damaged: bool) -> Result<(), Box<dyn Error>> {
+    let text = "the history is damaged, so this list may be incomplete. The warnings name the damage. \
+                Use the directory of another node, or an archive, for the missing part";
+    if is_damaged { Err(text.into()) } else { Ok(()) }
+}
+
+/// Replays the entries in `parts`, and reports each change to `subject`.
 fn for_each_change(
     history: &History<'_>,
-    since: u64,
+    parts: Vec<RangeInclusive<u64>>,
     subject: Subject<'_>,
     shows_values: bool,
     mut report: impl FnMut(&Change) -> io::Result<()>,
 ) -> Result<(), Box<dyn Error>> {
-    for range in history.ranges().iter().filter(|range| range.last > since.max(range.first)) {
-        let start = since.max(range.first);
-        let mut replay = history.replay_from(start)?;
+    for part in parts.into_iter().filter(|part| !part.is_empty()) {
+        let mut replay = history.replay_from(part.start() - 1)?;
+        replay.expect_end(*part.end());
         replay.track_keys();
         let mut recorder = ChangeRecorder::new(subject, shows_values, replay.machine());
-        while replay.index() < range.last {
+        while replay.index() < *part.end() {
             replay.step(&mut recorder)?;
             let changes = recorder.finish_entry(replay.machine());
-            changes.iter().filter(|change| change.entry > start).try_for_each(&mut report)?;
+            changes.iter().filter(|it| part.contains(&it.entry)).try_for_each(&mut report)?;
         }
     }
     Ok(())

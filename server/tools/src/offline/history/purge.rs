@@ -14,7 +14,8 @@ use steadfast_server::resp::Frame;
 
 use crate::client::args::{NodeArgs, password};
 use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error};
-use crate::offline::past::{Throttle, is_data_directory};
+use crate::offline::past::is_data_directory;
+use crate::progress::{Progress, Unit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,7 +118,8 @@ fn call(connection: &mut Connection, argv: &[&str]) -> Result<Frame, String> {
 /// Waits until the node reports that the purge with this ticket, or a later one, is complete.
 /// Returns the last reply to INFO.
 fn wait(mut connection: Connection, ticket: i64, timeout: Duration) -> Result<Info, String> {
-    let (started, messages) = (Instant::now(), Throttle::for_progress());
+    let started = Instant::now();
+    let _progress = Progress::start("waiting for the node", Unit::Items("snapshots"), Some(1));
     loop {
         let reply = call(&mut connection, &["INFO"])?;
         let info = Info::parse(&String::from_utf8_lossy(reply.text().unwrap_or_default()));
@@ -129,9 +131,6 @@ fn wait(mut connection: Connection, ticket: i64, timeout: Duration) -> Result<In
         }
         if started.elapsed() > timeout {
             return Err(format!("it has not saved a snapshot within {} s", timeout.as_secs()));
-        }
-        if messages.is_due() {
-            eprintln!("waiting for the node to save a snapshot");
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -8,6 +8,7 @@ mod error;
 mod inputs;
 mod omitted;
 mod output;
+mod trial;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,13 +17,15 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_replication::types::DigestError;
 use steadfast_server::os::logging::format_date;
-use steadfast_server::os::{fill_entropy, set_up_allocator};
+use steadfast_server::os::{fill_entropy, temporary_dir_on_disk};
 
 use error::RecoverError;
 use inputs::InputDirs;
 
 use crate::offline::exit_code;
 use crate::offline::replay::{ReplayResult, Skip, replay};
+use crate::progress::print_notice;
+use crate::signals::{StopSignals, on_stop_signal};
 
 /// Flags of `steadfast recover`.
 #[derive(Debug, Clone, Args)]
@@ -38,18 +41,36 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "INDEX")]
     pub(crate) to: Option<u64>,
     /// Skip request N of this log entry, or all of the entry's client requests if N is omitted.
-    /// Later requests are kept. May be repeated.
+    /// Only for a request that a node cannot get past. May be repeated.
     #[arg(long = "skip", value_name = "INDEX[:N]")]
     pub(crate) skips: Vec<Skip>,
     /// Write the new directory even if it may lack acknowledged writes.
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    /// Only test whether this request can be applied. The tool runs itself with this flag.
+    #[arg(long, hide = true)]
+    try_request: Option<Skip>,
+}
+
+impl RecoverArgs {
+    /// Returns a writable directory on a disk, other than the input directories.
+    pub(crate) fn temporary_dir(&self) -> PathBuf {
+        let existing = self.output.ancestors().find(|dir| dir.is_dir());
+        temporary_dir_on_disk(existing.unwrap_or_else(|| ".".as_ref()))
+    }
 }
 
 /// Runs the tool. The report goes to standard output, and errors go to standard error.
 pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
-    set_up_allocator();
+    if let Some(target) = args.try_request {
+        return exit_code(trial::run(&args.dirs[0], &args.skips.iter().copied().collect(), target));
+    }
     let outcome = "Nothing was recovered, and the input was not changed.";
+    // Without the handler, a signal ends the process in the same way, but silently.
+    let _handler = on_stop_signal(move |signal| {
+        print_notice(format!("steadfast: interrupted. {outcome}"));
+        signal.exit()
+    });
     exit_code(recover(args).map_err(|error| format!("{error}\n{outcome}")))
 }
 
@@ -68,6 +89,9 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
         return Err(RecoverError::SkipAfterEnd { skip: *skip, to });
     }
     println!("Recovering from {}, up to entry {to}.", source.dir.display());
+    for skip in &skips {
+        println!("A node cannot get past {skip}: {}.", trial::check(args, source.dir, *skip)?);
+    }
 
     let mut risks = inputs.risks();
     let requests_cut_off = omitted::print(&source.log, to, inputs.highest_index())?;
@@ -94,7 +118,8 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
         // A skipped request may have been applied and acknowledged before it started crashing
         // nodes. The log does not show whether that happened.
         risks.push(format!(
-            "--skip leaves out {} requests that may have been acknowledged",
+            "--skip leaves out {} requests that may have been acknowledged, and later conditional \
+             writes (FENCED, WATCH, scripts) may be lost, even on unrelated keys",
             skipped.len()
         ));
     }
@@ -110,11 +135,13 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     confirm(risks, args.accept_loss)?;
 
     machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut ());
-    output::write(&args.output, random_id()?, &mut machine)?;
+    let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
+    output::write(&args.output, random_id()?, &mut machine, &signals)?;
     println!(
         "Wrote {0}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {0}`.",
         args.output.display()
     );
+    drop(machine); // takes a while, and a signal must no longer report a failure
     Ok(())
 }
 

@@ -11,6 +11,8 @@ use steadfast_server::os::FileDisk;
 
 use super::RecoverError;
 use crate::offline::replay::ReplayError;
+use crate::progress::{Progress, Unit};
+use crate::signals::StopSignals;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// File names that are ignored when checking that the directory is empty. A fresh volume or an
@@ -47,11 +49,12 @@ fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Writes the state as the data directory of a new node.
+/// Writes the state as the data directory of a new node. No node starts on an unfinished one.
 pub(super) fn write(
     dir: &Path,
     storage_id: u128,
     machine: &mut StateMachine,
+    signals: &StopSignals,
 ) -> Result<(), RecoverError> {
     let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
@@ -59,8 +62,16 @@ pub(super) fn write(
     let disk = Arc::new(FileDisk::open(name)?);
     check(dir, &[])?; // check again, in case a node used the directory during the replay
     let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
+    // The size in memory is an estimate of the snapshot's size.
+    let progress = Progress::start("writing the snapshot", Unit::Bytes, Some(machine.used_bytes()));
+    let mut written = 0;
     let mut state = std::iter::from_fn(|| machine.step_snapshot(CHUNK_BYTES)).map(|step| {
         let (chunk, _) = step.map_err(|_| io::Error::other("the state in memory is corrupted"))?;
+        if signals.has_arrived() {
+            return Err(io::Error::other("interrupted"));
+        }
+        written += chunk.len() as u64;
+        progress.set_done(written);
         Ok(chunk)
     });
     let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, &mut state));
