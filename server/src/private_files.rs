@@ -3,7 +3,7 @@
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
 
@@ -48,6 +48,22 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
+}
+
+/// Returns `path` with `suffix` appended to the name of the file.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut longer = path.as_os_str().to_owned();
+    longer.push(suffix);
+    longer.into()
+}
+
+/// Gives a file a second name that ends with `suffix`, so that its contents survive when the file
+/// is replaced. Returns the second name.
+pub(crate) fn preserve_file(path: &Path, suffix: &str) -> io::Result<PathBuf> {
+    let preserved = with_suffix(path, suffix);
+    let _ = fs::remove_file(&preserved); // the file usually does not exist
+    fs::hard_link(path, &preserved).or_else(|_| fs::rename(path, &preserved))?;
+    Ok(preserved)
 }
 
 /// Creates a directory that only its owner can access. Does nothing if it already exists.

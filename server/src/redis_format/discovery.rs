@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use super::guard::original;
 use super::input::InputReader;
 use super::rdb::read_aux_fields;
 use crate::resp::{Decoded, Decoder, RequestLimits};
@@ -54,6 +55,13 @@ pub struct RedisFileNames {
     pub aof: String,
 }
 
+impl RedisFileNames {
+    /// Returns the name of the manifest in `appenddirname`.
+    pub(super) fn manifest(&self) -> String {
+        format!("{}.manifest", self.aof)
+    }
+}
+
 impl Default for RedisFileNames {
     fn default() -> Self {
         let (rdb, aof_dir, aof) = ("dump.rdb", "appendonlydir", "appendonly.aof");
@@ -87,12 +95,12 @@ impl RedisFiles {
                 .ok_or_else(|| FilesError::NotFound(path.into()));
         }
         if has_extension("manifest") {
-            return manifest(path);
+            return manifest(&original(path));
         }
         Ok(if has_extension("rdb") {
             Self::rdb(path)
         } else {
-            Self::commands(path, vec![path.into()])
+            Self::commands(path, vec![original(path)])
         })
     }
 
@@ -141,9 +149,8 @@ impl RedisFiles {
         dir: &Path,
         names: &RedisFileNames,
     ) -> Result<Option<Self>, FilesError> {
-        let manifest_name = format!("{}.manifest", names.aof);
-        let (inner, top_level) = (dir.join(&names.aof_dir), dir.join(&manifest_name));
-        let path = inner.join(manifest_name);
+        let (inner, top_level) = (dir.join(&names.aof_dir), original(&dir.join(names.manifest())));
+        let path = original(&inner.join(names.manifest()));
         if path.is_file() {
             return Ok(Some(Self { location: inner, ..manifest(&path)? }));
         }
@@ -151,7 +158,7 @@ impl RedisFiles {
             return manifest(&top_level).map(Some);
         }
         // Before Redis 7, there was a single append-only file.
-        let path = Some(dir.join(&names.aof)).filter(|path| path.is_file());
+        let path = Some(original(&dir.join(&names.aof))).filter(|path| path.is_file());
         Ok(path.map(|path| Self::commands(&path, vec![path.clone()])))
     }
 

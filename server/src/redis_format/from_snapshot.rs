@@ -18,6 +18,8 @@ use super::write::{RdbCompatibility, RdbFileKind, RdbWriter};
 const BYTES_IN_MEMORY_MAX: usize = 256 << 10;
 /// One step ends once its output has reached this size.
 const OUTPUT_BYTES: usize = 64 << 10;
+/// The RDB type of a value that belongs to a Redis module. Only JSON documents are written with it.
+const MODULE_TYPE: u8 = 7;
 
 /// Bytes that are stored now and written to the RDB file later.
 #[derive(Debug)]
@@ -73,6 +75,31 @@ pub(crate) struct SnapshotConverter {
     deferred: Option<Box<DeferredValue>>,
     /// Whether `unwritten` refers to `jobs`.
     is_writing_jobs: bool,
+    json: JsonKeys,
+}
+
+/// Counts the JSON keys, and decides whether they are written.
+#[derive(Debug, Default)]
+struct JsonKeys {
+    are_skipped: bool,
+    count: u64,
+    /// Whether the current value is a JSON document.
+    is_current: bool,
+}
+
+impl JsonKeys {
+    /// Returns whether the next part of the snapshot is left out.
+    fn skips(&mut self, dumped: &DumpedKey) -> bool {
+        match dumped.part {
+            DumpedPart::Whole | DumpedPart::First => {
+                self.is_current = dumped.payload.first() == Some(&MODULE_TYPE);
+                self.count += u64::from(self.is_current);
+            }
+            DumpedPart::Next => {}
+            _ => self.is_current = false,
+        }
+        self.is_current && self.are_skipped
+    }
 }
 
 impl SnapshotConverter {
@@ -95,6 +122,7 @@ impl SnapshotConverter {
             unwritten: VecDeque::new(),
             deferred: None,
             is_writing_jobs: false,
+            json: JsonKeys::default(),
         }
     }
 
@@ -154,6 +182,9 @@ impl SnapshotConverter {
     }
 
     fn write_part(&mut self, mut dumped: DumpedKey, out: &mut Vec<u8>) -> io::Result<()> {
+        if self.json.skips(&dumped) {
+            return Ok(());
+        }
         match dumped.part {
             DumpedPart::Whole | DumpedPart::First => self.write_key(&dumped, out)?,
             DumpedPart::Next => self.file(out).put(&dumped.payload, out),
@@ -221,21 +252,52 @@ impl SnapshotConverter {
     }
 }
 
-/// Writes a whole state as a backup. Returns the number of keys, and the oldest Redis release that
-/// can load the file.
+/// The options of [`export_state`].
+#[derive(Debug, Default, Clone, Copy)]
+pub struct ExportOptions<'a> {
+    /// Whether to leave out JSON keys, which Redis loads only with its JSON module.
+    pub skips_json: bool,
+    /// The directory for temporary files. Without one, large values are buffered in memory.
+    pub temporary_dir: Option<&'a Path>,
+}
+
+/// The numbers of keys that [`export_state`] has handled.
+#[derive(Debug, Clone, Copy)]
+pub struct ExportedKeys {
+    /// The keys in the file.
+    pub written: u64,
+    /// The JSON keys, whether they were written or left out.
+    pub json: u64,
+}
+
+/// Writes a whole state as a backup, without temporary files.
 ///
 /// # Errors
-/// Writing to `out` fails, or the state does not match its digest.
-pub fn write_state(
+/// See [`export_state`].
+pub fn write_state(machine: &StateMachine, out: &mut dyn Write) -> io::Result<()> {
+    export_state(machine, ExportOptions::default(), out, &|_| ()).map(drop)
+}
+
+/// Writes a state as a backup. Calls `on_progress` with the number of keys written so far.
+///
+/// # Errors
+/// Writing to `out` or to a temporary file fails, or the state does not match its digest.
+pub fn export_state(
     machine: &StateMachine,
+    options: ExportOptions<'_>,
     mut out: &mut dyn Write,
-) -> io::Result<(u64, RdbCompatibility)> {
+    on_progress: &dyn Fn(u64),
+) -> io::Result<ExportedKeys> {
     let compatibility = RdbCompatibility::of(machine);
-    let mut converter = SnapshotConverter::new(RdbFileKind::Backup, compatibility, None);
+    let mut converter =
+        SnapshotConverter::new(RdbFileKind::Backup, compatibility, options.temporary_dir);
+    converter.json.are_skipped = options.skips_json;
+    let keys = |converter: &SnapshotConverter| converter.file.as_ref().map_or(0, |file| file.keys);
     let mut written = Ok(());
     machine.snapshot(&mut |chunk| {
         if written.is_ok() {
             written = converter.feed(&chunk, &mut out);
+            on_progress(keys(&converter));
         }
     });
     written?;
@@ -245,5 +307,5 @@ pub fn write_state(
     }
     out.write_all(&end)?;
     out.flush()?;
-    Ok((converter.file.map_or(0, |file| file.keys), compatibility))
+    Ok(ExportedKeys { written: keys(&converter), json: converter.json.count })
 }

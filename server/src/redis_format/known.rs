@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use steadfast_core::rdb::crc64;
 
 use super::discovery::RedisFileNames;
+use super::guard;
 use super::version::RdbVersion;
 use crate::private_files::private_file;
 
@@ -79,7 +80,7 @@ impl Fingerprint {
     }
 
     fn of_append_only(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
+        let file = File::open(guard::original(path))?;
         let (length, mut checksum, mut end) = (file.metadata()?.len(), 0, [0; END_BYTES]);
         for at in [0, length.saturating_sub(END_BYTES as u64)] {
             let read = file.read_at(&mut end, at)?;
@@ -201,7 +202,7 @@ impl KnownFiles {
         names: &RedisFileNames,
     ) -> Vec<(PathBuf, Option<FileStatus>)> {
         let with_status = |(name, fingerprint): (String, Fingerprint)| {
-            (self.dir.join(&name), self.status(&name, fingerprint))
+            (guard::original(&self.dir.join(&name)), self.status(&name, fingerprint))
         };
         self.present_append_only(names).into_iter().map(with_status).collect()
     }
@@ -210,7 +211,11 @@ impl KnownFiles {
         let entries = fs::read_dir(self.dir.join(&names.aof_dir)).into_iter().flatten().flatten();
         let inner =
             |entry: fs::DirEntry| format!("{}/{}", names.aof_dir, entry.file_name().display());
-        let mut all: Vec<String> = entries.map(inner).chain([names.aof.clone()]).collect();
+        let mut all: Vec<String> = entries
+            .map(inner)
+            .filter(|name| !guard::is_own_name(name))
+            .chain([names.aof.clone()])
+            .collect();
         all.sort();
         let read =
             |name: String| Some((Fingerprint::of_append_only(&self.dir.join(&name)).ok()?, name));
@@ -244,6 +249,19 @@ impl KnownFiles {
             });
         }
         self.store(lines)
+    }
+
+    /// Makes Redis refuse to start in the directory (`guard.rs`). Returns false if it already did.
+    ///
+    /// # Errors
+    /// A guard file cannot be written.
+    pub(crate) fn write_guards(&self, names: &RedisFileNames) -> io::Result<bool> {
+        let is_new = guard::write(&self.dir.join(&names.aof_dir).join(names.manifest()))?;
+        if is_new {
+            self.sync_directory()?;
+        }
+        let single_file = self.dir.join(&names.aof);
+        Ok(single_file.is_file() && guard::write(&single_file)? || is_new)
     }
 
     /// Renames `written`, a synced RDB file, to `name`. Even after a crash, whichever file is at

@@ -3,12 +3,14 @@
 //!
 //! `rdb`, `value` and `aof` read files, and `convert` translates the value types of Redis 8 and
 //! Valkey 9. `write` and `from_snapshot` write an RDB file. `discovery` finds Redis's files in a
-//! directory, and `known` records which of them this node has written or imported.
+//! directory, and `known` records which of them this node has written or imported. `guard` keeps
+//! Redis from loading them once they are outdated.
 
 mod aof;
 mod convert;
 mod discovery;
 mod from_snapshot;
+mod guard;
 mod input;
 mod known;
 mod rdb;
@@ -21,12 +23,13 @@ pub(crate) use convert::convert_payload;
 pub(crate) use discovery::written_at;
 pub use discovery::{FilesError, RedisFileNames, RedisFiles};
 pub(crate) use from_snapshot::SnapshotConverter;
+pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
 pub(crate) use rdb::is_from_save;
 pub use rdb::{KeyUsage, RdbEntry, RdbItem, RdbReader};
 pub use value::RdbValueKind;
 
-pub use from_snapshot::write_state;
+pub use from_snapshot::{ExportOptions, ExportedKeys, export_state, write_state};
 pub use write::{RdbCompatibility, RdbWriter};
 pub(crate) use write::{RdbFileKind, acl_line};

@@ -146,6 +146,32 @@ pub(super) fn record_skipped(config: &Config, known: &mut KnownFiles) {
     }
 }
 
+/// Makes Redis refuse to start in the directory, where it would not find this node's writes. The
+/// node does not depend on that, so a failure is only logged.
+pub(super) fn guard_directory(names: &RedisFileNames, known: &KnownFiles) {
+    let dir = known.dir().display();
+    match known.write_guards(names) {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(
+            "Redis now refuses to start in {dir}, because it would serve outdated data. To go back \
+             to Redis, see docs/migrating-from-redis.md"
+        ),
+        Err(error) => tracing::warn!(
+            "cannot write to {dir}/{}: {error}. If Redis is started in {dir}, it serves outdated \
+             data. To go back to Redis, see docs/migrating-from-redis.md",
+            names.aof_dir
+        ),
+    }
+}
+
+/// Guards the directory if it has files that Redis could load. Any other directory is guarded when
+/// the node stops.
+pub(super) fn guard_redis_files(names: &RedisFileNames, known: &KnownFiles) {
+    if known.dir().join(&names.rdb).is_file() || !known.append_only_files(names).is_empty() {
+        guard_directory(names, known);
+    }
+}
+
 /// Returns the RDB file that a node without persistence loads, as Redis would. Logs the files that
 /// are ignored.
 pub(super) fn rdb_to_load_in_memory(config: &Config, known: &KnownFiles) -> Option<RedisFiles> {

@@ -1,5 +1,5 @@
 //! The initial import. When a node first starts in a directory that contains Redis files, it loads
-//! their data before serving any clients. The files are never modified.
+//! their data before serving any clients. Until then, the files are not modified.
 //!
 //! A thread reads the files and sends commands to the node over an in-memory pipe, as a client
 //! would. Meanwhile, all other clients get LOADING. A marker file is created before the node first
@@ -62,7 +62,7 @@ pub(super) fn start_initial_import(
         return Ok(None);
     };
     tracing::warn!(
-        "importing {} before serving clients. The import does not modify the files and is not \
+        "importing {} before serving clients. The import keeps the files and is not \
          repeated on later startups",
         format_paths(&files)
     );
@@ -161,6 +161,7 @@ fn record_import(known: &mut KnownFiles, names: &RedisFileNames, marker: &File) 
         _ => FileStatus::Pending,
     })?;
     remove_marker(known.dir(), marker)?;
+    conflict::guard_directory(names, known);
     known.record_present(names, |status| {
         status.filter(|it| *it == FileStatus::Saved).unwrap_or(FileStatus::Imported)
     })

@@ -138,7 +138,17 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
     let initial_import = first_start::start_initial_import(&config, &disk, &rdb_directory)?;
-    run_on(Arc::new(disk), config, credentials, rdb_directory, initial_import)
+    let (names, marker) = (config.file_names(), Path::new(&config.dir).join(MARKER_FILE));
+    if initial_import.is_none() {
+        rdb_directory.with_known_files(|known| conflict::guard_redis_files(&names, known));
+    }
+    let disk: Arc<dyn Disk> = Arc::new(disk); // keeps the directory locked after the node has stopped
+    run_on(Arc::clone(&disk), config, credentials, rdb_directory.clone(), initial_import)?;
+    // After an unfinished import, Redis's files still have the current data.
+    if !marker.exists() {
+        rdb_directory.with_known_files(|known| conflict::guard_directory(&names, known));
+    }
+    Ok(())
 }
 
 /// Runs the node on `disk` until it stops.

@@ -235,7 +235,7 @@ def ping_state(node, password):
 
 
 def modification_times(directory):
-    return {path: path.stat().st_mtime_ns for path in (directory, *directory.iterdir())}
+    return {path: path.stat().st_mtime_ns for path in directory.iterdir() if ".manifest" not in path.name}
 
 
 @pytest.mark.full
@@ -304,6 +304,7 @@ def test_redis_and_steadfast_alternate_in_one_directory(start_redis, start_node,
     node.kill()
 
     # Redis runs again. The node must not start until the operator has chosen which data to keep.
+    (aof_directory / "appendonly.aof.manifest.replaced").replace(aof_directory / "appendonly.aof.manifest")
     server = start_redis("--appendonly", "yes", directory=directory)
     node_files = [path for path in directory.iterdir() if path.name.startswith(("end-of-log", "log-", "meta", "origin", "snapshot-"))]
 

@@ -3,6 +3,7 @@
 
 mod acl;
 mod addresses;
+mod back_to_redis;
 mod backpressure;
 mod backups;
 mod blocking;

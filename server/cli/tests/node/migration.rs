@@ -63,7 +63,7 @@ fn assert_fixture_data(node: &Node) {
 }
 
 /// Unsupported data prevents startup unless `--import-redis supported` is given. The node imports
-/// only once and does not modify Redis's files. Another node can import its export.
+/// only once and keeps Redis's files. Another node can import its export.
 #[test]
 fn redis_volume_is_imported() {
     for (fixture, name) in [("all.rdb", "dump.rdb"), ("all.aof", "appendonly.aof")] {
@@ -92,7 +92,8 @@ fn redis_volume_is_imported() {
         let reply = query(&mut node.client(), "HPEXPIREAT hash 4102444800000 FIELDS 1 f");
         assert_eq!(reply, "[1]");
         node.kill();
-        assert_eq!(fs::read(&old).expect("the file exists"), before);
+        let kept = dir.path().join(name.replace(".aof", ".aof.replaced"));
+        assert_eq!(fs::read(kept).expect("the file exists"), before);
 
         let out = dir.path().join("out.rdb").display().to_string();
         let run = |args: &[&str]| {

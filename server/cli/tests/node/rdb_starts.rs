@@ -132,7 +132,8 @@ fn copy_starts_regardless_of_when_its_dump_was_read() {
     node.kill();
     let copy_with = |dump: &[u8], list: &[u8]| {
         let copy = TempDir::new();
-        for file in fs::read_dir(dir.path()).expect("the directory exists").flatten() {
+        let entries = fs::read_dir(dir.path()).expect("the directory exists").flatten();
+        for file in entries.filter(|entry| entry.path().is_file()) {
             fs::copy(file.path(), copy.path().join(file.file_name()))
                 .expect("the file is readable");
         }

@@ -35,7 +35,8 @@ fn run(arguments: &[&str]) -> String {
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir)
         .expect("the directory is readable")
-        .map(|file| file.expect("the directory is readable").path());
+        .map(|file| file.expect("the directory is readable").path())
+        .filter(|path| path.is_file());
     paths.map(|path| (path.clone(), fs::read(path).expect("the file is readable"))).collect()
 }
 

@@ -4,15 +4,16 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::private_files::{create_private_directory, private_file};
+use crate::private_files::{create_private_directory, preserve_file, private_file};
 use crate::redis_format::{
-    FileStatus, Fingerprint, KnownFiles, RdbCompatibility, RdbFileKind, SnapshotConverter,
+    FileStatus, Fingerprint, KnownFiles, REPLACED_SUFFIX, RdbCompatibility, RdbFileKind,
+    SnapshotConverter,
 };
 
 /// The file is synced each time this many bytes have been written. This limits the number of dirty
@@ -117,7 +118,14 @@ impl RdbDirectory {
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {
             if let Some(suffix) = directory.suffix_for_copy(request)? {
-                preserve_file(&dir.join(&request.name), suffix)?;
+                let path = dir.join(&request.name);
+                let preserved = preserve_file(&path, suffix)?;
+                tracing::warn!(
+                    "{} was not written by this node, so it was preserved as {}. Delete that file \
+                     if you do not need it",
+                    path.display(),
+                    preserved.display()
+                );
             }
             directory.known.install(&temporary, &request.name, fingerprint)?;
             directory.last_saved = Some(identity);
@@ -157,7 +165,7 @@ impl DirectoryState {
             Some(status) if status != FileStatus::Replaced && !self.known.is_writable() => {
                 Ok(Some(".durable"))
             }
-            _ => Ok(Some(".replaced")),
+            _ => Ok(Some(REPLACED_SUFFIX)),
         }
     }
 }
@@ -166,23 +174,6 @@ fn has_rdb_magic(path: &Path) -> io::Result<bool> {
     let mut magic = Vec::new();
     File::open(path)?.take(5).read_to_end(&mut magic)?;
     Ok(magic == b"REDIS" || magic == b"VALKE")
-}
-
-/// Creates a hard link to a file under a second name, so that its contents survive when the file is
-/// replaced.
-fn preserve_file(path: &Path, suffix: &str) -> io::Result<()> {
-    let mut preserved = path.as_os_str().to_owned();
-    preserved.push(suffix);
-    let new_path = PathBuf::from(preserved);
-    let _ = fs::remove_file(&new_path); // the file usually does not exist
-    fs::hard_link(path, &new_path).or_else(|_| fs::rename(path, &new_path))?;
-    tracing::warn!(
-        "{} was not written by this node, so it was preserved as {}. Delete that file if you do \
-         not need it",
-        path.display(),
-        new_path.display()
-    );
-    Ok(())
 }
 
 fn write(

@@ -14,7 +14,7 @@ from harness.processes import wait_until
 
 from .application import WEB_CLIENTS
 from .data import check_entries, check_orders, write_batch
-from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, address, connect, on_host, wait_until_serving
+from .deployment import CPUS, NETWORK, ONE_NODE, REDIS_IMAGE, THREE_NODES, address, connect, on_host, wait_until_serving
 from .faults import cut_off, hung_disk
 
 # A node closes a connection after 3 s, or after `request-timeout` if its write may still be logged. The client gets 2 s to reconnect.
@@ -168,10 +168,10 @@ def from_full_redis(run):
 
 
 def back_to_redis(run):
-    (export,) = commands("migrating-from-redis.md", "Go back to Redis")
+    export, install = commands("migrating-from-redis.md", "Go back to Redis")
     _stop_for_migration(run)
     run.deployment.on_volume(export)
-    run.deployment.on_volume("cp /backup/dump.rdb /data; rm -rf /data/appendonlydir")
+    run.deployment.on_volume(install)
     run.deployment.use_redis("--appendonly no")
     run.deployment.up()
     run.client().config_set("appendonly", "yes")
@@ -181,6 +181,9 @@ def back_to_redis(run):
 def from_redis_and_back(run):
     from_redis(run)
     run.application.work()
+    _stop_for_migration(run)
+    redis = f"docker run --rm --volumes-from {run.deployment.container()} {REDIS_IMAGE} redis-server --dir /data --appendonly yes"
+    assert "Steadfast has the current data" in shell(f"! {redis}", timeout=60), "Redis does not say why it refuses the outdated files"
     back_to_redis(run)
 
 
@@ -228,6 +231,6 @@ PROCEDURES = [
     Procedure("replace-node", replace_node, THREE_NODES, clients_on="redis-3"),
     Procedure("from-redis", from_full_redis, redis_flags=""),
     Procedure("back-to-redis", back_to_redis),
-    # With a small cache and no JSON, so that both directions are checked while the two procedures above fail.
+    # With a small cache and no JSON, so that all data must survive both directions.
     Procedure("from-redis-and-back", from_redis_and_back, redis_flags="--maxmemory 64mb"),
 ]

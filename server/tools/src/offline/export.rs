@@ -1,6 +1,5 @@
 //! `steadfast export`: writes the state in a data directory to an RDB file. The file is a
 //! point-in-time copy as of a single log entry. The directory is not modified.
-#![allow(clippy::print_stdout)] // command-line tool
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,13 +13,18 @@ use steadfast_replication::storage::{StoreError, dry_run_recovery};
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Point};
 use steadfast_server::os::FileDisk;
-use steadfast_server::private_files::{create_private_file, rename_durably};
-use steadfast_server::redis_format::{RdbCompatibility, write_state};
+use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
+use steadfast_server::redis_format::{ExportOptions, ExportedKeys, RdbCompatibility, export_state};
 use thiserror::Error;
 
 use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};
 use crate::offline::replay::{self, ReplayError, ReplayResult};
+use crate::progress::{Progress, Unit, print_notice, print_result};
+use crate::signals::on_stop_signal;
+
+/// The default of Redis's setting `databases`.
+const REDIS_DATABASES: usize = 16;
 
 /// Flags of `steadfast export`.
 #[derive(Debug, Clone, Args)]
@@ -34,6 +38,19 @@ pub(crate) struct ExportArgs {
     /// RFC 3339 time. The node may be running; without this flag, it must be stopped.
     #[arg(long, value_name = "POINT")]
     to: Option<Point>,
+    /// Leave out JSON keys, so that a Redis without the JSON module can load the file.
+    #[arg(long)]
+    skip_json: bool,
+}
+
+impl ExportArgs {
+    /// Returns the directory of the RDB file, which also holds the temporary files.
+    fn output_dir(&self) -> &Path {
+        self.file
+            .parent()
+            .filter(|dir| !dir.as_os_str().is_empty())
+            .unwrap_or_else(|| Path::new("."))
+    }
 }
 
 /// An error from `steadfast export`.
@@ -61,31 +78,63 @@ enum ExportError {
 
 /// Runs `steadfast export` and returns its exit code.
 pub(crate) fn run(args: &ExportArgs) -> ExitCode {
-    exit_code(export(args).map(|text| println!("{text}")))
+    exit_code(export(args).map(print_result))
 }
 
 fn export(args: &ExportArgs) -> Result<String, ExportError> {
-    let file = args.file.display();
     if args.file.exists() {
         return Err(ExportError::FileExists(args.file.clone()));
     }
+    let part = with_suffix(&args.file, ".part");
+    let write_error = |source| {
+        let _ = fs::remove_file(&part); // it may not exist
+        ExportError::Write { path: args.file.clone(), source }
+    };
+    let (unfinished, finished) = (part.clone(), args.file.clone());
+    let _cleanup = on_stop_signal(move |signal| {
+        let _ = fs::remove_file(&unfinished); // it may not exist
+        if !finished.exists() {
+            print_notice("steadfast: the export was interrupted. Nothing was written.");
+            signal.exit();
+        }
+    })
+    .map_err(write_error)?;
     let (machine, note) = match args.to {
         Some(point) => (past::load(&args.dir, point, None)?.machine, String::new()),
         None => load_state(&args.dir.path())?,
     };
-    let mut temp_path = args.file.clone().into_os_string();
-    temp_path.push(".part");
-    let part = PathBuf::from(temp_path);
-    let written = write(&machine, &part).and_then(|written| {
-        rename_durably(&part, &args.file)?;
-        Ok(written)
-    });
-    let (keys, compatibility) = written.map_err(|source| {
-        let _ = fs::remove_file(&part); // it may not exist
-        ExportError::Write { path: args.file.clone(), source }
-    })?;
-    let version = if compatibility == RdbCompatibility::Redis70 { "7.0" } else { "7.4" };
-    Ok(format!("wrote {keys} keys to {file}, for Redis {version} and later{note}"))
+    let keys = write(&machine, args, &part).map_err(write_error)?;
+    rename_durably(&part, &args.file).map_err(write_error)?;
+    Ok(summary(&machine, args, keys, &note))
+}
+
+/// Describes what the file has, what it lacks, and what Redis needs to load it.
+fn summary(machine: &StateMachine, args: &ExportArgs, keys: ExportedKeys, note: &str) -> String {
+    let (ExportedKeys { written, json }, file) = (keys, args.file.display());
+    let version = match RdbCompatibility::of(machine) {
+        RdbCompatibility::Redis70 => "7.0",
+        RdbCompatibility::Redis74 => "7.4",
+    };
+    let needs_module = json > 0 && !args.skip_json;
+    let module = if needs_module { " with the JSON module" } else { "" };
+    let mut lines = vec![format!(
+        "wrote {written} keys to {file}, for Redis {version} and later{module}{note}"
+    )];
+    if needs_module {
+        lines.push(format!(
+            "warning: plain Redis, such as redis:7-alpine, cannot load this file, because it has \
+             {json} JSON keys. To leave them out, export again with --skip-json"
+        ));
+    } else if args.skip_json {
+        lines.push(format!("left out {json} JSON keys"));
+    }
+    if let Some(db) = machine.databases_in_use().last().filter(|db| *db >= REDIS_DATABASES) {
+        lines.push(format!(
+            "warning: database {db} has keys, so start Redis with --databases {} or more",
+            db + 1
+        ));
+    }
+    lines.join("\n")
 }
 
 /// Replays a directory's entire log. Returns the resulting state and a note for the operator.
@@ -130,9 +179,13 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     Ok((machine, note))
 }
 
-fn write(machine: &StateMachine, path: &Path) -> io::Result<(u64, RdbCompatibility)> {
+fn write(machine: &StateMachine, args: &ExportArgs, path: &Path) -> io::Result<ExportedKeys> {
+    let total = machine.databases_in_use().map(|db| machine.database_stats(db).keys).sum();
+    let progress = Progress::start("exporting", Unit::Items("keys"), Some(total));
+    let options =
+        ExportOptions { skips_json: args.skip_json, temporary_dir: Some(args.output_dir()) };
     let mut out = BufWriter::new(create_private_file(path)?);
-    let written = write_state(machine, &mut out)?;
+    let written = export_state(machine, options, &mut out, &|keys| progress.set_done(keys))?;
     out.into_inner()?.sync_all()?;
     Ok(written)
 }
