@@ -31,6 +31,7 @@ services:
       redis-server
       --node-id 1
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
+      --refuse-when-unavailable yes
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes
@@ -45,6 +46,7 @@ services:
       redis-server
       --node-id 2
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
+      --refuse-when-unavailable yes
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes
@@ -59,6 +61,7 @@ services:
       redis-server
       --node-id 3
       --cluster 1=redis-1:7000,2=redis-2:7000,3=redis-3:7000
+      --refuse-when-unavailable yes
       --maxmemory 256mb
       --maxmemory-policy allkeys-lru
       --metrics-port 9121 --metrics-bind * --console yes

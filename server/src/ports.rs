@@ -246,6 +246,17 @@ pub(crate) trait Reconfigure {
     fn apply(&mut self, _before: &Config, _after: &Config) -> Result<(), ListenError> {
         Ok(())
     }
+    /// Listens on the addresses in `scope`, and on no others. After a failure, the next call tries
+    /// again.
+    fn set_scope(&mut self, _config: &Config, _scope: ListenScope) {}
+}
+
+/// The configured TCP addresses on which a node listens for clients at the moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListenScope {
+    All,
+    /// Only the loopback addresses, including those that a wildcard covers.
+    Loopback,
 }
 
 /// A node without listeners.

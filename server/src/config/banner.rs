@@ -59,13 +59,10 @@ fn summary_lines(config: &Config) -> [String; 3] {
 
 fn warning_lines(config: &Config) -> Vec<String> {
     let mut lines = Vec::new();
-    let is_loopback = |(host, _): (&str, bool)| {
-        host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
-    };
     if config.is_requirepass_overridden() {
         lines.push("requirepass is ignored, as in Redis: the ACL file or a `user default` line sets the passwords of that user".to_owned());
     }
-    if config.users.is_default_open() && !config.hosts().all(is_loopback) {
+    if config.users.is_default_open() && !config.hosts().all(|(host, _)| super::is_loopback(host)) {
         lines.push(if config.protected_mode {
             "no password is set, so clients on other machines are refused: set a password \
              (--requirepass or the REDIS_PASSWORD environment variable), or pass --protected-mode \

@@ -91,6 +91,8 @@ pub struct Config {
     pub bind: String,
     /// Whether only local clients are accepted when no password is set.
     pub protected_mode: bool,
+    /// Whether a cluster member listens only on loopback addresses while it cannot serve.
+    pub refuse_when_unavailable: bool,
     /// Port for clients; 0 for none.
     pub port: u16,
     /// The path of the Unix socket for clients; empty for none.
@@ -246,6 +248,7 @@ impl Default for Config {
         Self {
             bind: "127.0.0.1".to_owned(),
             protected_mode: true,
+            refuse_when_unavailable: false,
             port: 6379,
             unixsocket: String::new(),
             unixsocketperm: 0,
@@ -407,6 +410,11 @@ impl Config {
     /// Returns the hosts to listen on for clients, and whether each is optional.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         parse_bind_hosts(&self.bind)
+    }
+
+    /// Returns whether this node is started as one of several nodes, or to join a cluster.
+    pub(crate) const fn is_cluster_member(&self) -> bool {
+        self.join || self.members.len() > 1
     }
 
     /// Returns the hosts to listen on for metrics and health checks, and whether each is optional.
@@ -575,6 +583,11 @@ fn parse_bind_hosts(text: &str) -> impl Iterator<Item = (&str, bool)> {
         };
         (expand_wildcard(host), is_optional)
     })
+}
+
+/// Returns whether only this machine can reach a host of the `bind` setting.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -55,6 +55,14 @@ pub(super) const NETWORK: &[Directive] = &[
         Effect::Runtime(YesNo(|c| &c.protected_mode, |c| &mut c.protected_mode)),
     ),
     directive(
+        "refuse-when-unavailable",
+        ValueSyntax::YesNo,
+        "while this cluster member cannot serve, refuse new connections except on loopback \
+         addresses and the Unix socket. Set it if clients use one host name for all nodes, so that \
+         they try its next address",
+        Effect::Startup(YesNo(|c| &c.refuse_when_unavailable, |c| &mut c.refuse_when_unavailable)),
+    ),
+    directive(
         "maxclients",
         ValueSyntax::Number(1, u32::MAX as i64),
         "maximum number of connected clients",

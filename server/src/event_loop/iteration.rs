@@ -59,6 +59,7 @@ impl EventLoop {
             }
             DriverEvent::StatusChanged => {
                 self.replica.update_availability(&self.front);
+                self.update_listeners();
                 self.announce_leader();
                 self.front.env.request_flush();
             }
@@ -172,6 +173,7 @@ impl EventLoop {
         if self.startup.advance(&mut self.replica, &mut self.front) {
             self.rdb_saves.start_counting(self.replica.machine());
             self.recheck_early_clients();
+            self.update_listeners();
             Startup::announce_ready(&self.replica, &self.front);
         }
     }
@@ -213,6 +215,7 @@ impl EventLoop {
             let grace = if has_peers { SHUTDOWN_GRACE } else { Duration::ZERO };
             self.front.lifecycle.begin_closing(self.front.env.now(), grace);
             self.replica.close_all_clients(&self.front);
+            self.update_listeners();
         }
         self.replica.begin_shutdown(self.front.env.now());
         self.poll_deferred_commands(false);

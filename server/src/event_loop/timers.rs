@@ -67,6 +67,7 @@ impl EventLoop {
         replica.update_health(front);
         let waited = replica.check_progress(front, now);
         self.backpressure.unpark(replica);
+        self.update_listeners();
         self.budget().check_uploads(waited, self.config().request_timeout() / 10);
         self.budget().limit_unauthenticated();
         self.budget().resume_unauthenticated(TICK_EVERY);

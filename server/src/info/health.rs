@@ -248,6 +248,9 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
 pub(super) fn section(context: SectionContext<'_>, out: &mut SectionFields) {
     let problems = problems(context.node);
     out.put("health_ready", problems.iter().all(|it| it.severity == Severity::Warning));
+    if context.node.front.env.config().refuse_when_unavailable {
+        out.put("health_refuse_when_unavailable", true);
+    }
     out.put("health_problems", problems.len());
     for (number, Problem { name, severity, message }) in problems.into_iter().enumerate() {
         // Clients split a value at commas if it has an equals sign.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use steadfast_replication::storage::Origin;
 
 use super::error::FirstStartError;
-use super::first_start::{is_cluster_member, node_files};
+use super::first_start::node_files;
 use crate::config::{Config, ImportMode};
 use crate::os::logging::format_date;
 use crate::redis_format::{
@@ -40,7 +40,7 @@ pub(super) fn replacement_files(
     let foreign = rdb.as_ref().filter(|path| is_unknown && !may_be_archived(path));
     let conflict =
         foreign.map(|path| describe_foreign_rdb(path)).or_else(|| newer_append_only(config, known));
-    if config.import_redis == ImportMode::Newer && !is_cluster_member(config) && conflict.is_some()
+    if config.import_redis == ImportMode::Newer && !config.is_cluster_member() && conflict.is_some()
     {
         return Ok(unimported_files(&names, known)?);
     }
@@ -77,7 +77,7 @@ fn describe_foreign_rdb(path: &Path) -> String {
 fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
     let files = known.append_only_files(&config.file_names());
     let unknown =
-        files.into_iter().filter(|(_, status)| status.is_none() && !is_cluster_member(config));
+        files.into_iter().filter(|(_, status)| status.is_none() && !config.is_cluster_member());
     let (at, path) = unknown.map(|(path, _)| (written_at(&path), path)).max()?;
     let node_written_at = node_files(known.dir()).map(|path| written_at(&path)).max().unwrap_or(0);
     (at > node_written_at).then(|| {
@@ -91,7 +91,7 @@ fn newer_append_only(config: &Config, known: &KnownFiles) -> Option<String> {
 }
 
 fn conflict_error(config: &Config, conflict: &str) -> FirstStartError {
-    let advice = if is_cluster_member(config) {
+    let advice = if config.is_cluster_member() {
         "A cluster member cannot load the file by itself. Move the file out of the directory and \
          start the node. Afterwards, to load the file's data into the cluster, run `steadfast \
          restore FILE --empty-first --host NODE`. Alternatively, start once with --import-redis \

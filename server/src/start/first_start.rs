@@ -115,7 +115,7 @@ fn files_to_import(
     let is_interrupted = is_interrupted(config, disk, known)?;
     let has_rdb = data_dir.join(&names.rdb).is_file();
     if !is_interrupted
-        && (node_files(data_dir).next().is_some() || has_rdb && is_cluster_member(config))
+        && (node_files(data_dir).next().is_some() || has_rdb && config.is_cluster_member())
     {
         let (origin, _) = origin(disk)?;
         // A new member has not written any files yet, so its directory cannot have come from a
@@ -285,14 +285,9 @@ fn format_paths(files: &RedisFiles) -> String {
     paths.join(", ")
 }
 
-/// Returns whether this node belongs to a cluster of several nodes, or is joining one.
-pub(super) fn is_cluster_member(config: &Config) -> bool {
-    config.join || config.members.len() > 1
-}
-
 /// Returns whether this node imports the files automatically. If not, logs the reason.
 fn should_import(config: &Config, files: &RedisFiles) -> bool {
-    let in_cluster = is_cluster_member(config);
+    let in_cluster = config.is_cluster_member();
     if config.import_redis == ImportMode::No {
         tracing::warn!(
             "found Redis files {}: not imported (--import-redis no)",

@@ -1,5 +1,7 @@
 //! What clients and operators see of a node that cannot serve.
 
+use std::net::TcpStream;
+
 use crate::certificates::{Identity, authority};
 use crate::harness::{Client, Node, TempDir, format_reply, free_port, query, wait_for};
 use crate::three_nodes::Cluster;
@@ -62,6 +64,35 @@ fn node_without_a_quorum_closes_connections_and_says_why() {
         (isolated.info("health_problems")? == "0").then_some(())
     });
     cluster.assert_equal();
+}
+
+/// Only a wildcard listener accepts connections to 127.0.0.2, so that address stands for those that
+/// other machines use.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
+fn member_can_refuse_connections_while_it_cannot_serve() {
+    let mut cluster = Cluster::start(&["--bind", "*", "--refuse-when-unavailable", "yes"]);
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    let (isolated, others) = cluster.nodes.split_first_mut().expect("there are three nodes");
+    let accepts = |node: &Node| TcpStream::connect(("127.0.0.2", node.port)).is_ok();
+    assert!(accepts(isolated));
+    for restarts in [false, true] {
+        let mut idle = isolated.client();
+        others.iter().for_each(Node::pause);
+        if restarts {
+            isolated.kill();
+            isolated.restart();
+        } else {
+            idle.assert_closed();
+        }
+        wait_for("the node reports on loopback that it is not ready", || {
+            (isolated.info("health_ready")? == "0").then_some(())
+        });
+        assert!(!accepts(isolated));
+        others.iter().for_each(|node| node.signal("CONT"));
+        drop(isolated.client());
+        assert!(accepts(isolated));
+    }
 }
 
 /// Every write either gets its reply or is not applied.

@@ -1,10 +1,13 @@
 //! Client listeners: TCP ports, a TLS port and a Unix socket. They are created through the
 //! `Listeners` trait, and all their connections are served the same way.
+//!
+//! A client tries the next address of a host name only if its connection is refused. With
+//! `refuse-when-unavailable`, a member that cannot serve therefore listens only on loopback.
 
 mod set;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,12 +17,12 @@ use tokio::time::sleep;
 
 pub(crate) use self::set::spawn;
 
-use super::SharedEventLoop;
 use super::connection::ConnectionSet;
+use super::{EventLoop, SharedEventLoop};
 use crate::client::session::{Address, Endpoints};
-use crate::config::{Config, address};
+use crate::config::{Config, address, is_loopback};
 use crate::errors::RunError;
-use crate::ports::{Acceptor, Listeners};
+use crate::ports::{Acceptor, ListenScope, Listeners};
 
 /// The pause after a failed `accept` (for example, when the process is out of file descriptors), so
 /// that the loop does not spin.
@@ -64,6 +67,26 @@ impl Endpoint {
         ports.into_iter().filter(|(port, ..)| *port > 0).flat_map(at_each_host).collect()
     }
 
+    fn in_scope(config: &Config, scope: ListenScope) -> Vec<Self> {
+        match scope {
+            ListenScope::All => Self::all(config),
+            ListenScope::Loopback => {
+                Self::all(config).into_iter().filter_map(Self::on_loopback).collect()
+            }
+        }
+    }
+
+    /// Returns the loopback address that this endpoint covers, if there is one.
+    fn on_loopback(self) -> Option<Self> {
+        let host = match self.host.parse() {
+            Ok(IpAddr::V4(ip)) if ip.is_unspecified() => "127.0.0.1",
+            Ok(IpAddr::V6(ip)) if ip.is_unspecified() => "::1",
+            _ => return is_loopback(&self.host).then_some(self),
+        };
+        // A container can bind `::` even if it has no IPv6 address.
+        Some(Self { host: host.to_owned(), is_optional: true, ..self })
+    }
+
     fn with_listener<L>(&self, listener: L) -> BoundListener<L> {
         BoundListener { listener, kind: self.kind.clone(), endpoint: Some(self.clone()) }
     }
@@ -101,7 +124,40 @@ impl ListenerKind {
     }
 }
 
-/// Opens all configured client listeners.
+/// Returns where a node listens until it has finished starting.
+const fn scope_at_startup(config: &Config) -> ListenScope {
+    if config.refuse_when_unavailable && config.is_cluster_member() {
+        ListenScope::Loopback
+    } else {
+        ListenScope::All
+    }
+}
+
+impl EventLoop {
+    /// Closes or reopens the listeners as `refuse-when-unavailable` requires.
+    #[inline]
+    pub(super) fn update_listeners(&mut self) {
+        let (config, lifecycle, replica) =
+            (self.front.env.config(), &self.front.lifecycle, &self.replica);
+        if !config.refuse_when_unavailable {
+            return;
+        }
+        let cannot_serve = lifecycle.is_closing()
+            || replica.is_unavailable()
+            || replica.is_restoring()
+            || replica.check_health().is_err();
+        let scope = if !lifecycle.is_serving() {
+            scope_at_startup(config)
+        } else if cannot_serve && !replica.is_sole_voter() {
+            ListenScope::Loopback
+        } else {
+            ListenScope::All
+        };
+        self.listeners.set_scope(config, scope);
+    }
+}
+
+/// Opens the client listeners of a node that is starting.
 ///
 /// # Errors
 /// `RunError::Bind` for the first address that cannot be bound.
@@ -109,16 +165,12 @@ pub(crate) async fn open<N: Listeners>(
     net: &N,
     config: &Config,
 ) -> Result<Vec<BoundListener<N::Listener>>, RunError> {
-    let mut bound_listeners = Vec::new();
-    for endpoint in Endpoint::all(config) {
-        let (port, is_tls) = (endpoint.port, endpoint.kind.is_tls);
-        let hosts = std::iter::once((endpoint.host.as_str(), endpoint.is_optional));
-        let bound = bind(hosts, port, "--port, --tls-port or --bind", async |host: &str| {
-            if is_tls { net.bind_tls(host, port).await } else { net.bind(host, port).await }
-        });
-        bound_listeners
-            .extend(bound.await?.into_iter().map(|listener| endpoint.with_listener(listener)));
+    let scope = scope_at_startup(config);
+    if scope != ListenScope::All {
+        // An address that cannot be bound must prevent the start.
+        drop(open_tcp(net, config, ListenScope::All).await?);
     }
+    let mut bound_listeners = open_tcp(net, config, scope).await?;
     if !config.unixsocket.is_empty() {
         let path: Rc<str> = config.unixsocket.as_str().into();
         let bound = net.bind_unix(&path, config.unixsocketperm).await;
@@ -129,6 +181,24 @@ pub(crate) async fn open<N: Listeners>(
         })?;
         let kind = ListenerKind { at_sentinel: false, is_tls: false, path: Some(path) };
         bound_listeners.push(BoundListener { listener, kind, endpoint: None });
+    }
+    Ok(bound_listeners)
+}
+
+async fn open_tcp<N: Listeners>(
+    net: &N,
+    config: &Config,
+    scope: ListenScope,
+) -> Result<Vec<BoundListener<N::Listener>>, RunError> {
+    let mut bound_listeners = Vec::new();
+    for endpoint in Endpoint::in_scope(config, scope) {
+        let (port, is_tls) = (endpoint.port, endpoint.kind.is_tls);
+        let hosts = std::iter::once((endpoint.host.as_str(), endpoint.is_optional));
+        let bound = bind(hosts, port, "--port, --tls-port or --bind", async |host: &str| {
+            if is_tls { net.bind_tls(host, port).await } else { net.bind(host, port).await }
+        });
+        bound_listeners
+            .extend(bound.await?.into_iter().map(|listener| endpoint.with_listener(listener)));
     }
     Ok(bound_listeners)
 }

@@ -10,11 +10,11 @@ use std::task::Poll;
 
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 
-use super::{BoundListener, Endpoint, accept, is_address_unavailable};
+use super::{BoundListener, Endpoint, accept, is_address_unavailable, scope_at_startup};
 use crate::config::{Config, address};
 use crate::event_loop::connection::ConnectionSet;
 use crate::event_loop::{EventLoop, SharedEventLoop};
-use crate::ports::{ListenError, Listeners, Reconfigure, TlsActivation};
+use crate::ports::{ListenError, ListenScope, Listeners, Reconfigure, TlsActivation};
 
 fn bind_error(before: &Config, endpoint: &Endpoint, source: io::Error) -> ListenError {
     let is_new_host = before.hosts().all(|(host, _)| host != endpoint.host);
@@ -52,6 +52,9 @@ struct ListenerSet<N: Listeners> {
     event_loop: Weak<RefCell<EventLoop>>,
     connections: Rc<ConnectionSet<N>>,
     open: Vec<OpenListener>,
+    scope: ListenScope,
+    /// Set if an address in `scope` could not be bound when the scope changed.
+    is_incomplete: bool,
 }
 
 /// Starts a task for each listener. Also registers the listeners with the event loop, so that it
@@ -69,6 +72,8 @@ pub(crate) fn spawn<N: Listeners>(
         event_loop: Rc::downgrade(event_loop),
         connections,
         open: Vec::new(),
+        scope: scope_at_startup(event_loop.borrow().config()),
+        is_incomplete: false,
     };
     for bound_listener in bound_listeners {
         set.start(bound_listener, Some(&mut *tasks));
@@ -129,7 +134,7 @@ impl<N: Listeners> ListenerSet<N> {
     /// listener uses the same port as a new one, the old listener is closed first, because `*` and
     /// a specific address cannot share a port.
     fn switch(&mut self, before: &Config, after: &Config) -> Result<(), ListenError> {
-        let configured = Endpoint::all(after);
+        let configured = Endpoint::in_scope(after, self.scope);
         for endpoint in &configured {
             if self.is_open(endpoint) {
                 continue;
@@ -199,6 +204,24 @@ impl<N: Listeners> Reconfigure for ListenerSet<N> {
             activate();
         }
         Ok(())
+    }
+
+    fn set_scope(&mut self, config: &Config, scope: ListenScope) {
+        if std::mem::replace(&mut self.scope, scope) == scope && !self.is_incomplete {
+            return;
+        }
+        let result = self.switch(config, config);
+        let was_incomplete = std::mem::replace(&mut self.is_incomplete, result.is_err());
+        match (result, scope) {
+            (Err(_), _) if was_incomplete => {}
+            (Err(error), _) => tracing::error!("{error}. This node keeps trying"),
+            (Ok(()), ListenScope::All) => {
+                tracing::info!("listening for clients on {}", config.describe_listeners());
+            }
+            (Ok(()), ListenScope::Loopback) => tracing::info!(
+                "refusing connections from other machines while this node cannot serve"
+            ),
+        }
     }
 }
 

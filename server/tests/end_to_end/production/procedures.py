@@ -139,6 +139,8 @@ def _change_membership(run, heading, voters):
 
 
 def grow(run):
+    # The page asks for this flag, because all nodes get the host name `redis`.
+    run.deployment.change("redis", command=f"{run.deployment.definition()['command'].strip()} --refuse-when-unavailable yes")
     _change_membership(run, "Grow from one node to three", voters=(1, 2, 3))
     run.deployment.wait()
 
@@ -210,6 +212,8 @@ def node_faults(run):
 
 def no_quorum(run):
     """Kills the two nodes to which the application is not connected."""
+    # guides/queues.md announces this. A busy RQ worker exits when redis-py has used up its retries, as it does while Redis is down.
+    run.accept_errors(lambda event: event["name"] == "rq" and event["error"].startswith("redis.exceptions.ConnectionError"))
     run.deployment.compose("kill redis-2 redis-3")
     time.sleep(NO_QUORUM_SECONDS)
     run.deployment.up()

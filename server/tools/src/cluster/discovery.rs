@@ -68,6 +68,8 @@ pub(super) struct NodeReport {
     /// Whether the node is restoring its log from its peers. It does not vote until that is
     /// complete.
     pub(super) is_rejoining: bool,
+    /// Whether the node has the setting `refuse-when-unavailable`.
+    pub(super) refuses_when_unavailable: bool,
 }
 
 impl NodeReport {
@@ -260,6 +262,7 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
         links_down: without_link.map(|(id, _)| *id).collect(),
         problems: info.health_problems(),
         is_rejoining: info.text("raft_rejoining") == "1",
+        refuses_when_unavailable: info.text("health_refuse_when_unavailable") == "1",
     })
 }
 

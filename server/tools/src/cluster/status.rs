@@ -2,6 +2,7 @@
 //! docs/membership.md defines the health levels.
 
 use std::fmt::Write as _;
+use std::io;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
@@ -213,6 +214,14 @@ fn state(
     let report = match result {
         Ok(report) => report,
         Err(error) if error.kind() != NO_REPORT && is_connected_to_peers(nodes, node.id) => {
+            if error.kind() == io::ErrorKind::ConnectionRefused
+                && reports(nodes).any(|report| report.refuses_when_unavailable)
+            {
+                return problem(
+                    "not-serving",
+                    "running, but refusing connections. Its log and its /readyz give the reason",
+                );
+            }
             return NodeState { name: "unchecked", problem: None };
         }
         Err(error) => {
@@ -284,8 +293,6 @@ fn find_divergence(nodes: &[ProbedNode]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
 
     /// Returns a responsive node that belongs to a three-node cluster and has applied entry 9.
@@ -351,6 +358,15 @@ mod tests {
         let lost =
             [responding(1, 4, 3, |it| it.links_down = vec![3]), unreachable(2), unreachable(3)];
         assert_eq!(assess(&lost).health, Health::Critical);
+    }
+
+    #[test]
+    fn refused_connection_is_a_problem_if_unavailable_nodes_refuse() {
+        for (refuses, state) in [(false, "unchecked"), (true, "not-serving")] {
+            let leader = responding(1, 4, 1, |it| it.refuses_when_unavailable = refuses);
+            let assessment = assess(&[leader, unresponsive(2, io::ErrorKind::ConnectionRefused)]);
+            assert_eq!(assessment.states[1].name, state);
+        }
     }
 
     /// The leader with the higher term is reported, regardless of node order.
