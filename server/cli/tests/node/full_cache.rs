@@ -31,6 +31,16 @@ fn a_cache_that_took_one_large_value_takes_the_next() {
 }
 
 #[test]
+fn a_full_cache_takes_a_large_value_in_a_transaction() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[&SMALL[..], &LRU].concat());
+    let (mut client, set) = (node.client(), format!("SET large {}", "v".repeat(10 * MIB)));
+    fill(&mut client, 24);
+    let replies = ["MULTI", &set, "EXEC"].map(|line| query(&mut client, line));
+    assert_eq!(replies, ["OK", "QUEUED", "[OK]"]);
+}
+
+#[test]
 fn a_request_that_cannot_fit_evicts_nothing() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[&SMALL[..], &LRU].concat());

@@ -314,16 +314,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                             let db = client.session.borrow().db;
                             event_loop.machine().prefetch(likely_keys(rest).map(|key| (db, key)));
                         }
-                        let input_bytes = is_large.then(|| reader.held_bytes());
+                        let input_bytes = is_large.then(|| kept_bytes(client, reader, consumed));
                         run_unless_held(&mut event_loop, client, argv, input_bytes)
                     });
                     if !ran {
                         break true; // the command will be decoded again
                     }
-                    if is_large {
-                        reader.decoder.trim();
-                    }
                     reader.start += consumed;
+                    if is_large {
+                        release_large(client, reader, consumed);
+                    }
                     count += 1;
                 }
                 Decoded::Error(error) if error == errors::NO_MEMORY_FOR_REQUEST => {
@@ -437,6 +437,26 @@ fn reserve_copy(client: &Client, reader: &RequestReader, request_bytes: usize) -
         client.account.charge_input(total);
     }
     fits
+}
+
+/// Returns the memory that the reader may keep once a large request has run. A command in MULTI is
+/// also charged for the copy that EXEC makes, so that copy must take the place of the buffer. Keys
+/// were evicted for only two copies.
+#[cold]
+fn kept_bytes(client: &Client, reader: &RequestReader, request_bytes: usize) -> usize {
+    // Moving a long backlog after each request would take quadratic time.
+    let is_freed =
+        client.session.borrow().transaction.is_open() && request_bytes > reader.input.len() / 2;
+    reader.held_bytes() - if is_freed { request_bytes } else { 0 }
+}
+
+/// Frees the memory of a large request that has run, as far as [`kept_bytes`] requires.
+#[cold]
+fn release_large(client: &Client, reader: &mut RequestReader, request_bytes: usize) {
+    reader.decoder.trim();
+    if kept_bytes(client, reader, request_bytes) < reader.held_bytes() {
+        reader.shrink_to(0);
+    }
 }
 
 /// Runs a command unless it has to wait. Returns true if the command ran. If `input_bytes` is
