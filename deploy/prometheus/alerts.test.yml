@@ -136,3 +136,20 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisOutOfMemory"}', value: 1 }] }
+  - name: one archiver is stuck, and later the other one
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_backup_age_seconds{job="redis", instance="a", tool="archive"}', values: 60+60x30 }
+      - { series: 'steadfast_backup_age_seconds{job="redis", instance="b", tool="archive"}', values: 2x9 60+60x20 }
+      - { series: 'steadfast_backup_interval_seconds{job="redis", instance="a", tool="archive"}', values: 3x30 }
+      - { series: 'steadfast_backup_interval_seconds{job="redis", instance="b", tool="archive"}', values: 3x30 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisBackupTooOld"}', value: 1 }] }
+  - name: a failed backup
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_backup_failures_total{job="redis", instance="a", tool="backup"}', values: 0x9 1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisBackupProblems"}', value: 1 }] }

@@ -87,3 +87,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has rejected requests with OOM. Delete keys or raise the memory limit"
+      # `steadfast archive` and `steadfast backup --every` serve these metrics. Of a cluster's archivers, one is enough.
+      - alert: RedisBackupTooOld
+        expr: min by (job, tool) (steadfast_backup_age_seconds - 2 * steadfast_backup_interval_seconds) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The last good {{ $labels.tool }} of {{ $labels.job }} is more than two intervals old. The tool's log states the reason"
+      - alert: RedisBackupProblems
+        expr: increase(steadfast_backup_failures_total[30m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.tool }} at {{ $labels.instance }} has had a failure or a gap. The tool's log states the reason"

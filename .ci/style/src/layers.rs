@@ -237,6 +237,8 @@ fn modules_import_only_from_lower_layers() {
 fn tools_import_only_from_lower_layers() {
     let layers: &[&[&str]] = &[
         &["client"],
+        &["paths"],
+        &["bucket", "schedule"],
         &["cluster", "dev", "entrypoint", "offline", "redis_cli"],
         &["transfer"],
         &["args"],

@@ -46,6 +46,12 @@ pub enum HistoryError {
     Diverged,
     #[error("{point} is not in the history, which has {}", describe_ranges(.ranges))]
     Unreachable { point: Point, ranges: Vec<Range> },
+    #[error(
+        "the latest state cannot be rebuilt, because files are damaged or missing. Use the archive or \
+         the directory of another node, or name an earlier entry with --to. The history has {}",
+        describe_ranges(.0)
+    )]
+    LatestLost(Vec<Range>),
     #[error("there is no flush{} in the history, which has {}", describe_database(*.db), describe_ranges(.ranges))]
     NoFlush { db: Option<usize>, ranges: Vec<Range> },
     #[error(
@@ -109,6 +115,8 @@ pub struct History<'a> {
     context: ReplayContext<'a>,
     ranges: Vec<Range>,
     flushes: FlushCandidates,
+    /// The index of the last committed entry, or `None` if the end of the log is damaged.
+    log_end: Option<u64>,
     /// The current Unix time in milliseconds if a node is running on the directory, or 0.
     current_until_ms: u64,
     warnings: Vec<String>,
@@ -146,6 +154,7 @@ impl<'a> History<'a> {
             ),
             ranges: Vec::new(),
             flushes: FlushCandidates::default(),
+            log_end: None,
             current_until_ms: 0,
         };
         let entries = history.scan()?;
@@ -242,6 +251,8 @@ impl<'a> History<'a> {
         // Each segment repeats the last flush, so only damage at the end of the log can hide one.
         if damaged_after == Some(end) {
             self.flushes.set_end_damaged();
+        } else {
+            self.log_end = Some(found.runs.last().map_or(0, |run| run.last));
         }
         self.is_damaged |= damaged_after.is_some();
         Ok(found)

@@ -10,6 +10,8 @@ use super::{History, HistoryError, ReplaySource as _, Step};
 /// A past state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Point {
+    /// The state after the last committed entry.
+    Latest,
     /// The state after the entry with this index.
     Index(u64),
     /// The state at this Unix time in milliseconds.
@@ -21,6 +23,7 @@ pub enum Point {
     BeforeFlushAt(u64),
 }
 
+const LATEST: &str = "latest";
 const BEFORE_FLUSH: &str = "before-flush";
 
 /// Formats Unix time in milliseconds as an RFC 3339 time in UTC, which [`Point`] parses.
@@ -38,6 +41,7 @@ impl FromStr for Point {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let time = || DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis().try_into().ok();
         let point = match text.parse() {
+            _ if text == LATEST => Some(Self::Latest),
             _ if text == BEFORE_FLUSH => Some(Self::BeforeFlush),
             Ok(index) => Some(Self::Index(index)),
             Err(_) => match text.split_once(':') {
@@ -46,8 +50,8 @@ impl FromStr for Point {
             },
         };
         point.ok_or(
-            "expected `before-flush`, the index of an entry, or a time with its zone, such as \
-             2030-01-31T09:30:00Z. `steadfast history list` shows the points that are available",
+            "expected `latest`, `before-flush`, the index of an entry, or a time with its zone, such \
+             as 2030-01-31T09:30:00Z. `steadfast history list` shows the points that are available",
         )
     }
 }
@@ -55,6 +59,7 @@ impl FromStr for Point {
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Latest => f.write_str(LATEST),
             Self::Index(index) => write!(f, "entry {index}"),
             Self::Time(unix_ms) => f.write_str(&format_time(*unix_ms)),
             Self::BeforeFlush => f.write_str(BEFORE_FLUSH),
@@ -90,6 +95,11 @@ impl History<'_> {
     /// Fails with the available ranges if the history does not have that state.
     pub fn resolve(&self, point: Point, db: Option<usize>) -> Result<u64, HistoryError> {
         match point {
+            Point::Latest => {
+                let last = self.ranges.last().map(|range| range.last);
+                let last = last.filter(|last| self.log_end.is_some_and(|end| end <= *last));
+                last.ok_or_else(|| HistoryError::LatestLost(self.ranges.clone()))
+            }
             Point::Index(index) => self.range_of(index).map(|_| index),
             Point::Time(unix_ms) => self.index_at(unix_ms),
             Point::BeforeFlush | Point::BeforeFlushAt(_) => {
@@ -133,6 +143,7 @@ mod tests {
     fn points_are_parsed() {
         let noon = Point::Time(1_893_499_200_250);
         for (text, point) in [
+            ("latest", Some(Point::Latest)),
             ("before-flush", Some(Point::BeforeFlush)),
             ("before-flush:7", Some(Point::BeforeFlushAt(7))),
             ("before-flush:", None),

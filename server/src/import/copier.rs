@@ -225,6 +225,16 @@ impl Copier {
         number.and_then(|number| number.parse().ok()).ok_or(ImportError::NoEvictionCount)
     }
 
+    /// Returns the ID of the target's cluster, or 0 if the target does not reveal it.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn cluster_id(&mut self) -> Result<u128, ImportError> {
+        let Reply::Bulk(info) = self.query(&[b"INFO", b"replication"]).await? else { return Ok(0) };
+        let id = |line: &str| u128::from_str_radix(line.strip_prefix("master_replid:")?, 16).ok();
+        Ok(String::from_utf8_lossy(&info).lines().find_map(id).unwrap_or(0))
+    }
+
     /// Updates the count of keys that the target has evicted during the import.
     ///
     /// # Errors

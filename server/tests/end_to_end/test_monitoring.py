@@ -33,7 +33,7 @@ def programs():
 
 
 class MonitoredCluster:
-    """Three nodes, and a Prometheus that scrapes them and evaluates the alert rules."""
+    """Three nodes with their archivers, and a Prometheus that scrapes them and evaluates the alert rules."""
 
     def __init__(self, processes, binary, programs):
         members = ",".join(f"{node_id}=127.0.0.1:{free_port()}" for node_id in (1, 2, 3))
@@ -42,12 +42,16 @@ class MonitoredCluster:
             Node(processes, binary, ["--node-id", node_id, "--cluster", members, "--metrics-port", port, "--maxmemory", "64mb"]).start()
             for node_id, port in enumerate(http_ports, start=1)
         ]
+        archivers = []
         for node in self.nodes:
             node.wait()
+            archivers.append(f"127.0.0.1:{(port := free_port())}")
+            processes.start([binary, "archive", "--dir", node.directory, "--to", f"{node.directory}-archive", "--metrics-port", port])
         config = processes.directory / "prometheus.yml"
         job = {"job_name": VARIABLES["$job"], "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in http_ports]}]}
+        backups = {"job_name": "steadfast-backups", "static_configs": [{"targets": archivers}]}
         intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-        config.write_text(json.dumps({"global": intervals, "rule_files": [str(RULES)], "scrape_configs": [job]}))
+        config.write_text(json.dumps({"global": intervals, "rule_files": [str(RULES)], "scrape_configs": [job, backups]}))
         self.address = f"127.0.0.1:{free_port()}"
         flags = ["--config.file", config, "--web.listen-address", self.address, "--storage.tsdb.path", processes.directory / "tsdb"]
         prometheus = processes.start([programs / "prometheus", *flags])

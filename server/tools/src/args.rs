@@ -1,7 +1,7 @@
 //! The top-level command line, and the shell completions and man pages that are generated from it.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
@@ -17,6 +17,7 @@ use crate::offline::export::ExportArgs;
 use crate::offline::history::HistoryCommand;
 use crate::offline::inspect::InspectTarget;
 use crate::offline::recover::RecoverArgs;
+use crate::paths::PathKind;
 use crate::redis_cli::cli_options;
 use crate::transfer::args::{ImportArgs, RestoreArgs};
 use crate::transfer::backup::BackupArgs;
@@ -120,7 +121,7 @@ pub(crate) enum Command {
     /// List the points in time that can be restored, show the changes to a key, or remove the history.
     #[command(subcommand)]
     History(HistoryCommand),
-    /// Copy a running node's log to another directory continuously, for `restore --to`.
+    /// Copy a running node's log to a directory or a bucket continuously, for `restore --to`.
     Archive(ArchiveArgs),
     /// Build a new data directory from the directories of stopped nodes. Use this after quorum loss
     /// or corruption, or if a request in the log cannot be applied.
@@ -129,10 +130,11 @@ pub(crate) enum Command {
     /// configuration file, or a program to run.
     #[command(disable_help_flag = true, disable_version_flag = true)]
     Container(ContainerArgs),
-    /// Verify the data directory of a stopped node, or an unpacked copy of it (read-only).
+    /// Verify a backup, an archive, or the data directory of a stopped node (read-only).
     Check {
-        /// The data directory.
-        dir: String,
+        /// An RDB file, a directory, `s3://BUCKET/PATH`, or - for an RDB file on standard input.
+        #[arg(value_parser = PathKind::LocalOrBucket)]
+        path: PathBuf,
     },
     /// Print the log or snapshot in the data directory of a stopped node (read-only).
     #[command(subcommand)]
@@ -266,6 +268,19 @@ mod tests {
             }
             let help = CommandLine::try_parse_from(format!("steadfast {tool} --help").split(' '));
             assert_eq!(help.expect_err("help is an error in clap").kind(), ErrorKind::DisplayHelp);
+        }
+    }
+
+    #[test]
+    fn every_path_rejects_unknown_url_schemes() {
+        let tools = "backup, restore, restore --to 1 --dir, import, export, export f --dir, check, \
+                     archive --to, archive --to a --dir, history list --dir, history purge --dir, \
+                     recover --output o --dir, recover --dir d --output, inspect log, \
+                     inspect snapshot, cluster secret, dev --dir";
+        for tool in tools.split(", ") {
+            let line = format!("steadfast {tool} ftp://me:hidden@host/a");
+            let error = CommandLine::try_parse_from(line.split(' ')).expect_err(tool).to_string();
+            assert!(error.contains("ftp:// URLs") && !error.contains("hidden"), "{tool}: {error}");
         }
     }
 

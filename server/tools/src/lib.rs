@@ -6,13 +6,16 @@
 //! Only the `dist` profile optimizes this crate, so loops over the data belong in the other crates.
 
 mod args;
+mod bucket;
 mod client;
 mod cluster;
 mod dev;
 mod entrypoint;
 mod offline;
+mod paths;
 mod progress;
 mod redis_cli;
+mod schedule;
 mod signals;
 mod transfer;
 
@@ -24,8 +27,10 @@ use steadfast_server::os::{SpillingAllocator, limit_tool_memory, set_process_tit
 use steadfast_server::start;
 
 use args::{Command, CommandLine, server_options, server_version};
+use bucket::LocalCopy;
 use offline::past::DirArgs;
 use offline::{archive, check, export, history, inspect, recover};
+use transfer::args::RestoreArgs;
 
 /// Runs the command in the process's arguments, and returns its exit code. `allocator` must be the
 /// global allocator.
@@ -50,13 +55,13 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
     }
     match command {
         Command::Cli(args) => redis_cli::run(&args.args),
-        Command::Check { dir } => check::run(&dir),
+        Command::Check { path } => check::run(&path),
         Command::Inspect(target) => inspect::run(&target),
         Command::Cluster(args) => cluster::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),
-        Command::Restore(args) => transfer::restore(&args),
+        Command::Restore(args) => restore(args),
         Command::Export(args) => export::run(&args),
         Command::History(command) => history::run(&command),
         Command::Archive(args) => archive::run(&args),
@@ -68,13 +73,33 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
     }
 }
 
-/// For a tool that rebuilds a state, returns where to keep the part that does not fit into memory.
+/// Runs `steadfast restore`, after downloading its file if that is in a bucket.
+fn restore(mut args: RestoreArgs) -> ExitCode {
+    let copy = match args.file.as_deref().map_or(Ok(None), LocalCopy::of) {
+        Ok(copy) => copy,
+        Err(error) => {
+            progress::print_notice(format!("steadfast: {error}. Nothing was changed."));
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Some(copy) = &copy {
+        args.file = Some(copy.path().to_owned());
+    }
+    transfer::restore(&args)
+}
+
+/// For a tool that reads stored data, returns where to keep the part that does not fit into memory.
 fn spill_dir(command: &Command) -> Option<PathBuf> {
     match command {
         Command::Restore(args) => args.to.map(|_| args.dir.temporary_dir()),
         Command::Export(args) => Some(args.dir.temporary_dir()),
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
         Command::Recover(args) => Some(args.temporary_dir()),
+        // These hold one value or entry at a time, and also work on a read-only file system.
+        Command::Backup(_) | Command::Check { .. } | Command::Archive(_) => {
+            Some(bucket::temporary_dir().to_owned())
+                .filter(|dir| tempfile::tempfile_in(dir).is_ok())
+        }
         _ => None,
     }
 }

@@ -92,6 +92,31 @@ pub(crate) fn from_archive_name(name: &str) -> Option<&str> {
     name.strip_prefix(ARCHIVE_PREFIX).filter(|name| is_log_file(name))
 }
 
+/// A file of an archive. The values have the same order as the names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ArchiveFile {
+    /// The segment with this number.
+    Segment(u64),
+    /// The snapshot at this index.
+    Snapshot(u64),
+}
+
+impl ArchiveFile {
+    /// Parses a file name. Returns `None` if the file is not part of an archive.
+    pub fn parse(name: &str) -> Option<Self> {
+        let name = name.strip_prefix(ARCHIVE_PREFIX)?;
+        segment_of(name).map(Self::Segment).or_else(|| snapshot_of(name).map(Self::Snapshot))
+    }
+
+    /// Returns the name of the file.
+    pub fn name(self) -> String {
+        archive_name(&match self {
+            Self::Segment(segment) => segment_name(segment),
+            Self::Snapshot(index) => snapshot_name(index),
+        })
+    }
+}
+
 pub(crate) fn quarantined_name(name: &str) -> String {
     format!("{QUARANTINE_PREFIX}{name}")
 }

@@ -6,6 +6,7 @@
 //! group numbers start at 1, and each of its records marks its own entries as committed.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use super::files::find_snapshot;
 use super::reader::{HistoryReader, HistorySnapshot};
@@ -13,22 +14,24 @@ use super::stream::LogRecord;
 use crate::ports::{Disk, File, LocalBoxFuture};
 use crate::storage::dir::files::create_file;
 use crate::storage::error::{IoContext, StoreError};
-use crate::storage::format::headers::{HEADER_BYTES, SegmentHeader};
+use crate::storage::format::headers::{HEADER_BYTES, SegmentHeader, SnapshotHeader};
 use crate::storage::format::names::{archive_name, segment_name, snapshot_name};
 use crate::storage::format::record::{Prologue, SegmentId, encode_group};
-use crate::storage::read::snapshot::CHUNK_BYTES;
+use crate::storage::read::snapshot::{CHUNK_BYTES, StateReader};
 use crate::types::{DatabaseSet, HardState, LastFlushes, LogEntry, RecordedDigests};
 
 const SEGMENT_TEMP_NAME: &str = "archive-log.part";
 const SNAPSHOT_TEMP_NAME: &str = "archive-snapshot.part";
+/// For [`archive_snapshot`], which may run during an update.
+const EXTRA_SNAPSHOT_TEMP_NAME: &str = "archive-snapshot.extra.part";
 /// A record and a segment are closed once they have reached these sizes.
 const RECORD_BYTES: usize = 256 << 10;
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Limits unsynced data, because dirty pages count against a container's memory limit.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
-/// The minimum time between two archived snapshots, unless the log has a gap. It limits how much
-/// log a replay needs, and lets the operator delete older files.
-const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3600 * 1000;
+/// A snapshot is due early once the log after the previous one is this many times as large, and
+/// fills this many segments. That limits the replay for a busy node.
+const LOG_TO_SNAPSHOT_RATIO: u64 = 4;
 
 /// An error from updating an archive. The files that the archive already holds stay valid.
 #[derive(Debug, thiserror::Error)]
@@ -42,9 +45,15 @@ pub enum ArchiveError {
     /// The data directory does not contain the last archived entry.
     #[error(
         "the node's log does not match the archive at entry {0}. If the node was restored from a \
-         backup, use a new, empty directory. If the node is catching up with its peers, wait"
+         backup, use a new, empty directory or another URL. If the node is catching up with its peers, wait"
     )]
     OtherLog(u64),
+    /// The log has a gap, and the data directory has no snapshot after it.
+    #[error(
+        "the node's log is damaged or missing after entry {0}, and there is no later snapshot yet. \
+         Try again, or archive another node"
+    )]
+    Unreachable(u64),
     /// The node's snapshots may hold a wrong state.
     #[error("the node's state has diverged. Wait until it is repaired, or archive another node")]
     Diverged,
@@ -79,6 +88,8 @@ pub struct Archive<'a> {
     storage_id: Option<u128>,
     last_segment: u64,
     newest_snapshot: Option<HistorySnapshot>,
+    /// The size of the segments since that snapshot, or since the archive was opened.
+    log_bytes: u64,
     /// The index of the latest state that the archive can provide.
     end: u64,
     /// The index and the payload's checksum of the last archived entry.
@@ -104,6 +115,7 @@ impl<'a> Archive<'a> {
             storage_id: None,
             last_segment: 0,
             newest_snapshot: None,
+            log_bytes: 0,
             end: 0,
             last_entry: None,
             digest_indexes: (0, 0),
@@ -157,6 +169,7 @@ impl<'a> Archive<'a> {
                 ArchiveReport { damage: source.damage().to_vec(), ..Default::default() };
             let newest = source.snapshots().last().copied();
             let mut reached = newest.map_or(0, |snapshot| snapshot.index);
+            let mut uncommitted = 0;
             for record in source.records_after(self.end.saturating_sub(1)) {
                 match record? {
                     LogRecord::Entry(entry) => {
@@ -165,7 +178,9 @@ impl<'a> Archive<'a> {
                             let all = source.snapshots();
                             let Some(base) = all.iter().find(|it| it.index + 1 >= entry.index)
                             else {
-                                break; // the node is saving that snapshot, or has just replaced it
+                                // The node is saving that snapshot, or has just replaced it.
+                                self.finish_segment(source).await?;
+                                return Err(ArchiveError::Unreachable(self.end));
                             };
                             self.skip_to(source, *base, on_progress, &mut report).await?;
                         }
@@ -174,27 +189,42 @@ impl<'a> Archive<'a> {
                     }
                     LogRecord::Digests(digests) => self.add_digests(source.storage_id, digests)?,
                     LogRecord::Damage(damage) => report.damage.push(damage),
-                    LogRecord::Uncommitted(_) => {}
+                    LogRecord::Uncommitted(last) => uncommitted = last,
                 }
             }
             if reached < self.end {
                 return Err(ArchiveError::OtherLog(self.end));
             }
             self.finish_segment(source).await?;
-            if let Some(newest) = newest {
-                // A snapshot is known to be right once the voters have confirmed a later state.
-                let is_confirmed = self.digest_indexes.0 >= newest.index;
-                let is_due = self.newest_snapshot.is_none_or(|archived| {
-                    archived.index < newest.index
-                        && archived.saved_ms + SNAPSHOT_INTERVAL_MS <= newest.saved_ms
-                });
-                if newest.index > self.end {
-                    self.skip_to(source, newest, on_progress, &mut report).await?;
-                } else if is_due && is_confirmed {
-                    self.copy_snapshot(source, newest, on_progress, &mut report).await?;
-                }
+            if let Some(newest) = newest.filter(|newest| newest.index > self.end) {
+                self.skip_to(source, newest, on_progress, &mut report).await?;
+            }
+            if reached.max(uncommitted) < source.recorded_end() {
+                let recorded = source.recorded_end();
+                report.damage.push(format!("the log entries up to {recorded} are missing"));
             }
             Ok((self, report))
+        })
+    }
+
+    /// Returns the index of a snapshot that the caller should add with [`archive_snapshot`], and
+    /// counts it as archived. A snapshot is due once per `interval`, and after much log.
+    pub fn take_due_snapshot(
+        &mut self,
+        source: &HistoryReader<'_>,
+        interval: Duration,
+    ) -> Option<u64> {
+        let newest = *source.snapshots().last()?;
+        // A snapshot is known to be right once the voters have confirmed a later state.
+        let is_confirmed = self.digest_indexes.0 >= newest.index;
+        let is_log_long = self.log_bytes / LOG_TO_SNAPSHOT_RATIO >= newest.bytes.max(SEGMENT_BYTES);
+        let is_due = self.newest_snapshot.is_none_or(|archived| {
+            let elapsed = Duration::from_millis(newest.saved_ms.saturating_sub(archived.saved_ms));
+            archived.index < newest.index && (elapsed >= interval || is_log_long)
+        });
+        (is_due && is_confirmed).then(|| {
+            (self.newest_snapshot, self.log_bytes) = (Some(newest), 0);
+            newest.index
         })
     }
 
@@ -207,7 +237,10 @@ impl<'a> Archive<'a> {
         report: &mut ArchiveReport,
     ) -> Result<(), StoreError> {
         self.finish_segment(source).await?;
-        self.copy_snapshot(source, base, on_progress, report).await?;
+        let from = find_snapshot(source.disk, source.storage_id, base.index)?;
+        copy_snapshot(from, self.disk, SNAPSHOT_TEMP_NAME, on_progress).await?;
+        (self.newest_snapshot, self.log_bytes) = (Some(base), 0);
+        report.snapshots.push(base.index);
         if self.end > 0 {
             report.gaps.push(self.end + 1..=base.index);
         }
@@ -313,50 +346,63 @@ impl<'a> Archive<'a> {
         let Some(OpenSegment { mut file, bytes, .. }) = self.segment.take() else { return Ok(()) };
         source.sync_log().await?;
         self.last_segment += 1;
+        self.log_bytes += bytes;
         let segment = self.last_segment;
         let header = SegmentHeader { storage_id, segment, first_group: 1, bytes, created_at: 0 };
         let written = file.write_at(&header.encode(), 0);
         written.context(|| format!("write {}", self.disk.describe(SEGMENT_TEMP_NAME)))?;
-        self.publish(file, SEGMENT_TEMP_NAME, &segment_name(segment)).await
+        publish(self.disk, file, SEGMENT_TEMP_NAME, &segment_name(segment)).await
     }
+}
 
-    /// Copies a snapshot file, and verifies its checksum before it gets its final name.
-    async fn copy_snapshot(
-        &mut self,
-        source: &HistoryReader<'_>,
-        snapshot: HistorySnapshot,
-        on_progress: &dyn Fn(u64),
-        report: &mut ArchiveReport,
-    ) -> Result<(), StoreError> {
-        let (header, state) = find_snapshot(source.disk, source.storage_id, snapshot.index)?;
-        let write = || format!("write {}", self.disk.describe(SNAPSHOT_TEMP_NAME));
-        let mut to = create_file(self.disk, SNAPSHOT_TEMP_NAME)?;
-        to.write_at(&state.file().read(0, header.state_offset as usize)?, 0).context(write)?;
-        for (at, chunk) in (0_u64..).step_by(CHUNK_BYTES).zip(state) {
-            to.write_at(&chunk?, header.state_offset + at).context(write)?;
-            if at > 0 && at.is_multiple_of(UNSYNCED_BYTES_MAX) {
-                to.sync().await.context(write)?;
-            }
-            on_progress(snapshot.index);
+/// Adds the snapshot at `index` of the data directory `source` to its archive. Another thread may
+/// update the archive meanwhile.
+///
+/// # Errors
+/// The snapshot is damaged or has been removed, or the archive cannot be written.
+pub fn archive_snapshot<'a>(
+    source: &'a dyn Disk,
+    storage_id: u128,
+    index: u64,
+    archive: &'a dyn Disk,
+) -> LocalBoxFuture<'a, Result<(), ArchiveError>> {
+    Box::pin(async move {
+        let from = find_snapshot(source, storage_id, index)?;
+        Ok(copy_snapshot(from, archive, EXTRA_SNAPSHOT_TEMP_NAME, &|_| ()).await?)
+    })
+}
+
+/// Copies a snapshot file, and verifies its checksum before it gets its final name.
+async fn copy_snapshot(
+    (header, state): (SnapshotHeader, StateReader),
+    disk: &dyn Disk,
+    temp: &str,
+    on_progress: &dyn Fn(u64),
+) -> Result<(), StoreError> {
+    let write = || format!("write {}", disk.describe(temp));
+    let mut to = create_file(disk, temp)?;
+    to.write_at(&state.file().read(0, header.state_offset as usize)?, 0).context(write)?;
+    for (at, chunk) in (0_u64..).step_by(CHUNK_BYTES).zip(state) {
+        to.write_at(&chunk?, header.state_offset + at).context(write)?;
+        if at > 0 && at.is_multiple_of(UNSYNCED_BYTES_MAX) {
+            to.sync().await.context(write)?;
         }
-        self.publish(to, SNAPSHOT_TEMP_NAME, &snapshot_name(snapshot.index)).await?;
-        self.newest_snapshot = Some(snapshot);
-        report.snapshots.push(snapshot.index);
-        Ok(())
+        on_progress(header.meta.index);
     }
+    publish(disk, to, temp, &snapshot_name(header.meta.index)).await
+}
 
-    async fn publish(
-        &self,
-        mut file: Box<dyn File>,
-        temp: &str,
-        name: &str,
-    ) -> Result<(), StoreError> {
-        let name = archive_name(name);
-        let operation = || format!("write {}", self.disk.describe(&name));
-        file.sync().await.context(operation)?;
-        self.disk.rename_new(temp, &name).context(operation)?;
-        self.disk.sync_directory().await.context(operation)
-    }
+async fn publish(
+    disk: &dyn Disk,
+    mut file: Box<dyn File>,
+    temp: &str,
+    name: &str,
+) -> Result<(), StoreError> {
+    let name = archive_name(name);
+    let operation = || format!("write {}", disk.describe(&name));
+    file.sync().await.context(operation)?;
+    disk.rename_new(temp, &name).context(operation)?;
+    disk.sync_directory().await.context(operation)
 }
 
 /// Identifies an entry. Its payload contains a random seed, so the checksum differs between logs.

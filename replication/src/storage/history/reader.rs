@@ -51,12 +51,15 @@ impl<'a> HistoryReader<'a> {
     /// newer release wrote one of its files.
     pub fn open(disk: &'a dyn Disk) -> Result<Option<Self>, StoreError> {
         let mut names = list(disk)?;
-        check_formats(disk, &names)?;
+        // An archive can have too many files to open them all. Each is checked when it is read.
+        let (archived, mut checked): (Vec<_>, Vec<_>) =
+            names.iter().cloned().partition(|name| from_archive_name(name).is_some());
+        checked.extend(archived.first().cloned());
+        check_formats(disk, &checked)?;
         let meta = load_meta(disk, &names)?.map(|(meta, _)| meta);
-        let mut archived = names.iter().filter(|name| from_archive_name(name).is_some());
         let storage_id = match &meta {
             Some(meta) => Some(meta.storage_id),
-            None => archived.find_map(|name| Some(read_provenance(disk, name).ok()??.0)),
+            None => archived.iter().find_map(|name| Some(read_provenance(disk, name).ok()??.0)),
         };
         let Some(storage_id) = storage_id else { return Ok(None) };
         // The end is read before the list of segments, so that it cannot be ahead of that list.
@@ -103,6 +106,11 @@ impl<'a> HistoryReader<'a> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Returns the id of the data directory in which the log was written.
+    pub const fn storage_id(&self) -> u128 {
+        self.storage_id
     }
 
     /// Returns the snapshots with an intact header, oldest first.
@@ -162,6 +170,16 @@ impl<'a> HistoryReader<'a> {
     /// Streams the log from a position before the entry that follows `index`, or from its beginning
     /// if there is no such position.
     pub fn records_after(&self, index: u64) -> impl Iterator<Item = Result<LogRecord, StoreError>> {
+        let segments = &self.segments[self.position_of(index)..];
+        RecordStream::new(self.disk, self.storage_id, segments, self.meta.as_ref())
+    }
+
+    /// Returns the number of the first segment that is needed for the entries from `index` on.
+    pub fn segment_of(&self, index: u64) -> u64 {
+        self.segments.get(self.position_of(index)).copied().unwrap_or(0)
+    }
+
+    fn position_of(&self, index: u64) -> usize {
         // If a segment starts at or before `index`, every later entry is in it or after it.
         let starts_early_enough = |segment: &u64| {
             let opened = find_segment(self.disk, self.storage_id, *segment).ok();
@@ -169,10 +187,7 @@ impl<'a> HistoryReader<'a> {
             first.and_then(|(_, it)| it.prologue.prev_index).is_some_and(|start| start < index)
         };
         let first = self.segments.partition_point(starts_early_enough).saturating_sub(1);
-        let first =
-            Some(first).filter(|at| self.segments.get(*at).is_some_and(starts_early_enough));
-        let segments = &self.segments[first.unwrap_or(0)..];
-        RecordStream::new(self.disk, self.storage_id, segments, self.meta.as_ref())
+        if self.segments.get(first).is_some_and(starts_early_enough) { first } else { 0 }
     }
 
     /// Makes the entries that have been read so far durable. A node that does not sync every write

@@ -6,14 +6,16 @@ use crate::storage::config::LogConfig;
 use crate::storage::dir::log_end::LogEnd;
 use crate::storage::dir::meta::load_meta;
 use crate::storage::dir::obsolete::is_placeholder;
+use crate::storage::dir::origin::{Origin, read_origin};
 use crate::storage::error::StoreError;
 use crate::storage::format::meta::NodeMeta;
 use crate::storage::format::names::{
-    LOG_END_NAME, from_archive_name, from_history_name, segment_of, snapshot_name, snapshot_of,
+    LOG_END_NAME, ORIGIN_NAME, from_history_name, segment_name, segment_of, snapshot_name,
+    snapshot_of,
 };
 use crate::storage::read::file::{check_formats, list, read_provenance};
 use crate::storage::read::snapshot::load_snapshot;
-use crate::storage::recovery::open::{Recovered, plan_recovery};
+use crate::storage::recovery::open::{Recovered, RecoveryPlan, plan_recovery};
 use crate::storage::recovery::scan::describe_segment;
 use crate::storage::recovery::unused::{check_unused, is_unused_copy};
 
@@ -27,6 +29,8 @@ pub struct CheckReport {
     pub summary: Result<Vec<String>, StoreError>,
     /// Whether a node would start without any data.
     pub is_empty: bool,
+    /// Whether the directory holds data, and nothing is damaged or missing.
+    pub is_intact: bool,
 }
 
 /// Reads and verifies all files of a data directory.
@@ -50,25 +54,26 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
             describe_snapshot(disk, storage_id, index)
         } else if name == LOG_END_NAME {
             describe_log_end(disk, storage_id, &names)
+        } else if name == ORIGIN_NAME {
+            describe_origin(disk, storage_id, &names)
         } else {
             continue;
         };
         files.push((name.clone(), description));
     }
     let mut is_empty = false;
+    let mut is_intact = files.iter().all(|(_, description)| description.is_ok());
     let mut empty = || {
         is_empty = true;
         Vec::new()
     };
     let summary = loaded_meta.and_then(|loaded_meta| match loaded_meta {
         _ if is_unused_copy(disk, &names)? => Ok(empty()),
-        Some((meta, group)) => describe_recovery(disk, &meta, group, &names),
-        None if names.iter().any(|name| from_archive_name(name).is_some()) => {
-            Ok(vec!["an archive, which was not checked: use `steadfast history list`".to_owned()])
-        }
+        Some((meta, group)) => describe_recovery(disk, &meta, group, &names, &mut is_intact),
         None => check_unused(disk, &names).map(|()| empty()),
     });
-    Ok(CheckReport { files, summary, is_empty })
+    is_intact &= summary.is_ok() && !is_empty;
+    Ok(CheckReport { files, summary, is_empty, is_intact })
 }
 
 /// Returns what a standalone node would recover from the directory, without modifying it. The
@@ -94,6 +99,36 @@ fn describe_log_end(
     LogEnd::read(disk, storage_id, names)?.map(|end| end.describe()).ok_or_else(damaged)
 }
 
+fn describe_origin(
+    disk: &dyn Disk,
+    storage_id: Option<u128>,
+    names: &[String],
+) -> Result<String, StoreError> {
+    match read_origin(disk, storage_id, names)? {
+        Origin::Original => Ok("the node wrote this directory".to_owned()),
+        Origin::Copy => Ok("this directory is a copy".to_owned()),
+        Origin::Unmarked => {
+            Err(StoreError::damaged(disk.describe(ORIGIN_NAME), 0, "no valid record"))
+        }
+    }
+}
+
+/// Returns what is missing from a directory whose log is readable up to entry `last`, although a
+/// node would start from it.
+fn find_missing(
+    end: Option<LogEnd>,
+    last: u64,
+    plan: &RecoveryPlan,
+    names: &[String],
+) -> Option<String> {
+    let Some(end) = end else { return Some(format!("there is no valid {LOG_END_NAME}")) };
+    if let Some(lost) = plan.missing_segment(names, end.position().segment) {
+        return Some(format!("{} is missing", segment_name(lost)));
+    }
+    // In a copy of a running node, the last segment may have been read before the recorded end.
+    (last < end.index() && end.is_clean_stop()).then(|| end.missing_after(last))
+}
+
 fn describe_snapshot(
     disk: &dyn Disk,
     storage_id: Option<u128>,
@@ -106,21 +141,30 @@ fn describe_snapshot(
     Ok(format!("state at entry {index}, {bytes} bytes, members {members:?}"))
 }
 
+/// Describes what a node would recover. Clears `is_intact` if anything is missing.
 fn describe_recovery(
     disk: &dyn Disk,
     meta: &NodeMeta,
     group: u64,
     names: &[String],
+    is_intact: &mut bool,
 ) -> Result<Vec<String>, StoreError> {
     let plan = plan_recovery(disk, &LogConfig::default(), meta, group, names)?;
-    let recovered = plan.recovered;
+    let recovered = &plan.recovered;
     let snapshot = recovered.snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
     let last = recovered.entries.last().map_or(snapshot, |entry| entry.index);
     let count = recovered.entries.len();
-    let mut lines = recovered.notes;
+    let mut lines = recovered.notes.clone();
+    if let Some(missing) =
+        find_missing(LogEnd::read(disk, Some(meta.storage_id), names)?, last, &plan, names)
+    {
+        *is_intact = false;
+        lines.push(format!("INCOMPLETE: {missing}. If this is a copy, make a new one"));
+    }
+    let condition = if *is_intact { "intact" } else { "damaged or incomplete, but readable" };
     lines.push(format!(
-        "data of node {}, intact up to entry {last}: the state at entry {snapshot} and {count} \
-         later entries",
+        "data of node {}, {condition} up to entry {last}: the state at entry {snapshot} and \
+         {count} later entries",
         meta.node_id
     ));
     let retained = names.iter().filter_map(|name| from_history_name(name)).count();

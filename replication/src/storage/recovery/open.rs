@@ -151,6 +151,18 @@ pub(crate) struct RecoveryPlan {
     origin: Origin,
 }
 
+impl RecoveryPlan {
+    /// Returns the first segment after the recovered log that must have existed but is not among
+    /// `names`. `recorded` is the segment of the recorded end.
+    pub(crate) fn missing_segment(&self, names: &[String], recorded: u64) -> Option<u64> {
+        let current = names.iter().filter(|name| !self.replaced.contains(name));
+        let present: Vec<u64> = current.filter_map(|name| segment_of(name)).collect();
+        let newest = present.iter().copied().fold(recorded, u64::max);
+        let used = self.scan.segments.last().map_or(0, |info| info.segment);
+        (used + 1..=newest).find(|segment| !present.contains(segment))
+    }
+}
+
 /// Reads the whole directory without modifying it. If this fails, the node must not start from this
 /// directory.
 pub(crate) fn plan_recovery(

@@ -143,7 +143,7 @@ fn sync_serves_only_authorized_dumps() {
     let file = dir.path().join("backup.rdb").display().to_string();
     let port = node.port.to_string();
     let stderr = startup_error(&["backup", "--port", &port, &file]);
-    assert!(stderr.contains("NOAUTH"), "{stderr}");
+    assert!(stderr.contains("NOAUTH") && stderr.contains("REDIS_PASSWORD"), "{stderr}");
     assert!(!Path::new(&file).exists());
     assert_eq!(query(&mut client, "ACL SETUSER reader on >word ~* &* +@read +replconf"), "OK");
     let stderr =

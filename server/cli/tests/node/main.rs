@@ -9,6 +9,7 @@ mod backups;
 mod blocking;
 mod busy;
 mod certificates;
+mod check;
 mod client_budget;
 mod clients;
 mod clocks;

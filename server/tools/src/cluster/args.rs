@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::client::args::NodeArgs;
+use crate::paths::local_text;
 
 /// Flags of `steadfast cluster`.
 #[derive(Debug, Clone, Args)]
@@ -29,6 +30,7 @@ pub(crate) enum ClusterAction {
     /// member. The node does not need to be stopped.
     Secret {
         /// The member's data directory.
+        #[arg(value_parser = local_text())]
         dir: String,
     },
     /// Transfer leadership to the given node.

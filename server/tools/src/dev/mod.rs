@@ -30,6 +30,7 @@ use demo::{Demo, DemoCounts};
 use ports::{FIRST_PORT_MAX, NODES_MAX, PortError, Ports};
 use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory, log_file, secret_file};
 
+use crate::paths::PathKind;
 use crate::progress::print_result;
 use crate::signals::StopSignals;
 
@@ -57,7 +58,7 @@ pub(crate) struct DevArgs {
     port: Option<u16>,
     /// Keep the data and the logs in this directory, and continue from the data that it holds. The
     /// default is a temporary directory that is removed at exit.
-    #[arg(long)]
+    #[arg(long, value_parser = PathKind::Local)]
     dir: Option<PathBuf>,
 }
 

@@ -20,6 +20,7 @@ use thiserror::Error;
 use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};
 use crate::offline::replay::{self, ReplayError, ReplayResult};
+use crate::paths::PathKind;
 use crate::progress::{Progress, Unit, print_notice, print_result};
 use crate::signals::on_stop_signal;
 
@@ -30,6 +31,7 @@ const REDIS_DATABASES: usize = 16;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
     /// The RDB file to write. It must not exist.
+    #[arg(value_parser = PathKind::Local)]
     file: PathBuf,
     /// The source. Without --to, the node must be stopped.
     #[command(flatten)]

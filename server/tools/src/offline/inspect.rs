@@ -18,6 +18,7 @@ use steadfast_server::os::FileDisk;
 
 use crate::offline::logged_requests::RequestNumbers;
 use crate::offline::{exit_code, replay};
+use crate::paths::local_text;
 
 /// The subcommands of `steadfast inspect`.
 #[derive(Debug, Subcommand)]
@@ -25,6 +26,7 @@ pub(crate) enum InspectTarget {
     /// Print the entries in the log, one line per request.
     Log {
         /// The data directory.
+        #[arg(value_parser = local_text())]
         dir: String,
         /// The first entry to print.
         #[arg(long, default_value_t = 1)]
@@ -42,6 +44,7 @@ pub(crate) enum InspectTarget {
     /// Print the number of keys in each database of the newest snapshot.
     Snapshot {
         /// The data directory.
+        #[arg(value_parser = local_text())]
         dir: String,
         /// Print each key with its type and expiry time.
         #[arg(long)]

@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use steadfast_replication::ports::Clock;
-use steadfast_replication::storage::{HistoryReader, LogConfig, LogRecord, StoreError};
+use steadfast_replication::ports::{Clock, Disk};
+use steadfast_replication::storage::{
+    ArchiveFile, HistoryReader, LogConfig, LogRecord, StoreError,
+};
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point};
 use steadfast_server::import::copier::PROGRESS_INTERVAL;
@@ -19,6 +21,8 @@ use steadfast_server::os::{
 use steadfast_server::ports::Process;
 
 use super::steps::StepDisplay;
+use crate::bucket::{self, BucketPath};
+use crate::paths::{PathKind, split_bucket_url};
 use crate::progress::print_notice;
 use crate::signals::StopSignals;
 
@@ -33,12 +37,27 @@ const SPACE_MARGIN_BYTES: u64 = 16 << 20;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DirArgs {
     /// The data directory or the archive. Defaults to the working directory if it is a data
-    /// directory, as in the container image, and otherwise to ./data.
-    #[arg(long)]
+    /// directory, as in the container image, and otherwise to ./data. An archive can be
+    /// `s3://BUCKET/PATH`.
+    #[arg(long, value_parser = PathKind::LocalOrBucket)]
     dir: Option<PathBuf>,
+    /// The point that the tool needs, which limits the download from a bucket.
+    #[arg(skip)]
+    point: Option<Point>,
+    #[arg(skip)]
+    target_cluster: Option<u128>,
 }
 
 impl DirArgs {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self { dir: Some(dir.to_owned()), point: None, target_cluster: None }
+    }
+
+    /// Names the cluster into which the state will be restored, for choosing an archive in a bucket.
+    pub(crate) fn with_target_cluster(&self, id: u128) -> Self {
+        Self { target_cluster: Some(id), ..self.clone() }
+    }
+
     pub(crate) fn path(&self) -> PathBuf {
         let is_here = || is_data_directory(Path::new("."));
         let default = || if is_here() { ".".to_owned() } else { Config::default().dir }.into();
@@ -48,16 +67,46 @@ impl DirArgs {
     /// Returns a writable directory on a disk. It may be the data directory, so create only files
     /// without a name in it.
     pub(crate) fn temporary_dir(&self) -> PathBuf {
+        if split_bucket_url(&self.path()).is_some() {
+            return bucket::temporary_dir().to_owned();
+        }
         temporary_dir_on_disk(&self.path())
+    }
+
+    fn open_or_download(&self) -> Result<Box<dyn Disk>, HistoryError> {
+        let url =
+            BucketPath::parse(&self.path()).map_err(|it| HistoryError::Stopped(it.to_string()))?;
+        let Some(url) = url else { return Ok(Box::new(self.open()?)) };
+        let disk = bucket::archives::download(&url, self.point, self.target_cluster);
+        Ok(Box::new(disk.map_err(|error| HistoryError::Stopped(error.to_string()))?))
     }
 
     /// Opens the directory for reading, even if a node is running on it.
     pub(crate) fn open(&self) -> Result<FileDisk, HistoryError> {
         let path = self.path();
+        PathKind::Local
+            .check(&path)
+            .map_err(|text| HistoryError::Stopped(format!("--dir: {text}")))?;
         let name = path.to_str().ok_or_else(|| format!("{} is not valid UTF-8", path.display()));
         let disk = name.and_then(|name| FileDisk::unlocked(name).map_err(|it| it.to_string()));
         disk.map_err(|text| HistoryError::Stopped(format!("{text} Check --dir")))
     }
+}
+
+/// Returns whether a node is running in `path`.
+pub(super) fn is_running(path: &Path) -> bool {
+    // An archiver locks its archive in the same way.
+    is_data_directory(path)
+        && File::open(path.join(LOCK_FILE))
+            .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Returns whether `path` is a directory with an archive, or is in a bucket.
+pub(super) fn is_archive(path: &Path) -> bool {
+    let mut files = fs::read_dir(path).into_iter().flatten().flatten();
+    split_bucket_url(path).is_some()
+        || !path.join("meta").exists()
+            && files.any(|file| ArchiveFile::parse(&file.file_name().to_string_lossy()).is_some())
 }
 
 /// Returns whether a node has ever been started in `path`.
@@ -95,12 +144,8 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     dir: &DirArgs,
     work: impl FnOnce(&History<'_>, &StepDisplay) -> Result<T, E>,
 ) -> Result<T, E> {
-    let (disk, lock) = (dir.open()?, dir.path().join(LOCK_FILE));
-    // An archiver locks its archive in the same way.
-    let is_running = is_data_directory(&dir.path())
-        && File::open(&lock)
-            .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
-    let last_index = is_running.then(|| wait_for_commit(&disk)).transpose();
+    let (disk, is_running) = (dir.open_or_download()?, is_running(&dir.path()));
+    let last_index = is_running.then(|| wait_for_commit(&*disk)).transpose();
     let last_index = last_index.map_err(HistoryError::from)?;
     let temporary_dir = dir.temporary_dir();
     let reserved_bytes = if is_running { bytes_for_node(&dir.path(), &temporary_dir) } else { 0 };
@@ -118,7 +163,7 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
         check_signals()?;
         if checks.is_due() { check_space(&temporary_dir, reserved_bytes) } else { Ok(()) }
     };
-    let mut history = History::open(&disk, &on_progress)?;
+    let mut history = History::open(&*disk, &on_progress)?;
     if let Some(last_index) = last_index {
         history = history.with_running_node(SystemClock.wall_ms(), last_index);
     }
@@ -177,6 +222,7 @@ pub(crate) fn load(
     point: Point,
     db: Option<usize>,
 ) -> Result<PastState, HistoryError> {
+    let dir = &DirArgs { point: Some(point), ..dir.clone() };
     let (earlier, state) = with_history(dir, |history, _| {
         history.state_at(point, db).map(|state| (history.earlier_flush(state.position, db), state))
     })?;
@@ -198,7 +244,7 @@ pub(crate) fn load(
 /// Waits until the entries that the log has now are known to be committed. A member records that a
 /// moment after it has replied, and until then `before-flush` would find an older flush. Returns
 /// the index of the last committed entry.
-fn wait_for_commit(disk: &FileDisk) -> Result<u64, StoreError> {
+pub(super) fn wait_for_commit(disk: &dyn Disk) -> Result<u64, StoreError> {
     let (started, mut awaited) = (Instant::now(), None);
     while let Some(reader) = HistoryReader::open(disk)? {
         let (mut committed, mut last) = (0, 0);

@@ -32,8 +32,7 @@ use std::process::ExitCode;
 use steadfast_core::commands::REDIS_VERSION;
 
 pub(crate) use options::cli_options;
-pub(crate) use print::write_stdout;
-pub(crate) use rdb::{can_read_back, download};
+pub(crate) use rdb::{Download, is_stream, save};
 
 use options::{Mode, Options};
 use session::Session;
@@ -46,7 +45,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
 }
 
 /// Prints the error, if there is one, and returns the exit code for `result`.
-pub(crate) fn exit_code(result: Result<(), CliError>) -> ExitCode {
+fn exit_code(result: Result<(), CliError>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -93,7 +92,8 @@ fn version() -> String {
 
 /// An error or early exit. It terminates the tool or, in interactive mode, only the current
 /// command.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 pub(crate) struct CliError {
     /// The message for standard error. Empty if there is nothing to print.
     text: String,

@@ -17,7 +17,8 @@ use super::options::Options;
 use super::print::print_error;
 use super::session::Session;
 use crate::client::args::{NodeArgs, password};
-use crate::client::io_error_message;
+use crate::client::{io_error_message, is_no_password_error};
+use crate::paths::PathKind;
 use crate::progress::print_notice;
 use crate::signals::on_stop_signal;
 
@@ -36,18 +37,17 @@ enum TransferLength {
 /// Runs `--rdb`, and prints the same messages as redis-cli.
 pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
     let file = session.options.dump.clone().expect("--rdb sets the file name");
-    let (bytes, has_eof_marker) = fetch(session, &file, |length| {
-        let shown = file.display();
-        match length {
-            TransferLength::Bytes(bytes) => {
-                print_error(&format!("SYNC sent to master, writing {bytes} bytes to '{shown}'"));
-            }
-            TransferLength::Mark(_) => print_error(&format!(
-                "SYNC sent to master, writing bytes of bulk transfer until EOF marker to '{shown}'"
-            )),
+    let (length, shown) = (request(session, &print_error)?, file.display());
+    print_error(&match length {
+        TransferLength::Bytes(bytes) => {
+            format!("SYNC sent to master, writing {bytes} bytes to '{shown}'")
         }
-    })?;
-    print_error(&if has_eof_marker {
+        TransferLength::Mark(_) => format!(
+            "SYNC sent to master, writing bytes of bulk transfer until EOF marker to '{shown}'"
+        ),
+    });
+    let bytes = save(&file, |mut out| copy(session.raw()?, &length, &mut out, &file))?;
+    print_error(&if matches!(length, TransferLength::Mark(_)) {
         format!("Transfer finished with success after {bytes} bytes")
     } else {
         "Transfer finished with success.".to_owned()
@@ -85,53 +85,82 @@ pub(super) fn dump_functions(session: &mut Session) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Downloads a node's data to `file`, or to standard output for `-`. Returns its size in bytes.
-pub(crate) fn download(node: &NodeArgs, file: &Path) -> Result<u64, CliError> {
-    let mut options = Options::default();
-    options.endpoint.host.clone_from(&node.host);
-    options.endpoint.port = node.port;
-    options.endpoint.tls = node.tls.clone();
-    options.user = node.user.clone().map(String::into_bytes);
-    options.password = password(node.password.as_ref()).map(String::into_bytes);
-    let mut session = Session::new(options);
-    session.connect()?;
-    Ok(fetch(&mut session, file, |_| ())?.0)
+/// A connection over which `steadfast backup` downloads a node's data.
+pub(crate) struct Download(Session);
+
+impl Download {
+    pub(crate) fn connect(node: &NodeArgs) -> Result<Self, CliError> {
+        let mut options = Options::default();
+        options.endpoint.host.clone_from(&node.host);
+        options.endpoint.port = node.port;
+        options.endpoint.tls = node.tls.clone();
+        let mut session = Session::new(options);
+        session.connect()?;
+        if let Some(password) = password(node.password.as_ref()) {
+            let command = [Some("AUTH"), node.user.as_deref(), Some(&password)];
+            if let Frame::Error(text) =
+                session.call(&command.into_iter().flatten().collect::<Vec<_>>())?
+                && !is_no_password_error(&text)
+            {
+                return Err(with_advice(&String::from_utf8_lossy(&text)));
+            }
+        }
+        Ok(Self(session))
+    }
+
+    /// Returns the number of keys in all databases, or `None` if the user may not run INFO.
+    pub(crate) fn count_keys(&mut self) -> Result<Option<u64>, CliError> {
+        let Frame::Bulk(info) = self.0.call(&["INFO", "keyspace"])? else { return Ok(None) };
+        let count = |field: &str| field.strip_prefix("keys=")?.parse::<u64>().ok();
+        Ok(Some(String::from_utf8_lossy(&info).split([':', ',']).filter_map(count).sum()))
+    }
+
+    /// Writes the RDB data to `out`, which errors call `file`. Returns its size in bytes.
+    pub(crate) fn copy_to(
+        &mut self,
+        mut out: &mut dyn Write,
+        file: &Path,
+    ) -> Result<u64, CliError> {
+        let length = request(&mut self.0, &|_| ()).map_err(|error| with_advice(&error.text))?;
+        copy(self.0.raw()?, &length, &mut out, file)
+    }
 }
 
-/// Returns whether the data that [`download`] has written to `file` can be read from there again.
-pub(crate) fn can_read_back(file: &Path) -> bool {
-    file.as_os_str() != STANDARD_OUTPUT && !is_special(file)
+fn with_advice(error: &str) -> CliError {
+    let advice = if error.contains("NOAUTH") || error.contains("WRONGPASS") {
+        "Pass the node's password with -a or in REDIS_PASSWORD, and its user with --user"
+    } else {
+        "The node must be serving, and the user must be allowed to run REPLCONF and SYNC"
+    };
+    CliError::failed(format!("{}. No backup was made. {advice}", error.trim_end_matches('.')))
 }
 
-/// Downloads the RDB data to `file`. Returns its size in bytes, and whether it ended with an EOF
-/// marker.
-fn fetch(
-    session: &mut Session,
-    file: &Path,
-    on_start: impl FnOnce(&TransferLength),
-) -> Result<(u64, bool), CliError> {
+/// Returns whether `file` is standard output, a pipe or a device.
+pub(crate) fn is_stream(file: &Path) -> bool {
+    file.as_os_str() == STANDARD_OUTPUT || is_special(file)
+}
+
+/// Asks for the RDB data, and waits until the transfer begins.
+fn request(session: &mut Session, warn: &dyn Fn(&str)) -> Result<TransferLength, CliError> {
     for [option, value] in [["capa", "eof"], ["rdb-only", "1"]] {
         // An old server may reject these options, but still sends its data.
         if let Frame::Error(text) = session.call(&["REPLCONF", option, value])? {
-            print_error(&format!("REPLCONF {option} error: {}", String::from_utf8_lossy(&text)));
+            warn(&format!("REPLCONF {option} error: {}", String::from_utf8_lossy(&text)));
         }
     }
     session.send(&["SYNC"])?;
-    let input = session.raw()?;
-    let length = read_transfer_header(input)?;
-    on_start(&length);
-    let bytes = save(file, |mut out| copy(input, &length, &mut out, file))?;
-    Ok((bytes, matches!(length, TransferLength::Mark(_))))
+    read_transfer_header(session.raw()?)
 }
 
 /// Writes `file` atomically through a temporary file, or writes to standard output for `-`.
-fn save(
+pub(crate) fn save(
     file: &Path,
     write: impl FnOnce(&mut dyn Write) -> Result<u64, CliError>,
 ) -> Result<u64, CliError> {
     if file.as_os_str() == STANDARD_OUTPUT {
         return write(&mut io::stdout().lock());
     }
+    PathKind::Local.check(file).map_err(CliError::failed)?;
     let write_error = |error: io::Error| cannot_write(file, &error);
     if is_special(file) {
         return write(&mut File::options().write(true).open(file).map_err(write_error)?);
@@ -161,7 +190,7 @@ fn save(
 }
 
 /// Returns whether `file` exists and is not a regular file. A device or a pipe must be written in
-/// place, and cannot be read back.
+/// place.
 fn is_special(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|metadata| !metadata.is_file())
 }

@@ -8,13 +8,14 @@ use steadfast_server::history::Point;
 
 use crate::client::args::NodeArgs;
 use crate::offline::past::DirArgs;
+use crate::paths::PathKind;
 
 /// Flags of `steadfast import`.
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools)] // command-line flags
 pub(crate) struct ImportArgs {
     /// A dump.rdb, an append-only file or its manifest, or a Redis data directory.
-    #[arg(required_unless_present = "from", conflicts_with = "from")]
+    #[arg(required_unless_present = "from", conflicts_with = "from", value_parser = PathKind::Local)]
     pub(crate) path: Option<PathBuf>,
     /// Copy a running Redis server, then replicate its writes until you press Ctrl-C. Takes
     /// `host:port` or a `redis://` URI.
@@ -53,11 +54,12 @@ pub(crate) struct ImportArgs {
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct RestoreArgs {
-    /// A file written by `steadfast backup`.
-    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "dry_run"])]
+    /// A file written by `steadfast backup`, which may be `s3://BUCKET/FILE`.
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "dry_run"], value_parser = PathKind::LocalOrBucket)]
     pub(crate) file: Option<PathBuf>,
-    /// Bring back the keys as they were at this point of the history in --dir: `before-flush`, the
-    /// index of an entry, or an RFC 3339 time. Locks and keys that have expired since are skipped.
+    /// Bring back the keys as they were at this point of the history in --dir: `latest`,
+    /// `before-flush`, the index of an entry, or an RFC 3339 time. Locks and keys that
+    /// have expired since are skipped.
     #[arg(long, value_name = "POINT")]
     pub(crate) to: Option<Point>,
     /// The source for --to.

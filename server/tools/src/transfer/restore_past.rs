@@ -27,8 +27,9 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     };
     // Report a wrong address or password before the replay. Connect again afterwards, because the
     // node may close an idle connection.
-    drop(connect(&args.target, false).await?);
-    let PastState { machine: mut past, position, .. } = past::load(&args.dir, point, restore.db)?;
+    let cluster = connect(&args.target, false).await?.cluster_id().await?;
+    let PastState { machine: mut past, position, .. } =
+        past::load(&args.dir.with_target_cluster(cluster), point, restore.db)?;
     past.return_all_jobs(&mut ());
     let mut copier = connect(&args.target, false).await?;
     let (mut counts, messages) = (RestoreCounts::default(), Throttle::for_progress());

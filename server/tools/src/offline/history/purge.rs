@@ -15,6 +15,7 @@ use steadfast_server::resp::Frame;
 use crate::client::args::{NodeArgs, password};
 use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error};
 use crate::offline::past::is_data_directory;
+use crate::paths::local_text;
 use crate::progress::{Progress, Unit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -31,7 +32,7 @@ pub(crate) struct PurgeArgs {
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// Remove the history from the data directory of a stopped node instead.
-    #[arg(long, conflicts_with_all = ["host", "port", "uri"])]
+    #[arg(long, conflicts_with_all = ["host", "port", "uri"], value_parser = local_text())]
     dir: Option<String>,
     /// How long to wait for the node's snapshot.
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]

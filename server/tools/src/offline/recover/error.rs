@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use steadfast_replication::storage::StoreError;
+use steadfast_server::history::HistoryError;
 use steadfast_server::os::DirectoryError;
 use thiserror::Error;
 
@@ -19,6 +20,12 @@ pub(super) enum RecoverError {
     UnknownCluster(PathBuf),
     #[error("{} and {} belong to different clusters.", .0.display(), .1.display())]
     DifferentClusters(PathBuf, PathBuf),
+    #[error(
+        "an archive must be the only --dir, and does not work with --skip. To stop before a request, use --to."
+    )]
+    ArchiveNotAlone,
+    #[error("{0}.")]
+    Archive(#[from] HistoryError),
     #[error("no snapshot or log entry can be recovered. Restore a backup.")]
     NothingReadable,
     #[error("--to {to} is after the last entry that can be recovered, {end}.")]

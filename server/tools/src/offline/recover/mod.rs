@@ -15,7 +15,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use steadfast_core::base::stamp::Stamp;
+use steadfast_core::machine::StateMachine;
 use steadfast_replication::types::DigestError;
+use steadfast_server::history::Point;
 use steadfast_server::os::logging::format_date;
 use steadfast_server::os::{fill_entropy, temporary_dir_on_disk};
 
@@ -23,7 +26,9 @@ use error::RecoverError;
 use inputs::InputDirs;
 
 use crate::offline::exit_code;
+use crate::offline::past::{self, DirArgs};
 use crate::offline::replay::{ReplayResult, Skip, replay};
+use crate::paths::PathKind;
 use crate::progress::print_notice;
 use crate::signals::{StopSignals, on_stop_signal};
 
@@ -31,11 +36,12 @@ use crate::signals::{StopSignals, on_stop_signal};
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverArgs {
     /// The data directory of a stopped node, or a copy of it. Repeat this option for every
-    /// directory that is still available.
-    #[arg(long = "dir", value_name = "DIR", required = true)]
+    /// directory that is still available. If none is, pass an archive, which may be
+    /// `s3://BUCKET/PATH`.
+    #[arg(long = "dir", value_name = "DIR", required = true, value_parser = PathKind::LocalOrBucket)]
     pub(crate) dirs: Vec<PathBuf>,
     /// The new data directory. It must be empty or not exist.
-    #[arg(long, value_name = "NEW_DIR")]
+    #[arg(long, value_name = "NEW_DIR", value_parser = PathKind::Local)]
     pub(crate) output: PathBuf,
     /// Stop after this log entry, and omit all later ones.
     #[arg(long, value_name = "INDEX")]
@@ -76,6 +82,9 @@ pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
 
 fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     output::check(&args.output, &args.dirs)?;
+    if args.dirs.iter().any(|dir| past::is_archive(dir)) {
+        return recover_archive(args);
+    }
     let inputs = InputDirs::open(&args.dirs)?;
     inputs.print();
     let source = inputs.source();
@@ -98,11 +107,8 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
     if requests_cut_off > 0 {
         risks.push(format!("--to {to} leaves out {requests_cut_off} client requests"));
     }
-    let ReplayResult { mut machine, skipped, rejected_after_skip, verified, digest_error } =
+    let ReplayResult { machine, skipped, rejected_after_skip, verified, digest_error } =
         replay(&source.log, to, &skips)?;
-    if machine.cluster_id() == 0 {
-        return Err(RecoverError::NoState(to));
-    }
     match digest_error {
         Some(error @ DigestError::Mismatch(_)) => {
             risks.push(format!("{error}, so its data may be wrong"));
@@ -129,12 +135,37 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
              Without the skip they might have succeeded."
         );
     }
+    finish(args, machine, inputs.newest_stamp(), risks)
+}
+
+fn recover_archive(args: &RecoverArgs) -> Result<(), RecoverError> {
+    let ([dir], []) = (&args.dirs[..], &args.skips[..]) else {
+        return Err(RecoverError::ArchiveNotAlone);
+    };
+    let state = past::load(&DirArgs::new(dir), args.to.map_or(Point::Latest, Point::Index), None)?;
+    let risk =
+        format!("the cluster may have acknowledged writes after entry {}", state.position.index);
+    let stamp = state.machine.last_stamp();
+    finish(args, state.machine, stamp, vec![risk])
+}
+
+/// Writes the new directory, if the operator accepts the risks.
+fn finish(
+    args: &RecoverArgs,
+    mut machine: StateMachine,
+    newest_stamp: Stamp,
+    risks: Vec<String>,
+) -> Result<(), RecoverError> {
+    let to = machine.applied_index();
+    if machine.cluster_id() == 0 {
+        return Err(RecoverError::NoState(to));
+    }
     let (keys, time) =
         (machine.memory_stats().keys, format_date(machine.last_stamp().wall_ms() / 1000));
     println!("The state at entry {to}, written on {time}, has {keys} keys.");
     confirm(risks, args.accept_loss)?;
 
-    machine.move_to_new_cluster(random_id()?, inputs.newest_stamp(), &mut ());
+    machine.move_to_new_cluster(random_id()?, newest_stamp, &mut ());
     let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
     output::write(&args.output, random_id()?, &mut machine, &signals)?;
     println!(

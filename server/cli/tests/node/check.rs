@@ -1,0 +1,109 @@
+//! `steadfast check` on backups, archives and incomplete copies, and the exit code of `archive`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::harness::{Node, TempDir, query, steadfast};
+use crate::recover::corrupt;
+
+/// Runs a tool with `path` as its last argument, and checks its exit code and its output.
+#[track_caller]
+fn assert_tool(line: &str, path: &Path, code: i32, expected: &str) {
+    let output = steadfast(&line.split(' ').collect::<Vec<_>>()).arg(path).output();
+    let output = output.expect("the tool runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.code() == Some(code) && text.contains(expected), "{line}: {text}");
+    assert!(code == 0 || !text.contains("intact"), "{text}");
+}
+
+fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir).expect("the directory exists").flatten();
+    let files = files.filter(|file| file.file_name().to_string_lossy().starts_with(prefix));
+    let mut paths: Vec<_> = files.map(|file| file.path()).collect();
+    paths.sort();
+    paths
+}
+
+/// Checks that `target` is rejected while `file` is truncated or zeroed.
+fn assert_damage_is_found(target: &Path, file: &Path, expected: &str) {
+    let bytes = fs::read(file).expect("the file exists");
+    for damaged in [&bytes[..20], &vec![0; bytes.len()]] {
+        fs::write(file, damaged).expect("the file is writable");
+        assert_tool("check", target, 1, expected);
+    }
+    fs::write(file, bytes).expect("the file is writable");
+    assert_tool("check", target, 0, "intact");
+}
+
+fn assert_loss_is_found(target: &Path, file: &Path) {
+    let bytes = fs::read(file).expect("the file exists");
+    fs::remove_file(file).expect("the directory is writable");
+    assert_tool("check", target, 1, "");
+    fs::write(file, bytes).expect("the directory is writable");
+    assert_tool("check", target, 0, "intact");
+}
+
+#[test]
+fn backup_files_are_verified() {
+    let (dir, backups) = (TempDir::new(), TempDir::new());
+    let node = Node::start(dir.path(), &[]);
+    assert_eq!(query(&mut node.client(), "SET key some-value"), "OK");
+    assert_tool(&format!("backup -p {} --keep 1d", node.port), backups.path(), 0, "wrote 1 keys");
+    let file = files(backups.path(), "backup-").remove(0);
+    assert_damage_is_found(&file, &file, "NOT USABLE");
+    assert_tool("check", backups.path(), 0, "intact RDB file with 1 keys");
+    corrupt(backups.path(), &file.to_string_lossy(), "some-value");
+    assert_tool("check", backups.path(), 1, "checksum");
+}
+
+#[test]
+fn archives_are_verified() {
+    let (dir, archive) = (TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &[]);
+    let update = format!("archive --once --dir {} --to", dir.path().display());
+    for line in ["SET a some-value", "SET b 1", "SET c 1"] {
+        assert_eq!(query(&mut node.client(), line), "OK");
+        assert_tool(&update, archive.path(), 0, "archived");
+    }
+    let segments = files(archive.path(), "archive-log-");
+    assert_eq!(segments.len(), 3);
+    segments.iter().for_each(|file| assert_damage_is_found(archive.path(), file, "DAMAGED"));
+    segments[..2].iter().for_each(|file| assert_loss_is_found(archive.path(), file));
+
+    // The state before a missing file must not pass for the latest one.
+    fs::remove_file(&segments[1]).expect("the directory is writable");
+    let restore = format!("restore -p {} --to latest --dir", node.port);
+    assert_tool(&restore, archive.path(), 1, "the latest state cannot be rebuilt");
+
+    node.kill();
+    corrupt(dir.path(), "log-0000000000000001", "some-value");
+    assert_tool(&update, TempDir::new().path(), 1, "damaged");
+}
+
+#[test]
+fn incomplete_copies_and_damaged_small_files_are_rejected() {
+    for signal in ["TERM", "KILL"] {
+        let (dir, copy) = (TempDir::new(), TempDir::new());
+        let mut node = Node::start(dir.path(), &["--segment-bytes", "64kb"]);
+        let mut client = node.client();
+        for number in 0..20 {
+            assert_eq!(query(&mut client, &format!("SET {number} {}", "v".repeat(8000))), "OK");
+        }
+        node.signal(signal);
+        node.exit_code();
+        for file in files(dir.path(), "") {
+            let to = copy.path().join(file.file_name().expect("a file has a name"));
+            fs::copy(file, to).expect("the directory is writable");
+        }
+        for name in ["origin", "end-of-log"] {
+            for file in files(dir.path(), name) {
+                assert_damage_is_found(dir.path(), &file, "DAMAGED");
+            }
+        }
+        for file in
+            ["log-", "meta", "origin", "end-of-log"].map(|it| files(copy.path(), it)).concat()
+        {
+            assert_loss_is_found(copy.path(), &file);
+        }
+    }
+}

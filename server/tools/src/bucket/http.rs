@@ -1,0 +1,187 @@
+//! Reads the `AWS_*` variables, and sends signed requests with timeouts and retries.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use tokio_rustls::rustls::crypto::ring;
+use ureq::http::{Request, Response};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::{Agent, AsSendBody, Body};
+
+/// The number of requests that a download has in flight.
+pub(super) const CONNECTIONS_MAX: usize = 16;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a connection may transfer nothing. A slow transfer has no time limit.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_PAUSES_MS: [u64; 3] = [100, 500, 2000];
+const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
+const BUFFER_BYTES: usize = 64 << 10;
+const ERROR_BYTES_MAX: u64 = 4096;
+
+/// The connections to one bucket.
+pub(super) struct Client {
+    bucket: Bucket,
+    credentials: Option<Credentials>,
+    agent: Agent,
+}
+
+/// Returns the first of these environment variables that is not empty.
+fn variable(names: &[&str]) -> Option<String> {
+    names.iter().find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+}
+
+fn locate(name: &str, endpoint: Option<String>, region: &str) -> io::Result<Bucket> {
+    // Amazon's wildcard certificate does not cover a name with dots.
+    let is_in_host = endpoint.is_none() && !name.contains('.');
+    let style = if is_in_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
+    let url = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com")).parse().ok();
+    let bucket =
+        url.and_then(|url| Bucket::new(url, style, name.to_owned(), region.to_owned()).ok());
+    bucket.ok_or_else(|| {
+        io::Error::other(
+            "the bucket has no valid address. Check its name and AWS_REGION. AWS_ENDPOINT_URL must \
+             begin with https:// or http://",
+        )
+    })
+}
+
+fn trusted_certificates() -> io::Result<Vec<Certificate<'static>>> {
+    let found = match variable(&["AWS_CA_BUNDLE"]) {
+        Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(&file)), None),
+        None => rustls_native_certs::load_native_certs(),
+    };
+    if found.certs.is_empty() {
+        let text =
+            "found no CA certificates for the bucket. Set AWS_CA_BUNDLE to a readable PEM file";
+        return Err(io::Error::other(text));
+    }
+    Ok(found.certs.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
+}
+
+impl Client {
+    /// Configures a client for the bucket with this name. Sends no request.
+    pub(super) fn from_environment(name: &str) -> io::Result<Self> {
+        let endpoint = variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+        let region = variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let bucket = locate(name, endpoint, region.as_deref().unwrap_or("us-east-1"))?;
+        let is_tls = bucket.base_url().scheme() == "https";
+        let roots = if is_tls { trusted_certificates()? } else { Vec::new() };
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
+            .root_certs(RootCerts::new_with_certs(&roots));
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .max_idle_connections(CONNECTIONS_MAX)
+            .max_idle_connections_per_host(CONNECTIONS_MAX)
+            .input_buffer_size(BUFFER_BYTES)
+            .output_buffer_size(BUFFER_BYTES)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_per_read(Some(IDLE_TIMEOUT))
+            .timeout_per_write(Some(IDLE_TIMEOUT));
+        Ok(Self { bucket, credentials: Credentials::from_env(), agent: config.build().new_agent() })
+    }
+
+    pub(super) const fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    pub(super) const fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
+    }
+
+    /// Sends a request once. The names of the headers must be in lower case.
+    pub(super) fn send<'a, A: S3Action<'a>>(
+        &self,
+        mut action: A,
+        headers: &[(&'static str, String)],
+        body: impl AsSendBody,
+    ) -> io::Result<Response<Body>> {
+        let mut request = Request::builder().method(A::METHOD.to_str());
+        for (name, value) in headers {
+            action.headers_mut().insert(*name, value.clone());
+            request = request.header(*name, value);
+        }
+        let request = request.uri(action.sign(SIGNATURE_LIFETIME).as_str()).body(body);
+        match self.agent.run(request.map_err(io::Error::other)?) {
+            Ok(response) if response.status().is_success() => Ok(response),
+            Ok(response) => Err(self.rejection(response)),
+            Err(error) => {
+                let server = self.bucket.base_url().origin().ascii_serialization();
+                let reason = error.into_io().to_string();
+                let is_untrusted = reason.contains("certificate");
+                let variable = if is_untrusted { "AWS_CA_BUNDLE" } else { "AWS_ENDPOINT_URL" };
+                let text =
+                    format!("no reply from {server}: {reason}. Check the server and {variable}");
+                Err(io::Error::other(text))
+            }
+        }
+    }
+
+    fn rejection(&self, response: Response<Body>) -> io::Error {
+        let (status, mut xml) = (response.status(), String::new());
+        // The status is enough if the body cannot be read.
+        let _ = response.into_body().into_reader().take(ERROR_BYTES_MAX).read_to_string(&mut xml);
+        // The other elements may repeat the request, with its session token.
+        let element = |name| Some(xml.split_once(name)?.1.split_once('<')?.0.trim_end_matches('.'));
+        let details = ["<Code>", "<Message>"].into_iter().filter_map(element);
+        let details: String = details.flat_map(|text| [": ", text]).collect();
+        let (kind, advice) = match status.as_u16() {
+            401 | 403 if self.credentials.is_none() => (
+                io::ErrorKind::PermissionDenied,
+                ". Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            ),
+            401 | 403 => (
+                io::ErrorKind::PermissionDenied,
+                ". Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, their permissions and the clock",
+            ),
+            300..=399 => (io::ErrorKind::InvalidInput, ". Check AWS_REGION and AWS_ENDPOINT_URL"),
+            404 => (io::ErrorKind::InvalidInput, ". Check the URL"),
+            412 => (io::ErrorKind::AlreadyExists, ". The object already exists"),
+            501 => (io::ErrorKind::Unsupported, ""),
+            _ => (io::ErrorKind::Other, ""),
+        };
+        io::Error::new(kind, format!("the server replied {status}{details}{advice}"))
+    }
+}
+
+/// Repeats `request` a few times, unless its error is permanent.
+pub(super) fn with_retries<T>(mut request: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    use io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied, Unsupported};
+    let permanent = [AlreadyExists, InvalidInput, PermissionDenied, Unsupported];
+    for pause_ms in RETRY_PAUSES_MS {
+        match request() {
+            Err(error) if !permanent.contains(&error.kind()) => {
+                std::thread::sleep(Duration::from_millis(pause_ms));
+            }
+            result => return result,
+        }
+    }
+    request()
+}
+
+/// Reads the body of a response, up to the HTTP client's limit of 10 MB.
+pub(super) fn text_of(response: Response<Body>) -> io::Result<String> {
+    response.into_body().read_to_string().map_err(ureq::Error::into_io)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_amazon_gets_the_bucket_in_the_host_name() {
+        let url = |name, endpoint: Option<&str>| {
+            let bucket = locate(name, endpoint.map(str::to_owned), "eu-west-1");
+            bucket.map(|bucket| bucket.base_url().to_string()).unwrap_or_default()
+        };
+        assert_eq!(url("cache", None), "https://cache.s3.eu-west-1.amazonaws.com/");
+        assert_eq!(url("my.cache", None), "https://s3.eu-west-1.amazonaws.com/my.cache/");
+        assert_eq!(url("cache", Some("http://store:9000")), "http://store:9000/cache/");
+        assert_eq!(url("cache", Some("store:9000")), "");
+    }
+}

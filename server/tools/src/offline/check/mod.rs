@@ -1,0 +1,129 @@
+//! `steadfast check`: verifies a data directory, an archive, an RDB file or a folder of RDB files.
+//! Read-only.
+
+mod archive;
+mod rdb;
+
+use std::error::Error;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::ExitCode;
+
+use steadfast_replication::ports::Disk;
+use steadfast_replication::storage::{CheckReport, check_directory};
+use steadfast_server::os::FileDisk;
+
+pub(crate) use rdb::verify_rdb;
+
+use crate::bucket::{BucketPath, TempFile, archives};
+use crate::offline::exit_code;
+use crate::offline::past::is_archive;
+use crate::progress::{Progress, Unit, print_result};
+
+/// Prints the report. Fails if anything is damaged or incomplete, or if there is nothing to check.
+pub(crate) fn run(path: &Path) -> ExitCode {
+    match check(path) {
+        Ok(is_intact) => ExitCode::from(u8::from(!is_intact)),
+        Err(error) => exit_code(Err(error)),
+    }
+}
+
+fn check(path: &Path) -> Result<bool, Box<dyn Error>> {
+    if let Some(url) = BucketPath::parse(path)? {
+        return check_bucket(&url);
+    }
+    if path.as_os_str() == "-" {
+        return Ok(check_rdb("standard input", &mut io::stdin(), None));
+    }
+    if !path.is_dir() {
+        return check_file(path);
+    }
+    let directory = path.to_str().ok_or("the path is not valid UTF-8")?;
+    if is_archive(path) {
+        // A running archiver holds the lock of its archive.
+        return archive::check_local(&FileDisk::unlocked(directory)?);
+    }
+    let disk = FileDisk::existing(directory)?;
+    let (report, mut names) = (check_directory(&disk)?, disk.list()?);
+    // A `dump.rdb` may be all that is left of an incomplete copy of a data directory.
+    names.retain(|name| is_rdb_name(name) && name != "dump.rdb");
+    if !report.is_empty || names.is_empty() {
+        return Ok(print_directory(directory, &report));
+    }
+    names.sort();
+    names.iter().try_fold(true, |is_intact, name| Ok(check_file(&path.join(name))? && is_intact))
+}
+
+fn is_rdb_name(name: &str) -> bool {
+    Path::new(name).extension().is_some_and(|extension| extension == "rdb")
+}
+
+fn check_bucket(url: &BucketPath) -> Result<bool, Box<dyn Error>> {
+    if let Some(size) = url.size()? {
+        return check_object(url, size);
+    }
+    let (listing, mut results) = (url.list()?, Vec::new());
+    for (name, size) in listing.objects.iter().filter(|(name, _)| is_rdb_name(name)) {
+        results.push(check_object(&url.join(name), *size)?);
+    }
+    for archive in archives::find(url, &listing)? {
+        results.push(archive::check_stored(&archive.disk)?);
+    }
+    if results.is_empty() {
+        return Err(format!("{url} holds neither a backup nor an archive. Check the URL").into());
+    }
+    Ok(!results.contains(&false))
+}
+
+fn check_object(object: &BucketPath, size: u64) -> Result<bool, Box<dyn Error>> {
+    let copy = TempFile::new()?;
+    object.download(size, &copy)?;
+    Ok(check_rdb(object, &mut copy.file(), Some(size)))
+}
+
+fn check_file(path: &Path) -> Result<bool, Box<dyn Error>> {
+    let mut file =
+        File::open(path).map_err(|it| format!("cannot read {}: {it}", path.display()))?;
+    let size = file.metadata()?.len();
+    Ok(check_rdb(path.display(), &mut file, Some(size)))
+}
+
+fn check_rdb(name: impl Display, file: &mut dyn Read, size: Option<u64>) -> bool {
+    let progress = Progress::start("checking", Unit::Bytes, size);
+    let result = verify_rdb(file, &|_, bytes| progress.set_done(bytes));
+    drop(progress);
+    print_result(match &result {
+        Ok(keys) => format!("{name}: an intact RDB file with {keys} keys"),
+        Err(error) => format!("{name}: NOT USABLE: {error}"),
+    });
+    result.is_ok()
+}
+
+fn print_directory(directory: &str, report: &CheckReport) -> bool {
+    for (name, result) in &report.files {
+        print_result(match result {
+            Ok(text) => format!("{name}: {text}"),
+            Err(error) => format!("{name}: DAMAGED: {error}"),
+        });
+    }
+    match &report.summary {
+        Ok(_) if report.is_empty => {
+            print_result(format!(
+                "{directory} holds no data from a Steadfast node. Check the path"
+            ));
+        }
+        Ok(sentences) => sentences.iter().for_each(print_result),
+        Err(error) => {
+            print_result(format!("A node cannot start from this directory: {error}"));
+            if let Some(command) = error.salvage_command() {
+                print_result(format!(
+                    "In a cluster of three or more voters, start the node. If it cannot get the \
+                     data from its peers, it says what to do. Otherwise run: {command}"
+                ));
+            }
+        }
+    }
+    report.is_intact
+}
