@@ -17,7 +17,7 @@ use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
 use super::replies::map;
-use super::{Context, LocalOutcome, find};
+use super::{Context, LocalOutcome, find, unwrap_once};
 use crate::client::session::Session;
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
@@ -197,7 +197,12 @@ fn all() -> Vec<CommandInfo> {
         all.extend(family.commands.iter().map(|spec| describe_spec(family.group, spec, false)));
     }
     for family in super::FAMILIES {
-        all.extend(family.commands.iter().map(|spec| describe_spec(family.group, spec, true)));
+        all.extend(family.commands.iter().map(|spec| {
+            let mut info = describe_spec(family.group, spec, true);
+            // This makes a cluster client ask COMMAND GETKEYS for the keys of the inner command.
+            info.flags.extend(matches!(spec.handler, LocalHandler::Once).then_some("movablekeys"));
+            info
+        }));
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all
@@ -373,6 +378,7 @@ fn describe_keys(
     args: &[&[u8]],
     describe: fn(&[u8], KeyFlags) -> Reply<'static>,
 ) -> LocalOutcome {
+    let args = unwrap_once(args).map_or(args, |(_, inner)| inner);
     let real_name = node.config().real_name(args[0]);
     let args = [&[real_name.as_deref().unwrap_or(args[0])], &args[1..]].concat();
     let key = |(at, flags): (usize, KeyFlags)| Some(describe(args.get(at)?, flags));

@@ -74,6 +74,16 @@ def test_cluster_client_sees_one_shard(redis_cluster, read_from_replicas):
         assert [node.port for node in client.get_primaries()] == [cluster.leader().port]
 
 
+def test_cluster_client_routes_once_and_queue_ack(start_node):
+    with RedisCluster(HOST, start_node("--cluster-enabled", "yes").port) as client:
+        assert [client.execute_command("ONCE", "session", 1, "INCR", "counter") for _ in range(2)] == [1, 1]
+        assert client.execute_command("ONCE", "session", 1, target_nodes=client.get_node_from_key("counter")) == 1
+        client.execute_command("QUEUE SET", "jobs", target_nodes=RedisCluster.DEFAULT_NODE)
+        client.lpush("jobs", "job")
+        assert client.brpop("jobs") == (b"jobs", b"job")
+        assert client.execute_command("QUEUE ACK", "jobs") == 1
+
+
 def test_sentinel_client_follows_a_failover(cluster):
     leader = cluster.leader()
     master = sentinel_client(cluster).master_for("mymaster", retry_on_timeout=True)

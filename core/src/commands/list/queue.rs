@@ -23,13 +23,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     commands: &[
         CommandSpec {
             name: "QUEUE|ACK",
-            arity: Arity::Exactly(2),
-            keys: Keys::None,
+            arity: Arity::AtLeast(2),
+            keys: Keys::Range { first: 2, last: -1, step: 1, flags: KeyFlags::RW },
             flags: flags!(FAST | RELEASES),
             categories: categories!(WRITE | LIST),
             handler: Handler::Write(ack),
             summary: "Acknowledges the connection's pending job, so that it is not redelivered.",
-            syntax: "",
+            syntax: "[key]",
             since: "0.1.0",
             complexity: "O(1)",
         },
@@ -84,7 +84,10 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     ],
 };
 
-fn ack(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
+fn ack(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    // The key only lets a cluster client choose a node.
+    let (_subcommand, _key) = (args.bytes()?, args.bytes().ok());
+    args.end()?;
     Ok(Reply::flag(tx.acknowledge_job()))
 }
 
