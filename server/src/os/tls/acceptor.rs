@@ -79,7 +79,8 @@ fn describe_error(error: &io::Error) -> Option<String> {
         }
         Some(Error::NoCertificatesPresented) => {
             "it sent no certificate, but --tls-auth-clients requires one. To accept such clients, \
-             set it to `optional` or `no`"
+             set it to `optional` or `no`. A client also leaves out a certificate with an \
+             unsupported key type, such as P-521 or Ed448"
         }
         Some(Error::InvalidCertificate(certificate_error)) => {
             return Some(describe_certificate_error(certificate_error));
@@ -118,6 +119,9 @@ fn describe_certificate_error(certificate_error: &CertificateError) -> String {
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "its certificate is not valid yet: check the clocks on both machines"
+        }
+        CertificateError::Other(reason) => {
+            return format!("its certificate was rejected: {reason}");
         }
         other => return format!("its certificate was rejected: {other}"),
     };

@@ -22,8 +22,7 @@ use tokio_rustls::rustls::server::{NoServerSessionStorage, ProducesTickets, WebP
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::ticketer::TicketRotator;
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion,
-    version,
+    ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion, version,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::certificate::Validity;
@@ -31,7 +30,9 @@ use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
 use super::acceptor::HandshakeJob;
-use super::verifier::LenientClientVerifier;
+use super::key_type::{KeyUse, SUPPORTED_KEY_TYPES, UnsupportedKey};
+use super::trust::parse_certificate;
+use super::verifier::ClientVerifier;
 use crate::config::{AuthClients, TlsError, TlsSettings};
 
 /// How often the files are polled. A change is loaded only once two consecutive polls see the same
@@ -235,7 +236,10 @@ fn is_encrypted(pem: &str) -> bool {
 }
 
 /// Loads a certificate and its key. `flags` has the two option names, for error messages.
-fn load_identity(
+///
+/// # Errors
+/// A file is unreadable or invalid, the key is of an unsupported type, or the two do not match.
+pub fn load_identity(
     flags: [&'static str; 2],
     [certificate, key]: [&str; 2],
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
@@ -243,21 +247,22 @@ fn load_identity(
     if fs::read_to_string(key).is_ok_and(|text| is_encrypted(&text)) {
         return Err(file_error(flags[1], key, ENCRYPTED_KEY));
     }
+    // rustls cannot parse X.509 v1 certificates, so it cannot compare the keys either.
+    let leaf = parse_certificate(&chain[0])
+        .ok_or_else(|| file_error(flags[0], certificate, "its first certificate is malformed"))?;
+    let unusable = |reason: String| {
+        let unsupported = UnsupportedKey::of(&leaf, KeyUse::Signing);
+        file_error(flags[1], key, unsupported.map_or(reason, |error| error.to_string()))
+    };
     let private_key =
-        PrivateKeyDer::from_pem_file(key).map_err(|error| file_error(flags[1], key, error))?;
-    let signing_key = ring::sign::any_supported_type(&private_key)
-        .map_err(|error| file_error(flags[1], key, error))?;
-    let certified = CertifiedKey::new(chain, signing_key);
-    match certified.keys_match() {
-        Err(Error::InconsistentKeys(_)) => {
-            Err(file_error(flags[1], key, format!("it is not the key of {certificate}")))
-        }
-        // rustls cannot parse X.509 v1 certificates, but the remote end may accept them.
-        Ok(()) | Err(Error::InvalidCertificate(CertificateError::Other(_))) => {
-            Ok(Arc::new(certified.into()))
-        }
-        Err(error) => Err(file_error(flags[0], certificate, error)),
+        PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(error.to_string()))?;
+    let signing_key = ring::sign::any_supported_type(&private_key).map_err(|_| {
+        unusable(format!("it is damaged or has an unsupported key type. {SUPPORTED_KEY_TYPES}"))
+    })?;
+    if signing_key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
+        return Err(unusable(format!("it is not the key of {certificate}")));
     }
+    Ok(Arc::new(CertifiedKey::new(chain, signing_key).into()))
 }
 
 /// The trusted CAs, as a root store and as raw certificates.
@@ -387,7 +392,7 @@ fn client_acceptor(
         let standard = verifier
             .build()
             .map_err(|error| file_error("tls-ca-cert-file", &settings.ca_file, error))?;
-        builder.with_client_cert_verifier(Arc::new(LenientClientVerifier::new(standard, all)))
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(standard, all)))
     };
     let mut server = builder.with_cert_resolver(server_identity);
     server.ignore_client_order = settings.prefer_server_ciphers;

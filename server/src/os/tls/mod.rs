@@ -2,6 +2,8 @@
 
 pub(super) mod acceptor;
 pub(super) mod certificates;
+pub(super) mod key_type;
 pub(super) mod peer;
 pub(super) mod socket;
-mod verifier;
+mod trust;
+pub(super) mod verifier;

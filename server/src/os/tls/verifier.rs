@@ -1,92 +1,71 @@
-//! Verifies client certificates. In addition to the certificates that `rustls` trusts, it accepts
-//! two more kinds, because OpenSSL (and therefore Redis) accepts them:
-//!
-//! * X.509 v1 certificates. `openssl x509 -req` creates these when no extensions are given, as in
-//!   Redis's instructions.
-//! * Self-signed certificates that are configured as a CA.
+//! The verifiers with which a node checks its clients, and a tool checks a server. Both accept what
+//! `rustls` accepts, and the further kinds of certificates that `trust` describes.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key,
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
 };
-use x509_parser::certificate::X509Certificate;
-use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
-use x509_parser::prelude::FromDer;
-use x509_parser::time::ASN1Time;
-use x509_parser::x509::X509Version;
 
-/// A client certificate verifier that also accepts X.509 v1 certificates and the CA certificates
-/// themselves.
+use super::trust::{Side, Trust, parse_certificate, unsupported_key_error};
+
+static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
+    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+
+/// Verifies the certificates of a node's clients.
 #[derive(Debug)]
-pub(super) struct LenientClientVerifier {
+pub(super) struct ClientVerifier {
     standard: Arc<dyn ClientCertVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
+    trust: Trust,
 }
 
-impl LenientClientVerifier {
-    /// Extends the `standard` verifier, using `authorities` for the two additional kinds.
-    pub(in crate::os) fn new(
+impl ClientVerifier {
+    /// Extends the `standard` verifier, using `authorities` for the additional kinds.
+    pub(super) fn new(
         standard: Arc<dyn ClientCertVerifier>,
         authorities: Vec<CertificateDer<'static>>,
     ) -> Self {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
-        Self { standard, authorities, algorithms }
-    }
-
-    /// Accepts a CA's own certificate, or a v1 certificate issued by a CA, within its validity
-    /// period.
-    fn verify_legacy(
-        &self,
-        presented: &CertificateDer<'_>,
-        now: UnixTime,
-    ) -> Result<(), CertificateError> {
-        let certificate = parse_certificate(presented).ok_or(CertificateError::BadEncoding)?;
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let now = ASN1Time::from_timestamp(now).map_err(|_| CertificateError::Expired)?;
-        if !certificate.validity().is_valid_at(now) {
-            return Err(CertificateError::Expired);
-        }
-        if self.authorities.iter().any(|trusted| trusted == presented) {
-            return Ok(());
-        }
-        let signed_by = &certificate.signature_algorithm;
-        let is_weak = [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&signed_by.algorithm);
-        let is_issuer = |authority: &CertificateDer<'_>| {
-            parse_certificate(authority).is_some_and(|authority| {
-                authority.subject().as_raw() == certificate.issuer().as_raw()
-                    && authority.validity().is_valid_at(now)
-                    && certificate.verify_signature(Some(authority.public_key())).is_ok()
-            })
-        };
-        let is_well_formed = !is_weak && *signed_by == certificate.tbs_certificate.signature;
-        let is_known = is_well_formed && self.authorities.iter().any(is_issuer);
-        if is_known { Ok(()) } else { Err(CertificateError::UnknownIssuer) }
+        Self { standard, trust: Trust::new(authorities, Side::Client) }
     }
 }
 
-fn parse_certificate<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    let (rest, certificate) = X509Certificate::from_der(der).ok()?;
-    rest.is_empty().then_some(certificate)
+/// Implements the methods that the two verifier traits of `rustls` have in common.
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, false)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, true)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            ALGORITHMS.supported_schemes()
+        }
+    };
 }
 
-/// Parses an X.509 v1 certificate, which `rustls` cannot do. Returns `None` for any other kind.
-fn parse_v1<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    parse_certificate(der).filter(|certificate| certificate.version() == X509Version::V1)
-}
-
-fn bad_signature() -> Error {
-    CertificateError::BadSignature.into()
-}
-
-impl ClientCertVerifier for LenientClientVerifier {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.standard.offer_client_auth()
     }
@@ -105,51 +84,97 @@ impl ClientCertVerifier for LenientClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let standard = self.standard.verify_client_cert(end_entity, intermediates, now);
-        // `rustls` reports both additional kinds as `Other`.
-        let is_legacy =
-            matches!(standard, Err(Error::InvalidCertificate(CertificateError::Other(_))))
-                && (parse_v1(end_entity).is_some() || self.authorities.contains(end_entity));
-        if !is_legacy {
-            return standard;
+        self.standard.verify_client_cert(end_entity, intermediates, now).or_else(|error| {
+            self.trust.reconsider(error, end_entity, intermediates, now)?;
+            Ok(ClientCertVerified::assertion())
+        })
+    }
+
+    signature_methods!();
+}
+
+/// Verifies the certificate of a server for a command-line tool.
+#[derive(Debug)]
+pub struct ServerVerifier {
+    /// `None` if any certificate is accepted.
+    trusted: Option<(RootCertStore, Trust)>,
+    checks_name: bool,
+}
+
+impl ServerVerifier {
+    /// A verifier that accepts any certificate.
+    pub const INSECURE: Self = Self { trusted: None, checks_name: false };
+
+    /// Creates a verifier that trusts `authorities`. If `checks_name` is set, the certificate must
+    /// also name the server. Returns `None` if none of the authorities is usable.
+    pub fn new(authorities: Vec<CertificateDer<'static>>, checks_name: bool) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        let (usable, _) = roots.add_parsable_certificates(authorities.iter().cloned());
+        let trusted = Some((roots, Trust::new(authorities, Side::Server)));
+        (usable > 0).then_some(Self { trusted, checks_name })
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if let Some((roots, trust)) = &self.trusted {
+            let standard = ParsedCertificate::try_from(end_entity).and_then(|leaf| {
+                verify_server_cert_signed_by_trust_anchor(
+                    &leaf,
+                    roots,
+                    intermediates,
+                    now,
+                    ALGORITHMS.all,
+                )
+            });
+            standard.or_else(|error| trust.reconsider(error, end_entity, intermediates, now))?;
         }
-        self.verify_legacy(end_entity, now)?;
-        Ok(ClientCertVerified::assertion())
+        if self.checks_name {
+            let leaf = ParsedCertificate::try_from(end_entity);
+            verify_server_name(&leaf.map_err(|_| CertificateError::NotValidForName)?, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(certificate) = parse_v1(cert) else {
-            return self.standard.verify_tls12_signature(message, cert, dss);
-        };
-        let key = &certificate.public_key().subject_public_key.data;
-        let mut schemes = self.algorithms.mapping.iter();
-        let (_, algorithms) =
-            schemes.find(|(scheme, _)| *scheme == dss.scheme).ok_or_else(bad_signature)?;
-        let is_valid = algorithms
-            .iter()
-            .any(|algorithm| algorithm.verify_signature(key, message, dss.signature()).is_ok());
-        if is_valid { Ok(HandshakeSignatureValid::assertion()) } else { Err(bad_signature()) }
-    }
+    signature_methods!();
+}
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(certificate) = parse_v1(cert) else {
-            return self.standard.verify_tls13_signature(message, cert, dss);
-        };
-        let key = SubjectPublicKeyInfoDer::from(certificate.public_key().raw);
-        verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
+/// Verifies the signature of a handshake, which proves that the other side has the private key.
+fn verify_signature(
+    message: &[u8],
+    der: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let explain =
+        |error| parse_certificate(der).as_ref().and_then(unsupported_key_error).unwrap_or(error);
+    if ParsedCertificate::try_from(der).is_ok() {
+        let verify =
+            if is_tls13 { crypto::verify_tls13_signature } else { crypto::verify_tls12_signature };
+        return verify(message, der, signed, &ALGORITHMS).map_err(explain);
     }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
+    // `rustls` cannot parse X.509 v1 certificates.
+    let certificate = parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
+    let key = certificate.public_key();
+    if is_tls13 {
+        let key = key.raw.into();
+        return crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS)
+            .map_err(explain);
     }
+    let schemes = ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    let is_valid = schemes.flat_map(|(_, algorithms)| *algorithms).any(|algorithm| {
+        algorithm
+            .verify_signature(&key.subject_public_key.data, message, signed.signature())
+            .is_ok()
+    });
+    is_valid
+        .then(HandshakeSignatureValid::assertion)
+        .ok_or_else(|| explain(CertificateError::BadSignature.into()))
 }

@@ -11,15 +11,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use socket2::Socket;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
+use steadfast_server::config::TlsError;
+use steadfast_server::os::{SUPPORTED_KEY_TYPES, ServerVerifier, load_identity};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme, StreamOwned, crypto,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, StreamOwned, crypto,
 };
 
 /// The TLS flags.
@@ -66,7 +63,7 @@ pub(super) fn handshake(
 }
 
 /// Rewrites common certificate errors to name the option that fixes them.
-fn explain_certificate_error(error: io::Error) -> io::Error {
+pub(crate) fn explain_certificate_error(error: io::Error) -> io::Error {
     let found = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
     let message = match found {
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
@@ -79,9 +76,16 @@ fn explain_certificate_error(error: io::Error) -> io::Error {
             "the server's certificate is for a different host. Pass the CA certificate with \
              --cacert, or the certificate's host name with --sni"
         }
+        Some(Error::InvalidCertificate(CertificateError::Other(reason))) => {
+            &format!("the server's certificate was rejected: {reason}")
+        }
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => &format!(
+            "the server has ended the handshake. It may require --cert, or its certificate may \
+             have an unsupported key type. {SUPPORTED_KEY_TYPES}"
+        ),
         _ => return error,
     };
-    io::Error::other(message)
+    io::Error::new(error.kind(), message)
 }
 
 fn file_error(path: &std::path::Path, error: impl std::fmt::Display) -> io::Error {
@@ -114,117 +118,59 @@ impl TlsArgs {
 
     fn config(&self) -> io::Result<ClientConfig> {
         let provider = Arc::new(crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?;
-        let algorithms = provider.signature_verification_algorithms;
-        let verifier: Arc<dyn ServerCertVerifier> = if self.insecure {
-            Arc::new(LenientVerifier { standard: None, algorithms })
-        } else {
-            let roots = Arc::new(self.roots()?);
-            let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-            let strict = strict.map_err(io::Error::other)?;
-            let has_custom_ca = self.cacert.is_some() || self.cacertdir.is_some();
-            if has_custom_ca {
-                Arc::new(LenientVerifier { standard: Some(strict), algorithms })
-            } else {
-                strict
-            }
-        };
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let builder =
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(self.verifier()?));
         match (&self.cert, &self.key) {
             (None, None) => Ok(builder.with_no_client_auth()),
             (Some(cert), Some(key)) => {
-                let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
-                let chain = chain.map_err(|error| file_error(cert, error))?;
-                let secret =
-                    PrivateKeyDer::from_pem_file(key).map_err(|error| file_error(key, error))?;
-                builder
-                    .with_client_auth_cert(chain, secret)
-                    .map_err(|error| file_error(cert, error))
+                let (cert, key) = (cert.to_string_lossy(), key.to_string_lossy());
+                let identity =
+                    load_identity(["cert", "key"], [&cert, &key]).map_err(|error| match error {
+                        TlsError::File { path, source, .. } => file_error(path.as_ref(), source),
+                        error => io::Error::other(error),
+                    })?;
+                Ok(builder.with_client_cert_resolver(identity))
             }
             _ => Err(io::Error::other("--cert and --key must be used together")),
         }
     }
 
-    fn roots(&self) -> io::Result<RootCertStore> {
-        let mut roots = RootCertStore::empty();
+    fn verifier(&self) -> io::Result<ServerVerifier> {
+        if self.insecure {
+            return Ok(ServerVerifier::INSECURE);
+        }
+        let verifier = if self.cacert.is_some() || self.cacertdir.is_some() {
+            ServerVerifier::new(self.authorities()?, false)
+        } else {
+            ServerVerifier::new(rustls_native_certs::load_native_certs().certs, true)
+        };
+        verifier.ok_or_else(|| {
+            io::Error::other("no trusted CA certificates found; specify a file with --cacert")
+        })
+    }
+
+    /// Returns the certificates in `--cacert` and `--cacertdir`.
+    fn authorities(&self) -> io::Result<Vec<CertificateDer<'static>>> {
+        let mut authorities = Vec::new();
         let mut files: Vec<PathBuf> = self.cacert.iter().cloned().collect();
         if let Some(dir) = &self.cacertdir {
             let entries = std::fs::read_dir(dir).map_err(|error| file_error(dir, error))?;
             files.extend(entries.filter_map(|entry| Some(entry.ok()?.path())));
         }
-        if files.is_empty() {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
         for file in &files {
             let found = CertificateDer::pem_file_iter(file);
             let found: Result<Vec<_>, _> = found.and_then(Iterator::collect);
             match found {
-                Ok(found) => drop(roots.add_parsable_certificates(found)),
+                Ok(found) => authorities.extend(found),
                 Err(error) if self.cacert.as_ref() == Some(file) => {
                     return Err(file_error(file, error));
                 }
                 Err(_) => {} // the directory may contain other files
             }
         }
-        if roots.is_empty() {
-            let error = "no trusted CA certificates found; specify a file with --cacert";
-            return Err(io::Error::other(error));
-        }
-        Ok(roots)
-    }
-}
-
-/// A certificate verifier that skips some of the standard rustls checks.
-#[derive(Debug)]
-struct LenientVerifier {
-    /// Checks that a trusted CA has signed the certificate. Its check of the host name is ignored.
-    /// With `None`, any certificate is accepted.
-    standard: Option<Arc<WebPkiServerVerifier>>,
-    algorithms: crypto::WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for LenientVerifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        status: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(verifier) = &self.standard else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        // The name is checked last, so a name mismatch implies that the chain is valid.
-        match verifier.verify_server_cert(certificate, intermediates, name, status, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            result => result,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        Ok(authorities)
     }
 }
