@@ -9,6 +9,7 @@
 mod aof;
 mod convert;
 mod discovery;
+mod dump;
 mod from_snapshot;
 mod guard;
 mod input;
@@ -22,6 +23,7 @@ pub use aof::next_command;
 pub(crate) use convert::convert_payload;
 pub(crate) use discovery::written_at;
 pub use discovery::{FilesError, RedisFileNames, RedisFiles};
+pub use dump::{DumpedKey, read_dump};
 pub(crate) use from_snapshot::SnapshotConverter;
 pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};

@@ -12,7 +12,7 @@ import redis
 
 from harness.datasets import assert_same_data, connect, fill, read_all, run_tool
 from harness.nodes import Node
-from harness.processes import wait_until
+from harness.processes import wait_for_output, wait_until
 from harness.workers import Workers
 
 
@@ -149,16 +149,6 @@ def writers(server):
 
 def short_lived_keys(server):
     return list(connect(server).scan_iter("short-lived:*"))
-
-
-def wait_for_output(process, text, times=1):
-    """Waits until a running process has printed `text` this many times."""
-
-    def has_printed():
-        assert process.poll() is None, f"the process exited with status {process.returncode}"
-        return process.log.read_text().count(text) >= times
-
-    wait_until(f"the process prints {text!r} {times} time(s)", has_printed)
 
 
 @pytest.fixture

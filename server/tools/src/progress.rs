@@ -66,6 +66,12 @@ impl Progress {
         progress
     }
 
+    /// Ends this operation, and shows the next one in its place.
+    pub(crate) fn restart(&mut self, label: &str, unit: Unit, total: Option<u64>) {
+        self.bar.finish_and_clear();
+        *self = Self::start(label, unit, total);
+    }
+
     /// Sets the amount at which the operation is complete.
     pub(crate) fn set_total(&self, total: u64) {
         if self.bar.length().is_none() {

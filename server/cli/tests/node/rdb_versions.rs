@@ -158,7 +158,7 @@ fn write_all(client: &mut Client, writes: &[&str]) {
 }
 
 /// Imports from a running Redis 8 or Valkey 9, including the payloads of RESTORE commands that it
-/// replicates after the initial sync.
+/// replicates after the initial sync. Then imports again with SCAN and DUMP.
 #[test]
 #[ignore = "needs a real Redis"]
 fn running_servers_are_copied() {
@@ -196,5 +196,13 @@ fn running_servers_are_copied() {
         assert_replies(&mut to, reads);
         assert_replies(&mut to, &[("HPEXPIRETIME copy:hash FIELDS 1 a", "[4102444800000]")]);
         assert_eq!(query(&mut to, "DBSIZE"), query(&mut from, "DBSIZE"));
+
+        write_all(&mut from, &["ACL SETUSER default -psync -sync"]);
+        let port = node.port.to_string();
+        let scan =
+            steadfast(&["import", "--from", &address, "-p", &port, "--empty-first"]).output();
+        let scan = scan.expect("the tool runs");
+        assert!(String::from_utf8_lossy(&scan.stdout).contains("SCAN and DUMP"), "{scan:?}");
+        assert_replies(&mut to, reads);
     }
 }

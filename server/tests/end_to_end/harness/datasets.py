@@ -46,10 +46,10 @@ def fill(server):
     connect(server, db=9).set("other-database", 1)
 
 
-def read_all(server):
+def read_all(server, databases=16):
     """Returns a dict that maps (database, key) to (type, value, expiry time) for every key of the server."""
     keys = {}
-    for db in range(16):
+    for db in range(databases):
         with connect(server, db=db) as client:
             for key in client.scan_iter(count=1000):
                 kind = client.type(key)

@@ -42,6 +42,16 @@ def wait_until(description, condition, timeout=60, interval=0.02):
     return result
 
 
+def wait_for_output(process, text, times=1):
+    """Waits until a running process has printed `text` this many times."""
+
+    def has_printed():
+        assert process.poll() is None, f"the process exited with status {process.returncode}"
+        return process.log.read_text().count(text) >= times
+
+    wait_until(f"the process prints {text!r} {times} time(s)", has_printed)
+
+
 def answers(port, host="127.0.0.1"):
     """Returns whether a server on this port replies to PING with PONG."""
     try:

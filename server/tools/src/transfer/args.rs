@@ -17,8 +17,9 @@ pub(crate) struct ImportArgs {
     /// A dump.rdb, an append-only file or its manifest, or a Redis data directory.
     #[arg(required_unless_present = "from", conflicts_with = "from", value_parser = PathKind::Local)]
     pub(crate) path: Option<PathBuf>,
-    /// Copy a running Redis server, then replicate its writes until you press Ctrl-C. Takes
-    /// `host:port` or a `redis://` URI.
+    /// Copy a running Redis server or Redis Cluster, then replicate its writes until you press
+    /// Ctrl-C. A source that forbids replication is copied once. Takes `host:port` or a `redis://`
+    /// URI.
     #[arg(long)]
     pub(crate) from: Option<String>,
     /// The user on the source server.

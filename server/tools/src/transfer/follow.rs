@@ -1,28 +1,35 @@
-//! `steadfast import --from`: copies a running Redis server and replicates its writes until the
-//! clients have switched over.
+//! `steadfast import --from`: copies a running Redis server or Redis Cluster, and replicates its
+//! writes until the clients have switched over. A source that cannot be replicated is copied once.
+//!
+//! This file writes to the target. Other threads read the source, through `shards`.
 
+use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
 
 use steadfast_server::config::parse_address;
 use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, PROGRESS_INTERVAL};
-use steadfast_server::import::feed::{Batches, ImportStep};
+use steadfast_server::import::copier::Copier;
+use steadfast_server::import::feed::ImportStep;
 use steadfast_server::os::spawn_feed;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::ImportArgs;
-use super::psync::{POLL_INTERVAL, PolledOffset, Source, SyncProgress};
 use super::report::{TransferError, summary};
+use super::shards::{CopyReport, Shards};
+use super::source::{Source, SourceError};
 use super::{connect, existing_data_policy, import_result};
-use crate::client::Endpoint;
+use crate::client::args::{NodeArgs, password};
 use crate::client::tls::TlsArgs;
 use crate::client::uri::ServerUri;
+use crate::progress::{Progress, Unit, print_notice};
 use crate::signals::StopSignals;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the target is checked for evictions.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Builds the connection options for the source server.
 fn source(args: &ImportArgs, from: &str) -> Result<Source, TransferError> {
@@ -38,155 +45,317 @@ fn source(args: &ImportArgs, from: &str) -> Result<Source, TransferError> {
     let password = args.from_pass.clone().or(uri.password).or_else(from_env);
     // `--sni` applies only to the target node.
     let tls = TlsArgs { tls: args.from_tls || uri.is_tls, sni: None, ..args.target.tls.clone() };
-    let endpoint = Endpoint {
-        host: uri.host,
-        port: uri.port,
-        socket: None,
-        tls,
-        connect_timeout: Some(CONNECT_TIMEOUT),
-        reply_timeout: Some(POLL_INTERVAL),
-        prefers_ipv4: None,
-    };
-    let user = args.from_user.clone().or(uri.user).unwrap_or_default();
-    Ok(Source { endpoint, user, password, progress: Arc::default() })
+    Ok(Source::new((uri.host, uri.port), tls, args.from_user.clone().or(uri.user), password))
 }
 
 /// Copies the source, then replicates its writes until Ctrl-C. With `--until-synced`, stops as soon
 /// as the target has caught up.
 pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, TransferError> {
     let source = source(args, from)?;
-    let mut copier = connect(&args.target, true).await?;
-    copier.begin(existing_data_policy(args)).await?;
-    let (progress, reader) = (Arc::clone(&source.progress), source.clone());
-    let batches = spawn_feed(0, move |feed| reader.follow(feed))?;
-    let (sender, source_offset) = watch::channel(PolledOffset::default());
-    let watcher = move || source.poll_offset(&sender);
-    let started = std::thread::Builder::new().name("steadfast-watch".to_owned()).spawn(watcher);
-    started.map_err(ImportError::Thread)?;
-
-    let mut follower =
-        Follower { batches, source_offset, copied: false, final_poll: None, source_lost: false };
-    let result = follower.run(args, &mut copier, &progress).await;
-    progress.stopped.store(true, Ordering::Relaxed);
-    let finished = match result {
-        Ok(()) => copier.finish().await.map_err(TransferError::from),
-        Err(error) => Err(error),
+    let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
+    let (shards, mut copier) = tokio::select! {
+        biased; // handle Ctrl-C first
+        () = signals.recv() => Err(TransferError::NothingWritten(TransferError::Interrupted.into())),
+        prepared = prepare(args, &source) => prepared,
+    }?;
+    let phase = Cell::new(Phase::Copying);
+    let progress = Progress::start("copying", Unit::Items("keys"), shards.total_keys());
+    let writer = Writer { args, shards: &shards, copier: &mut copier, phase: &phase, progress };
+    let result = tokio::select! {
+        biased; // handle Ctrl-C first
+        () = wait_for_interrupt(&mut signals, &phase) => Err(TransferError::Interrupted),
+        ending = writer.run(&source) => ending,
     };
     let stats = &copier.stats;
-    finished.map_err(|error| error.with_progress(stats))?;
-    let message = format!("copied {}", summary(stats));
-    if follower.source_lost {
-        return Err(TransferError::SourceLost { done: message });
+    let ending = result.map_err(|error| error.with_progress(stats))?;
+    let done = match shards.count() {
+        1 => format!("copied {}", summary(stats)),
+        count => {
+            format!("read all {count} primaries of the cluster, and copied {}", summary(stats))
+        }
+    };
+    import_result(args, stats, ending.describe(done, args)?)
+}
+
+/// Inspects the source and the target. Changes neither.
+async fn prepare(
+    args: &ImportArgs,
+    source: &Source,
+) -> Result<(Arc<Shards>, Copier), TransferError> {
+    let (source, emptied) = (source.clone(), args.empty_first.then(|| args.target.clone()));
+    let discovered = spawn_blocking(move || {
+        let shards = Shards::discover(&source)?;
+        if emptied.is_some_and(|target| is_same_cluster(&source, target)) {
+            let text = "it belongs to the same cluster as the target, so --empty-first would \
+                        delete the data that is to be copied. Check -h and -p";
+            return Err(source.import_error(SourceError::Fatal(text.to_owned())));
+        }
+        Ok(shards)
+    });
+    let shards = discovered.await.map_err(|_| TransferError::ReaderEnded)?;
+    let shards = shards.map_err(|error| TransferError::NothingWritten(Box::new(error.into())))?;
+    let mut copier = connect(&args.target, shards.refusal().is_none()).await?;
+    copier.begin(existing_data_policy(args)).await?;
+    Ok((Arc::new(shards), copier))
+}
+
+/// Returns whether the source is the target node, or is known to be another node of its cluster.
+fn is_same_cluster(source: &Source, target: NodeArgs) -> bool {
+    let password = password(target.password.as_ref());
+    let target = Source::new((target.host, target.port), target.tls, target.user, password);
+    let cluster_id = |server: &Source| {
+        let info = server.connect().ok()?.info("replication").ok()??;
+        info.get("master_replid").map(str::to_owned)
+    };
+    source.address() == target.address()
+        || cluster_id(source).is_some_and(|id| Some(id) == cluster_id(&target))
+}
+
+/// The phase of an import, which decides what Ctrl-C does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Copying,
+    Following,
+    /// The operator has pressed Ctrl-C once, and the target is catching up.
+    Stopping,
+}
+
+/// Resolves on a signal that must end the import at once, even if the target does not respond.
+async fn wait_for_interrupt(signals: &mut StopSignals, phase: &Cell<Phase>) {
+    signals.recv().await;
+    if phase.replace(Phase::Stopping) == Phase::Following {
+        print_notice(
+            "stopping: waiting to catch up with the source. Press Ctrl-C again to exit immediately",
+        );
+        signals.recv().await;
     }
-    let done = format!(
-        "{message}. Later writes to the old Redis are not replicated. If no client was writing to \
-         it when the import ended, nothing is missing and you can switch the clients to this node \
-         now"
-    );
-    import_result(args, stats, done)
 }
 
-/// The state of the replication loop.
-struct Follower {
-    batches: Batches,
-    source_offset: watch::Receiver<PolledOffset>,
-    copied: bool,
-    /// Set when the import is stopping. Once the poll count reaches this value, the loop exits as
-    /// soon as the target has caught up with the polled offset.
-    final_poll: Option<u64>,
-    /// Whether the source failed to respond to the final poll.
-    source_lost: bool,
+/// How the reading of the source has ended.
+enum Ending {
+    CaughtUp,
+    /// A shard did not respond to the final poll.
+    SourceLost,
+    CopiedOnce(CopyReport),
 }
 
-impl Follower {
-    async fn run(
-        &mut self,
-        args: &ImportArgs,
-        copier: &mut Copier,
-        progress: &SyncProgress,
-    ) -> Result<(), TransferError> {
-        let mut ticker = interval(PROGRESS_INTERVAL);
+impl Ending {
+    /// Adds what the copy may lack to `done`, which describes the data that was written.
+    fn describe(self, done: String, args: &ImportArgs) -> Result<String, TransferError> {
+        let CopyReport { has_scanned, unread } = match self {
+            Self::SourceLost => return Err(TransferError::SourceLost { done }),
+            Self::CopiedOnce(report) => report,
+            Self::CaughtUp => {
+                return Ok(format!(
+                    "{done}. Later writes to the old Redis are not replicated. If no client was \
+                     writing to it when the import ended, nothing is missing and you can switch \
+                     the clients to this node now"
+                ));
+            }
+        };
+        let method = if has_scanned {
+            "The keys were read one by one with SCAN and DUMP, so this is not a point-in-time copy"
+        } else {
+            "The keys were read from a snapshot"
+        };
+        let done = format!(
+            "{done}. {method}. Writes were not followed: if clients have written to the source \
+             since the import began, stop them and import again with --empty-first"
+        );
+        match Vec::from_iter(unread).join("; ") {
+            missing if missing.is_empty() => Ok(done),
+            missing if args.skip_unsupported => Ok(format!("{done}. Skipped {missing}")),
+            missing => Err(TransferError::IncompleteImport { done, missing }),
+        }
+    }
+}
+
+/// Writes the steps of a running source to the target.
+struct Writer<'a> {
+    args: &'a ImportArgs,
+    shards: &'a Arc<Shards>,
+    copier: &'a mut Copier,
+    phase: &'a Cell<Phase>,
+    progress: Progress,
+}
+
+impl Writer<'_> {
+    async fn run(mut self, source: &Source) -> Result<Ending, TransferError> {
+        let ending = match self.shards.refusal() {
+            Some(refusal) => self.copy_once(refusal).await,
+            None => self.replicate().await,
+        };
+        source.stop();
+        let ending = ending?;
+        self.progress.set_detail("finishing");
+        self.copier.finish().await?;
+        self.check_stats().map(|()| ending)
+    }
+
+    async fn copy_once(&mut self, refusal: &str) -> Result<Ending, TransferError> {
+        self.progress.notice(format!("{refusal}; copying the data once, without later writes"));
+        let (shards, (sender, report)) = (Arc::clone(self.shards), oneshot::channel());
+        let mut batches =
+            spawn_feed(0, move |feed| shards.copy(feed).map(|it| drop(sender.send(it))))?;
+        while let Some(batch) = batches.recv().await {
+            self.apply_batch(batch?).await?;
+            self.copier.check_evictions().await?;
+            self.check_stats()?;
+        }
+        report.await.map(Ending::CopiedOnce).map_err(|_| TransferError::ReaderEnded)
+    }
+
+    async fn replicate(&mut self) -> Result<Ending, TransferError> {
+        let shards = Arc::clone(self.shards);
+        let mut batches = spawn_feed(0, move |feed| shards.replicate(feed))?;
+        let mut polls = Polls::start(self.shards)?;
+        let mut ticker = interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
-        while !self.is_finished(copier.target.confirmed_offset) {
+        loop {
+            let copier = &mut *self.copier;
             tokio::select! {
-                biased; // handle Ctrl-C first
-                () = signals.recv() => {
-                    if !self.copied || self.final_poll.is_some() {
-                        return Err(TransferError::Interrupted);
-                    }
-                    eprintln!("stopping: waiting to catch up with the source. Press Ctrl-C again to \
-                         exit immediately");
-                    self.final_poll = Some(self.source_offset.borrow().polls + 2); // one poll may be in flight
-                }
-                batch = self.batches.recv() => {
-                    let batch = batch.ok_or(TransferError::ReaderEnded)??;
-                    self.apply_batch(args, copier, batch).await?;
+                biased; // a busy source must not delay the checks
+                polled = polls.changed() => polled?,
+                _ = ticker.tick() => copier.check_evictions().await?,
+                batch = batches.recv() => {
+                    self.apply_batch(batch.ok_or(TransferError::ReaderEnded)??).await?;
                 }
                 advanced = copier.target.advance(&mut copier.stats), if copier.target.has_pending_replies() => {
                     advanced?;
                 }
-                _ = self.source_offset.changed(), if self.final_poll.is_some() => {}
-                _ = ticker.tick() => {
-                    copier.check_evictions().await?;
-                    self.report(copier);
-                }
             }
-            progress.confirmed.store(copier.target.confirmed_offset, Ordering::Release);
-            if !copier.stats.is_complete() && !args.skip_unsupported {
-                return Err(TransferError::Unsupported(copier.stats.describe_omitted()));
+            self.check_stats()?;
+            if self.phase.get() == Phase::Copying {
+                continue;
+            }
+            self.shards.offsets().for_each(|it| it.confirm(self.copier.target.confirmed_offset));
+            let must_stop = self.args.until_synced || self.phase.get() == Phase::Stopping;
+            let is_final = must_stop && polls.are_final();
+            match polls.lag(self.shards) {
+                Lag { bytes: 0, all_respond: true } if is_final => return Ok(Ending::CaughtUp),
+                Lag { bytes: 0, .. } if is_final => return Ok(Ending::SourceLost),
+                Lag { bytes, all_respond: true } => {
+                    self.progress.set_detail(format_args!("{bytes} bytes behind"));
+                }
+                Lag { .. } => self.progress.set_detail("the source is not responding"),
             }
         }
-        Ok(())
     }
 
-    async fn apply_batch(
-        &mut self,
-        args: &ImportArgs,
-        copier: &mut Copier,
-        batch: Vec<ImportStep>,
-    ) -> Result<(), TransferError> {
+    async fn apply_batch(&mut self, batch: Vec<ImportStep>) -> Result<(), TransferError> {
         for step in batch {
-            match &step {
-                ImportStep::Notice(text) => eprintln!("{text}"),
+            match step {
+                ImportStep::Notice(text) => self.progress.notice(text),
                 ImportStep::SnapshotEnd(_) => {
-                    eprintln!(
-                        "copied {}; now following what is written to the source. To switch over \
-                         without losing writes, stop all writers of the old Redis (or run CLIENT \
-                         PAUSE 600000 WRITE on it), then press Ctrl-C. The import applies the \
-                         remaining commands before it exits",
-                        copier.stats
-                    );
-                    self.copied = true;
-                    self.final_poll =
-                        args.until_synced.then(|| self.source_offset.borrow().polls + 2);
+                    self.copier.apply_step(step).await?;
+                    self.start_following();
                 }
-                _ => {}
+                _ => self.copier.apply_step(step).await?,
             }
-            copier.apply_step(step).await?;
         }
+        let (stats, is_copying) = (&self.copier.stats, self.phase.get() == Phase::Copying);
+        self.progress.set_done(if is_copying { stats.keys } else { stats.commands });
         Ok(())
     }
 
-    /// Returns whether the import can stop. This requires that the final poll either failed or
-    /// returned an offset that the target has confirmed.
-    fn is_finished(&mut self, confirmed: u64) -> bool {
-        let source_offset = *self.source_offset.borrow_and_update();
-        if self.final_poll.is_none_or(|final_poll| source_offset.polls < final_poll) {
-            return false;
+    fn start_following(&mut self) {
+        self.phase.set(Phase::Following);
+        if !self.args.until_synced {
+            self.progress.notice(format!(
+                "copied {}; now following what is written to the source. To switch over without \
+                 losing writes, stop all writers of the old Redis (or run CLIENT PAUSE 600000 WRITE \
+                 on {}), then press Ctrl-C. The import applies the remaining commands before it \
+                 exits",
+                self.copier.stats,
+                if self.shards.count() == 1 { "it" } else { "each primary" }
+            ));
         }
-        self.source_lost = source_offset.offset.is_none();
-        source_offset.offset.is_none_or(|offset| offset <= confirmed)
+        self.progress.restart("following", Unit::Items("commands"), None);
     }
 
-    fn report(&self, copier: &Copier) {
-        let status = match self.source_offset.borrow().offset {
-            _ if !self.copied => "initial copy in progress".to_owned(),
-            None => "the source is not responding".to_owned(),
-            Some(offset) => {
-                format!("{} bytes behind", offset.saturating_sub(copier.target.confirmed_offset))
-            }
-        };
-        eprintln!("{}; {status}", copier.stats);
+    /// Fails if the target lacks data that was sent to it.
+    fn check_stats(&self) -> Result<(), TransferError> {
+        let stats = &self.copier.stats;
+        if stats.evicted > 0 {
+            return Err(ImportError::Evicted(stats.evicted).into());
+        }
+        if !stats.is_complete() && !self.args.skip_unsupported {
+            return Err(TransferError::Unsupported(stats.describe_omitted()));
+        }
+        Ok(())
+    }
+}
+
+/// The results of the threads that poll the replication offset of each shard.
+struct Polls {
+    latest: watch::Receiver<Vec<PolledOffset>>,
+    errors: mpsc::UnboundedReceiver<ImportError>,
+    /// The number of polls that each shard must reach before the import can stop.
+    final_counts: Option<Vec<u64>>,
+}
+
+/// The number of polls so far, and the result of the latest one (`None` if it failed).
+#[derive(Clone, Copy, Default)]
+struct PolledOffset {
+    count: u64,
+    offset: Option<u64>,
+}
+
+/// How far the target is behind the shards that respond.
+struct Lag {
+    bytes: u64,
+    all_respond: bool,
+}
+
+impl Polls {
+    fn start(shards: &Arc<Shards>) -> Result<Self, ImportError> {
+        let (results, latest) = watch::channel(vec![PolledOffset::default(); shards.count()]);
+        let (failures, errors) = mpsc::unbounded_channel();
+        for shard in 0..shards.count() {
+            let (shards, results, failures) =
+                (Arc::clone(shards), results.clone(), failures.clone());
+            let publish = move |offset| {
+                results.send_modify(|all| {
+                    all[shard] = PolledOffset { count: all[shard].count + 1, offset }
+                });
+            };
+            let poll = move || {
+                if let Err(error) = shards.poll(shard, publish) {
+                    drop(failures.send(error)); // the import may have ended
+                }
+            };
+            let started = thread::Builder::new().name("steadfast-watch".to_owned()).spawn(poll);
+            started.map_err(ImportError::Thread)?;
+        }
+        Ok(Self { latest, errors, final_counts: None })
+    }
+
+    /// Waits for the next poll of any shard. This method is cancel safe.
+    async fn changed(&mut self) -> Result<(), ImportError> {
+        tokio::select! {
+            biased; // an error ends the import
+            Some(error) = self.errors.recv() => Err(error),
+            Ok(()) = self.latest.changed() => Ok(()),
+            // A reader has stopped the source, and the feed delivers the reason.
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Returns whether the latest poll of every shard began after the first call of this method.
+    fn are_final(&mut self) -> bool {
+        let latest = self.latest.borrow();
+        // One poll may be in flight.
+        let counts =
+            self.final_counts.get_or_insert_with(|| latest.iter().map(|it| it.count + 2).collect());
+        self.errors.is_empty()
+            && latest.iter().zip(counts).all(|(polled, count)| polled.count >= *count)
+    }
+
+    fn lag(&self, shards: &Shards) -> Lag {
+        let latest = self.latest.borrow();
+        let pairs = latest.iter().zip(shards.offsets());
+        let behind =
+            pairs.filter_map(|(polled, it)| Some(polled.offset?.saturating_sub(it.confirmed())));
+        Lag { bytes: behind.sum(), all_respond: latest.iter().all(|it| it.offset.is_some()) }
     }
 }

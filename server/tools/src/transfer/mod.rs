@@ -5,9 +5,14 @@
 pub(crate) mod args;
 pub(crate) mod backup;
 mod follow;
+mod merge;
 mod psync;
 mod report;
 mod restore_past;
+mod scan;
+mod shards;
+mod slots;
+mod source;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -28,6 +33,8 @@ use follow::follow;
 use report::{TransferError, notes, summary};
 
 use crate::client::args::{NodeArgs, password};
+use crate::client::tls::explain_certificate_error;
+use crate::progress::{print_notice, print_result};
 
 /// Runs `steadfast import` and returns its exit code.
 pub(crate) fn import(args: &ImportArgs) -> ExitCode {
@@ -56,11 +63,11 @@ fn run(work: impl Future<Output = Result<String, TransferError>>) -> ExitCode {
     });
     match result {
         Ok(text) => {
-            println!("{text}");
+            print_result(text);
             ExitCode::SUCCESS
         }
         Err(text) => {
-            eprintln!("steadfast: {text}.");
+            print_notice(format_args!("steadfast: {text}."));
             ExitCode::FAILURE
         }
     }
@@ -142,7 +149,8 @@ async fn connect(args: &NodeArgs, postpones_expiry: bool) -> Result<Copier, Tran
     stream.set_nodelay(true).map_err(connect_error)?;
     let stream: Box<dyn Stream> = if args.tls.tls {
         let (config, name) = args.tls.client_config(&args.host).map_err(connect_error)?;
-        Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(connect_error)?)
+        let connected = TlsConnector::from(config).connect(name, stream).await;
+        Box::new(connected.map_err(explain_certificate_error).map_err(connect_error)?)
     } else {
         Box::new(stream)
     };
