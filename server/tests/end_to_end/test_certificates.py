@@ -26,7 +26,7 @@ ACCEPTED = {
 }
 REJECTED = {
     "issued-by-leaf": [CA, NOT_CA, V1],
-    "issued-by-v1-leaf": [CA, V1, CA],
+    "issued-by-v1-leaf": [CA, V1, V1],
     "issued-by-trusted-leaf": [NOT_CA, V1],
     "too-long": ["-addext basicConstraints=CA:TRUE,pathlen:0", CA, V1],
     "issuer-must-not-sign": [CA, "-addext keyUsage=digitalSignature", V1],
@@ -47,14 +47,16 @@ def create_chain(require, tmp_path):
     require("openssl")
     numbers = itertools.count()
 
-    def create(chain, first_key=P256, days=2):
+    def create(chain, first_key=P256, expired_depth=None):
         names = [tmp_path / f"certificate-{next(numbers)}" for _ in chain]
         for depth, (name, extensions) in enumerate(zip(names, chain, strict=True)):
             request = f"req -newkey {P256 if depth else first_key} -nodes -subj /CN=level-{depth} -keyout {name}.key"
             issuer = f"-CA {names[depth - 1]} -CAkey {names[depth - 1]}.key" if depth else ""
             if extensions is V1:
                 openssl(f"{request} -out {name}.csr")
+                days = -1 if depth == expired_depth else 2
                 openssl(f"x509 -req -in {name}.csr -days {days} -out {name} {issuer or f'-key {name}.key'}")
+                assert "Version: 1" in run_tool("openssl", "x509", "-text", "-in", name).stdout, "this test needs OpenSSL 3.0"
             else:
                 openssl(f"{request} -x509 -out {name} {issuer} {extensions}")
         presented = names[-1].with_suffix(".chain")
@@ -116,9 +118,9 @@ def test_restrictions_of_a_chain_are_enforced(create_chain, assert_rejected, nam
     assert_rejected(*create_chain(REJECTED[name]))
 
 
-@pytest.mark.parametrize("chain", [[V1], [CA, V1], [V1, CA]])
-def test_expired_certificate_is_rejected(create_chain, assert_rejected, chain):
-    assert_rejected(*create_chain(chain, days=-1))
+@pytest.mark.parametrize(("chain", "depth"), [([V1], 0), ([V1, V1], 0), ([V1, V1], 1)])
+def test_expired_certificate_is_rejected(create_chain, assert_rejected, chain, depth):
+    assert_rejected(*create_chain(chain, expired_depth=depth))
 
 
 @pytest.mark.parametrize("key_type", ["rsa:2048", "ed25519", "ec -pkeyopt ec_paramgen_curve:P-384"])

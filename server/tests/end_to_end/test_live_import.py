@@ -97,7 +97,7 @@ def test_cluster_is_followed_through_broken_connections(redis_cluster, follow, n
         for broken, client in enumerate(clients, start=1):
             client.function_load(LIBRARY.format("second", 2))
             assert client.wait(1, 60_000) == 1
-            assert client.client_kill_filter(_type="replica") == 1
+            assert client.client_kill_filter(_type="slave") == 1
             wait_for_output(importer, "nothing was missed", times=broken)
         load.wait_for_progress(1)
     importer.terminate()

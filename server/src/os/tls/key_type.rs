@@ -1,5 +1,6 @@
 //! Names the types of keys that the TLS library cannot use, for error messages.
 
+use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::public_key::PublicKey;
 
@@ -26,7 +27,8 @@ impl UnsupportedKey {
     /// Returns the error for the key of `certificate`, or `None` if its type is supported.
     pub(super) fn of(certificate: &X509Certificate<'_>, key_use: KeyUse) -> Option<Self> {
         let key = certificate.public_key();
-        let curve = key.algorithm.parameters.as_ref().and_then(|it| it.as_oid().ok());
+        let curve = key.algorithm.parameters.as_ref().filter(|it| it.tag() == Tag::Oid);
+        let curve = curve.and_then(|it| it.as_oid().ok());
         let id = curve.as_ref().unwrap_or(&key.algorithm.algorithm).to_id_string();
         let name = match &*id {
             "1.2.840.10045.3.1.7" | "1.3.132.0.34" | "1.3.101.112" => return None,
