@@ -365,6 +365,7 @@ impl Copier {
                 self.stats.libraries += 1;
                 self.send(&[b"FUNCTION", b"LOAD", b"REPLACE", &text]).await?;
             }
+            RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
             RdbItem::Setting(text) => self.add_setting(&text).await?,

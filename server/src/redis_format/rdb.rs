@@ -79,6 +79,9 @@ pub enum RdbItem {
     },
     /// The source code of a function library.
     Library(Vec<u8>),
+    /// The database, in decimal, in which the replication stream after the file starts, unless it
+    /// is 0. A replica cannot add a SELECT to the stream that it passes on.
+    StreamDatabase(Vec<u8>),
     /// A description of metadata that was skipped. All keys and values can be loaded without it.
     Skipped(String),
     /// The highest fencing token issued by the node that wrote the file, in decimal.
@@ -166,6 +169,10 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     b"steadfast-definition" => {
                         return self.text().map(RdbItem::Definition).map(Some);
                     }
+                    b"repl-stream-db" => match self.text()? {
+                        db if db == b"0" => {}
+                        db => return Ok(Some(RdbItem::StreamDatabase(db))),
+                    },
                     name if name == FENCING_TOKEN.as_bytes() => {
                         return self.text().map(RdbItem::FencingToken).map(Some);
                     }

@@ -173,6 +173,25 @@ def test_scan_reports_what_the_user_cannot_read(start_redis, copy, node):
     assert 90_000 < connect(node).ttl("key:0") <= 100_000
 
 
+def test_writes_through_a_replica_keep_their_database(start_redis, follow, node):
+    """A replica passes on the stream of its primary, which does not repeat its last SELECT."""
+    primary = start_redis(*NO_DELAY)
+    replica = start_redis("--replicaof", "127.0.0.1", primary.port, *NO_DELAY)
+    client = connect(primary, db=5)
+
+    def write():
+        client.incr("counter")
+        assert client.wait(1, 60_000) == 1
+
+    write()
+    write()  # the first write may have been part of the replica's snapshot
+    importer = follow(replica)
+    write()
+    importer.terminate()
+    assert importer.wait(timeout=60) == 0
+    assert_same_data(primary, node)
+
+
 def test_node_is_not_emptied_to_import_itself(copy, node):
     connect(node).set("key", 1)
     assert "same cluster" in copy(node, "--empty-first", "-h", "localhost", status=1)

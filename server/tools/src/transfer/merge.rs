@@ -64,14 +64,21 @@ pub(super) struct MergedFeed<'a> {
 }
 
 impl<'a> MergedFeed<'a> {
-    pub(super) fn new(feed: &'a mut Feed, shards: usize) -> Self {
+    pub(super) fn new(feed: &'a mut Feed) -> Self {
         let selected = b"0".to_vec();
-        let databases = vec![selected.clone(); shards];
-        Self { feed, number: 0, databases, selected, libraries: BTreeMap::new() }
+        Self { feed, number: 0, databases: Vec::new(), selected, libraries: BTreeMap::new() }
+    }
+
+    /// Adds a shard whose commands will be followed. The next items belong to that shard.
+    pub(super) fn add_shard(&mut self) {
+        self.databases.push(b"0".to_vec());
     }
 
     /// Adds an item of a shard's data. A library that an earlier shard also has is left out.
     pub(super) fn push_item(&mut self, item: RdbItem) -> Result<(), SourceError> {
+        if let (RdbItem::StreamDatabase(db), Some(selected)) = (&item, self.databases.last_mut()) {
+            selected.clone_from(db);
+        }
         if let RdbItem::Library(code) = &item {
             let name = library_name(code);
             match self.libraries.insert(name.clone(), code.clone()) {

@@ -82,6 +82,7 @@ impl<'a> Replication<'a> {
         let args: Vec<&str> = reply.split(' ').collect();
         let &["+FULLRESYNC", id, offset] = &args[..] else { return Err(unexpected(&reply)) };
         let offset = offset.parse().map_err(|_| unexpected(&reply))?;
+        feed.add_shard();
         read_transfer(&next_nonempty_line(&mut input)?, &mut input, feed)?;
         offsets.start_at(offset);
         let mut replication = Self { source, offsets, input, id: id.to_owned(), offset };

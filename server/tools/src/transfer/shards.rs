@@ -87,7 +87,7 @@ impl Shards {
 
     /// Passes the current data of all shards to `feed`.
     pub(super) fn copy(&self, feed: &mut Feed) -> Result<CopyReport, FeedError> {
-        let (mut feed, mut report) = (MergedFeed::new(feed, self.count()), CopyReport::default());
+        let (mut feed, mut report) = (MergedFeed::new(feed), CopyReport::default());
         self.try_for_each(|source| {
             if !read_snapshot(source, &mut feed)? {
                 feed.notice(format!("reading {} with SCAN and DUMP", source.address()))?;
@@ -113,7 +113,7 @@ impl Shards {
     /// Passes the data of all shards to `feed`, and then their writes, until the source is stopped
     /// or any shard fails.
     pub(super) fn replicate(&self, feed: &mut Feed) -> Result<(), FeedError> {
-        let feed = &Mutex::new(MergedFeed::new(feed, self.count()));
+        let feed = &Mutex::new(MergedFeed::new(feed));
         let reads_snapshots = &AtomicBool::new(true);
         thread::scope(|scope| {
             let mut threads = Vec::new();
