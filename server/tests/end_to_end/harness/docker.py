@@ -55,6 +55,14 @@ def create_image(name, files=None):
     subprocess.run(["docker", "import", "-", name], input=archive.getvalue(), check=True, stdout=subprocess.DEVNULL)
 
 
+def program_files(*programs):
+    """Returns the `files` of an image that has these programs and their shared libraries."""
+    files = {f"bin/{Path(program).name}": Path(program).read_bytes() for program in programs}
+    for arrow, path in re.findall(r"(=> )?(/\S+) \(0x", subprocess.check_output(["ldd", *programs], text=True)):
+        files[f"lib/{Path(path).name}" if arrow else path[1:]] = Path(path).read_bytes()
+    return files
+
+
 def copy_workspace(parent):
     ignored = shutil.ignore_patterns("target", ".git", "artifacts", "corpus", "__pycache__")
     return shutil.copytree(ROOT, parent / "ai-launchpad", ignore=ignored)
@@ -70,7 +78,7 @@ def build_image(binary, directory):
         "prebuilt": Path(binary).read_bytes(),
         "etc/ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_bytes(),
     }
-    create_image(base_image, files)
+    create_image(base_image, files | program_files(shutil.which("strip")))
     create_image("alpine")
     with contextlib.chdir(copy_workspace(directory)):
         shell("./launchpad.sh build-local")

@@ -10,7 +10,7 @@ from pathlib import Path
 import redis
 import yaml
 
-from harness.docker import create_image, shell
+from harness.docker import create_image, program_files, shell
 from harness.isolation import CLIENT_PORT
 from harness.pages import ROOT
 from harness.processes import answers, wait_until
@@ -25,11 +25,7 @@ TIMEOUT_SECONDS = 300
 
 def create_redis_image(installation):
     """Creates an image with the server and the client of a Redis installation, and with their shared libraries."""
-    programs = [installation / "bin" / name for name in ("redis-server", "redis-cli")]
-    files = {f"bin/{program.name}": program.read_bytes() for program in programs}
-    for arrow, path in re.findall(r"(=> )?(/\S+) \(0x", shell(shlex.join(["ldd", *map(str, programs)]))):
-        files[f"lib/{Path(path).name}" if arrow else path[1:]] = Path(path).read_bytes()
-    create_image(REDIS_IMAGE, files)
+    create_image(REDIS_IMAGE, program_files(installation / "bin/redis-server", installation / "bin/redis-cli"))
 
 
 def inspect(container):
