@@ -15,6 +15,7 @@ const EXCLUDED: &[(&str, &str)] = &[
     ("FENCED", "the generator has no valid fencing token"),
     ("FUNCTION|HELP", "the help text differs from Redis's"),
     ("FUNCTION|KILL", "functions never run concurrently with another command"),
+    ("LOAD", "the generator has no valid records"),
     ("MEMORY|USAGE", "memory usage is implementation-specific"),
     ("PSUBSCRIBE", SUBSCRIBER_MODE),
     ("PUNSUBSCRIBE", SUBSCRIBER_MODE),
@@ -58,16 +59,13 @@ pub fn is_generated_for_redis(name: &str, option: &str) -> bool {
 
 /// Returns whether a command is generated in any mode.
 pub fn is_generated(name: &str) -> bool {
-    !EXCLUDED.iter().any(|(command, _)| *command == name)
+    let container = name.split('|').next();
+    !EXCLUDED.iter().any(|(command, _)| *command == name || Some(*command) == container)
 }
 
 impl GeneratorRng<'_> {
-    fn generates(&self, name: &str, option: &str) -> bool {
-        if self.redis_comparable {
-            is_generated_for_redis(name, option)
-        } else {
-            is_generated(name)
-        }
+    fn generates(&self, name: &str) -> bool {
+        if self.redis_comparable { is_generated_for_redis(name, "") } else { is_generated(name) }
     }
 }
 
@@ -124,7 +122,7 @@ fn weight(name: &str) -> usize {
 /// Chooses a command by weight.
 fn choose_command(rng: &mut GeneratorRng<'_>) -> &'static CommandSpec<Handler> {
     let all = FAMILIES.iter().flat_map(|family| family.commands);
-    let candidates = all.filter(|spec| rng.generates(spec.name, ""));
+    let candidates = all.filter(|spec| rng.generates(spec.name));
     let weighted: Vec<_> = candidates.map(|spec| (spec, weight(spec.name))).collect();
     let mut remaining = rng.below(weighted.iter().map(|(_, weight)| weight).sum());
     for (spec, weight) in weighted {
@@ -180,7 +178,7 @@ pub fn call(rng: &mut GeneratorRng<'_>, spec: &'static CommandSpec<Handler>) -> 
     let mut skip_operand = false; // set after dropping an option that has an operand
     slots.retain(|slot| match slot {
         Slot::Option(keyword) => {
-            let is_kept = rng.generates(spec.name, keyword);
+            let is_kept = !rng.redis_comparable || is_generated_for_redis(spec.name, keyword);
             skip_operand = !is_kept && (keyword.starts_with("IF") || *keyword == "CLAIM");
             is_kept
         }
