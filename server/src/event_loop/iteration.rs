@@ -8,6 +8,7 @@ use steadfast_replication::types::CommittedEntry;
 
 use super::EventLoop;
 use super::busy::NodeParts;
+use super::listeners::current_scope;
 use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
@@ -63,7 +64,10 @@ impl EventLoop {
                 self.announce_leader();
                 self.front.env.request_flush();
             }
-            DriverEvent::Fatal(error) => self.stop(Err(error.into())),
+            DriverEvent::Fatal(error) => {
+                self.stop(Err(error.into()));
+                self.update_listeners(); // the clients of a removed member reconnect before it exits
+            }
             DriverEvent::Stopped => self.stop(Ok(())),
         }
     }
@@ -133,6 +137,15 @@ impl EventLoop {
             self.flush();
         }
         self.close_log_if_drained();
+    }
+
+    /// Closes or reopens the listeners as `refuse-when-unavailable` requires.
+    #[inline]
+    pub(super) fn update_listeners(&mut self) {
+        let config = self.front.env.config();
+        if config.refuse_when_unavailable {
+            self.listeners.set_scope(config, current_scope(&self.front, &self.replica));
+        }
     }
 
     /// Ends an iteration: sends the control requests, begins a read round, and proposes queued

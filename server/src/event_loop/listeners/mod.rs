@@ -17,12 +17,14 @@ use tokio::time::sleep;
 
 pub(crate) use self::set::spawn;
 
+use super::SharedEventLoop;
 use super::connection::ConnectionSet;
-use super::{EventLoop, SharedEventLoop};
 use crate::client::session::{Address, Endpoints};
 use crate::config::{Config, address, is_loopback};
 use crate::errors::RunError;
+use crate::frontend::Frontend;
 use crate::ports::{Acceptor, ListenScope, Listeners};
+use crate::replica::Replica;
 
 /// The pause after a failed `accept` (for example, when the process is out of file descriptors), so
 /// that the loop does not spin.
@@ -133,27 +135,18 @@ const fn scope_at_startup(config: &Config) -> ListenScope {
     }
 }
 
-impl EventLoop {
-    /// Closes or reopens the listeners as `refuse-when-unavailable` requires.
-    #[inline]
-    pub(super) fn update_listeners(&mut self) {
-        let (config, lifecycle, replica) =
-            (self.front.env.config(), &self.front.lifecycle, &self.replica);
-        if !config.refuse_when_unavailable {
-            return;
-        }
-        let cannot_serve = lifecycle.is_closing()
-            || replica.is_unavailable()
-            || replica.is_restoring()
-            || replica.check_health().is_err();
-        let scope = if !lifecycle.is_serving() {
-            scope_at_startup(config)
-        } else if cannot_serve && !replica.is_sole_voter() {
-            ListenScope::Loopback
-        } else {
-            ListenScope::All
-        };
-        self.listeners.set_scope(config, scope);
+/// Returns where a node with `refuse-when-unavailable` must listen now.
+pub(super) fn current_scope(front: &Frontend, replica: &Replica) -> ListenScope {
+    let cannot_serve = front.lifecycle.is_closing()
+        || replica.is_unavailable()
+        || replica.is_restoring()
+        || replica.check_health().is_err();
+    if !front.lifecycle.is_serving() {
+        scope_at_startup(front.env.config())
+    } else if cannot_serve && !replica.is_sole_voter() {
+        ListenScope::Loopback
+    } else {
+        ListenScope::All
     }
 }
 
