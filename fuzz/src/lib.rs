@@ -12,9 +12,10 @@ pub use peers::peer_handshake;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::{Sink, StateMachine};
-use steadfast_core::rdb::FOOTER_BYTES;
+use steadfast_core::rdb::ValuePart;
+use steadfast_core::state::load::SizeEstimator;
 use steadfast_replication::storage::memory::recover_from_bytes;
-use steadfast_server::redis_format::{InputReader, RdbItem, RdbReader, next_command};
+use steadfast_server::redis_format::{InputReader, RdbItem, RdbReader, ReadError, next_command};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_server::resp::{Decoded, Decoder, RequestLimits, read_reply};
 
@@ -154,13 +155,15 @@ pub fn snapshot_decode(input: &[u8]) {
 /// expand.
 pub fn redis_files(input: &[u8]) {
     let mut file = InputReader::new(input, 0);
-    if let Ok(mut rdb) = RdbReader::new(&mut file) {
-        let mut payloads = 0;
-        while let Ok(Some(item)) = rdb.next_item() {
+    if let Ok(rdb) = RdbReader::new(&mut file) {
+        let (mut payloads, mut estimator) = (0, SizeEstimator::default());
+        let _ = rdb.read_all::<ReadError>(&mut |item| {
             if let RdbItem::Key(entry) = item {
-                payloads += entry.payload.len() - FOOTER_BYTES;
+                payloads += if entry.part == ValuePart::Whole { entry.payload.len() } else { 0 };
+                estimator.key_bytes(0, &entry.header(), (&entry.payload, ValuePart::Middle));
             }
-        }
+            Ok(())
+        });
         // In RDB version 12 and later, the reader converts some encodings to larger ones.
         assert!(payloads <= input.len() || input.get(..9) >= Some(b"REDIS0012"));
     }

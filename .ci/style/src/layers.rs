@@ -63,7 +63,8 @@ const CRATES: [Crate; 4] = [
             &["info"],
             &["commands"],
             &["event_loop"],
-            &["http", "import", "history"],
+            &["history"],
+            &["http", "import"],
             &["os"],
             &["run"],
             &["start"],
@@ -237,7 +238,7 @@ fn modules_import_only_from_lower_layers() {
 fn tools_import_only_from_lower_layers() {
     let layers: &[&[&str]] = &[
         &["client"],
-        &["paths"],
+        &["paths", "progress", "signals"],
         &["bucket", "schedule"],
         &["cluster", "dev", "entrypoint", "offline", "redis_cli"],
         &["transfer"],

@@ -463,6 +463,10 @@ pub enum Canary {
     RestoreDropsExpiry,
     /// Undoing a flush overwrites the keys that were written after the flush.
     UndoOverwrites,
+    /// A load stores keys that do not fit, so that other keys are evicted.
+    LoadIgnoresLimit,
+    /// A large value is loaded without its last part.
+    LoadDropsLastPart,
 }
 
 /// Whether this build supports injected bugs.

@@ -30,6 +30,7 @@ pub const FAMILIES: &[CommandFamily<Handler>] = &[
     list::blocking::FAMILY,
     list::multi_move::FAMILY,
     list::queue::FAMILY,
+    server::load::FAMILY,
     server::memory::FAMILY,
     generic::object::FAMILY,
     pubsub::FAMILY,

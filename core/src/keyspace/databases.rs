@@ -10,6 +10,9 @@ use super::Database;
 /// The number of databases that are always allocated and can be indexed directly.
 const DIRECT_DATABASES: usize = 16;
 
+/// The database in which a load assembles a large value. No client can select it.
+pub(crate) const STAGING_DB: usize = u16::MAX as usize;
+
 /// Whether the slot tables of this database count against a node's data limit (`slot_tables.rs`).
 pub(crate) const fn is_charged(db: usize) -> bool {
     db >= DIRECT_DATABASES
@@ -60,9 +63,9 @@ impl Databases {
         })
     }
 
-    /// The numbers of the databases that contain keys, in order.
+    /// The numbers of the databases that contain keys, in order, without [`STAGING_DB`].
     pub(crate) fn in_use(&self) -> impl Iterator<Item = usize> {
-        self.numbered().filter(|(_, database)| database.keys > 0).map(|(db, _)| db)
+        self.numbered().filter(|(db, it)| it.keys > 0 && *db != STAGING_DB).map(|(db, _)| db)
     }
 
     /// Returns the number of the first allocated database at or after `first` that satisfies

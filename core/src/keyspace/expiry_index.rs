@@ -59,6 +59,11 @@ impl ExpiryIndex {
         self.order.first()
     }
 
+    /// Returns the earliest deadline that is not before `at`.
+    pub(crate) fn first_from(&self, at: u64) -> Option<ExpiryEntry> {
+        self.order.first_from(ExpiryEntry { at, ..ExpiryEntry::default() })
+    }
+
     /// Iterates over all deadlines, earliest first.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = ExpiryEntry> {
         self.order.iter()
@@ -91,6 +96,11 @@ impl ExpiryIndex {
     /// Returns the earliest field deadline and the key of its hash.
     pub(crate) fn first_field(&self) -> Option<(u64, &[u8])> {
         self.fields.first().map(|(at, key)| (*at, &**key))
+    }
+
+    /// Like [`Self::first_field`], among the hashes that have no field deadline before `at`.
+    pub(crate) fn first_field_from(&self, at: u64) -> Option<(u64, &[u8])> {
+        self.fields.range((at, Box::default())..).next().map(|(at, key)| (*at, &**key))
     }
 
     /// Returns the number of hashes that have expiring fields.

@@ -35,7 +35,8 @@ use core::cell::{Cell, RefCell};
 
 pub use arena::GARBAGE_DIVISOR;
 pub(crate) use database::{Database, ItemClass};
-pub(crate) use databases::{Databases, is_charged};
+pub(crate) use databases::{Databases, STAGING_DB, is_charged};
+pub(crate) use slot_tables::slot_table_bytes;
 
 use changed_keys::ChangedKeys;
 use database::MemoryUsage;

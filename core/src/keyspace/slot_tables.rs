@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::slot::{GROUP_SLOTS, SlotGroup};
-use super::{Database, Keyspace, Location, is_charged};
+use super::{Database, Keyspace, Location, STAGING_DB, is_charged};
 use crate::base::key_hash::SLOTS;
 
 /// The size of a non-empty database, excluding its groups. The key counts account for most of it.
@@ -17,6 +17,11 @@ const BASE_BYTES: u64 = 72 << 10;
 const GROUP_BYTES: u64 = 44 << 10;
 
 const _: () = assert!(size_of::<SlotGroup>() <= 25 << 10);
+
+/// Returns the memory charged for this many non-empty databases and groups, in bytes.
+pub(crate) const fn slot_table_bytes(databases: usize, groups: usize) -> u64 {
+    BASE_BYTES * databases as u64 + GROUP_BYTES * groups as u64
+}
 
 impl Database {
     /// Returns the estimated bytes of the keys and values, plus the memory charged for the slot
@@ -68,16 +73,16 @@ impl Keyspace {
     }
 
     /// Recomputes the memory charged for a database's slot tables. The charge is 0 for the first 16
-    /// databases and for empty databases.
+    /// databases, for empty databases, and for the one group of the staging database.
     pub(super) fn update_charge(&mut self, db: usize) {
         let database = &mut self.databases[db];
         let mut bytes = 0;
-        if is_charged(db) {
+        if is_charged(db) && db != STAGING_DB {
             if database.keys == 0 {
                 database.counts = Vec::new();
             } else {
                 let groups = (0..SLOTS / GROUP_SLOTS).filter(|it| database.keys_in_group(*it) > 0);
-                bytes = BASE_BYTES + GROUP_BYTES * groups.count() as u64;
+                bytes = slot_table_bytes(1, groups.count());
             }
         }
         self.usage.table_bytes = self.usage.table_bytes - database.usage.table_bytes + bytes;

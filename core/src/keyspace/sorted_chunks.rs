@@ -62,6 +62,13 @@ impl<T: Copy + Default + Ord> SortedChunks<T> {
         self.chunks.first_key_value().map(|(_, chunk)| chunk[0])
     }
 
+    /// Returns the first value that is not below `from`.
+    pub(super) fn first_from(&self, from: T) -> Option<T> {
+        let mut chunks =
+            self.chunks.range(..from).next_back().into_iter().chain(self.chunks.range(from..));
+        chunks.find_map(|(_, it)| it.get(it.partition_point(|it| *it < from)).copied())
+    }
+
     /// Iterates over the values in ascending order.
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = T> {
         self.chunks.values().flatten().copied()

@@ -11,7 +11,7 @@
 use alloc::format;
 
 use super::Executor;
-use super::eviction::{argument_bytes, can_evict_in_time, evict_for_request};
+use super::eviction::{argument_bytes, can_evict_in_time, evict_for_request, may_evict_for};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
@@ -157,8 +157,9 @@ impl Executor<'_> {
             },
         };
         let target = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
-        let body =
-            body.filter(|_| can_evict_in_time(self.state, evicted.saturating_add(shortfall)));
+        let body = body.filter(|body| {
+            may_evict_for(body) && can_evict_in_time(self.state, evicted.saturating_add(shortfall))
+        });
         let start = self.state.work().mark();
         let freed = body.map_or(0, |body| {
             let bytes = argument_bytes(body);

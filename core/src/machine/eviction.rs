@@ -7,9 +7,7 @@ use alloc::vec::Vec;
 use super::reports::{gather_deliveries, report_changes};
 use super::request::{calls_of, reject_if_any};
 use super::{Sink, StateMachine};
-use crate::base::budget::NAME_COPIES;
 use crate::base::cost::EXCESS_MAX;
-use crate::base::coverage::{self, Mark};
 use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -17,16 +15,15 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::base::stamp::UnixMillis;
 use crate::commands::resolve;
-use crate::entry::RequestBody;
-use crate::keyspace::Location;
+use crate::entry::{Call, RequestBody};
 use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::Flags;
 use crate::state::State;
 use crate::state::eviction::{
-    EvictionOrder, Protection, USED, Victim, VictimSearch, confirm_victim, sample_for_request,
+    EvictionOrder, Protection, USED, Victim, VictimSearch, confirm_victim, evict_key,
+    sample_for_request,
 };
 use crate::state::local::lru::lru_word;
-use crate::state::notify::{EventClass, notify};
 
 /// Eviction for a large request stops after this many consecutive samples find no evictable key.
 const MISSES_MAX: usize = 256;
@@ -88,17 +85,16 @@ pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
     calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
 }
 
-/// Removes a key and counts it as evicted.
-fn evict_key(state: &mut State, location: Location, key: &[u8]) {
-    let is_lock_like = state.keyspace.item(location).record.lock_ttl.is_some();
-    if is_lock_like && state.settings().protects_locks_and_queues() {
-        coverage::reached(Mark::LockLikeEvicted);
-        state.local.counters.evicted_lock_like_keys += 1;
-    }
-    state.local.counters.evicted_keys += 1;
-    state.charge_due_item(NAME_COPIES * key.len());
-    state.remove(location);
-    notify(state, location.db, EventClass::Evicted, "evicted", key);
+/// Returns whether keys may be evicted to make room for a request.
+pub(super) fn may_evict_for(body: &RequestBody<'_>) -> bool {
+    !calls_of(body).any(|call| has_flag(&call, Flags::NO_EVICT))
+}
+
+/// Memory for the full argument list has not been charged, and the first few arguments are enough
+/// to identify the command.
+fn has_flag(call: &Call<'_>, flag: Flags) -> bool {
+    let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
+    resolve(&argv).is_ok_and(|spec| spec.flags.contains(flag))
 }
 
 /// Applies `EVICT`. An empty list means that the leader found nothing to evict. Writes above
@@ -240,10 +236,5 @@ pub(super) fn check_memory_limit(state: &State, body: &RequestBody<'_>) -> Optio
     if !state.is_full() {
         return None;
     }
-    reject_if_any(body, ReplyError::OUT_OF_MEMORY, |call| {
-        // Memory for the full argument list has not been charged yet, and the first few
-        // arguments are enough to identify the command.
-        let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
-        resolve(&argv).is_ok_and(|spec| spec.flags.contains(Flags::DENY_OOM))
-    })
+    reject_if_any(body, ReplyError::OUT_OF_MEMORY, |call| has_flag(&call, Flags::DENY_OOM))
 }

@@ -11,10 +11,10 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::Stamp;
 use crate::commands::TABLE;
 use crate::entry::{EntryError, Op, Request};
-use crate::state::State;
 use crate::state::departures::Departures;
 use crate::state::expire::expire_due;
 use crate::state::tables::suspended_clients::resume_scripts_of_node;
+use crate::state::{State, load};
 
 impl Executor<'_> {
     /// Runs the work that is due at `stamp`, and then each operation with its decoded requests.
@@ -103,6 +103,7 @@ fn register(state: &mut State, node: u64, incarnation: u64, announced: &str, sin
     if state.gateways_mut().register(node, incarnation, announced) {
         resume_scripts_of_node(state, node);
         state.raise_revision_to_log_time();
+        load::interrupt(state, node, None);
         cancel_waiters(state, node, sink);
         if !is_injected(Canary::SubscriptionsSurviveRestart) {
             // these clients belonged to an earlier incarnation
@@ -126,5 +127,6 @@ fn retire(state: &mut State, node: u64, incarnation: u64, sink: &mut dyn Sink) {
     if sink.is_local_gateway(node, incarnation) {
         subscribers.into_iter().for_each(|subscriber| sink.messages_lost(subscriber));
     }
+    load::interrupt(state, node, None);
     return_jobs_of(state, node, None, sink);
 }

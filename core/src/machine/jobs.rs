@@ -9,6 +9,7 @@ use super::{Executor, Sink};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::state::State;
+use crate::state::load::deadlines::restore_deadlines;
 use crate::state::tables::jobs::{
     JobDestination, jobs_of, return_job, return_job_later, sort_for_return,
 };
@@ -21,7 +22,7 @@ const DUE_JOBS_MAX: usize = 32_000;
 
 impl Executor<'_> {
     /// Returns the jobs whose timeout has passed, deletes expired sessions and delivery counts, and
-    /// continues the backfills of search indexes.
+    /// continues the backfills of search indexes and the end of a load.
     #[inline(never)]
     pub(super) fn expire_rows(&mut self) {
         let due = |executor: &Self, table| -> Vec<Arc<[u8]>> {
@@ -33,6 +34,7 @@ impl Executor<'_> {
         }
         self.state.commit();
         self.continue_backfills();
+        restore_deadlines(self.state);
         // The order of a queue is restored only if the newest of all due jobs goes back first.
         let jobs = self.state.tables.get(TableId::PendingJobs).due(self.state.stamp.time.0);
         let mut jobs: Vec<_> = jobs.take(DUE_JOBS_MAX).cloned().collect();

@@ -9,6 +9,7 @@ use super::jobs::return_and_report;
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
+use crate::state::load;
 use crate::state::scrub::Corruption;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::sort_for_return;
@@ -73,8 +74,8 @@ impl StateMachine {
         self.state.free_later(previous.state);
     }
 
-    /// Returns all pending jobs to their queues, so that a copy of the keys includes them.
-    pub fn return_all_jobs(&mut self, sink: &mut dyn Sink) {
+    /// Returns all pending jobs to their queues.
+    fn return_all_jobs(&mut self, sink: &mut dyn Sink) {
         let mut jobs: Vec<_> =
             self.state.tables.get(TableId::PendingJobs).keys().cloned().collect();
         sort_for_return(&mut jobs);
@@ -98,6 +99,7 @@ impl StateMachine {
     ) {
         self.return_all_jobs(sink);
         for node in self.state.gateways_mut().clear() {
+            load::interrupt(&mut self.state, node, None);
             resume_scripts_of_node(&mut self.state, node);
             cancel_waiters(&mut self.state, node, sink);
             self.state.unsubscribe_node(node);

@@ -22,13 +22,13 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
-use crate::state::State;
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::jobs::cancel_delivery;
 use crate::state::tables::sessions::result_of;
 use crate::state::tables::suspended_clients::has_suspended_scripts;
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
+use crate::state::{State, load};
 use crate::txn::{Blocking, Handler, Sandbox, Txn};
 
 impl Executor<'_> {
@@ -88,8 +88,8 @@ impl Executor<'_> {
                 u64::from(self.state.is_full_of_protected_keys());
             return Some(Reply::Error(error));
         }
-        // Imports never evict. An import arrives in chunks, so a key evicted between two chunks
-        // would be recreated with only part of its data.
+        // The import at the first start evicts only with LOAD EVICT, because it must not replay
+        // later commands on an evicted key.
         let evicts_for = is_client.then_some(&request.body);
         let outcome = match request.body {
             RequestBody::Command(call) => {
@@ -109,6 +109,7 @@ impl Executor<'_> {
                     cancel_delivery(self.state, Subscriber { node: context.source.node, client });
                 }
                 if mode.is_disconnect() {
+                    load::interrupt(self.state, context.source.node, Some(client));
                     return_jobs_of(self.state, context.source.node, Some(client), self.sink);
                 }
                 Ok(Some(self.deferred.unblock_client(

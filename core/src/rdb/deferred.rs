@@ -46,6 +46,13 @@ fn deadline(bytes: &[u8]) -> Option<u64> {
 }
 
 impl DeferredValue {
+    /// Replaces the time that converts the deadlines of a hash. `now_for` gets the earliest one.
+    pub(crate) fn set_now_of_hash(&mut self, now_for: impl FnOnce(u64) -> Now) {
+        if let Metadata::Hash { earliest, .. } = self.metadata {
+            self.now = now_for(earliest);
+        }
+    }
+
     /// Creates an empty stream if `is_stream` is set, or an empty hash otherwise. `now` is the time
     /// of the snapshot.
     pub(crate) fn new(is_stream: bool, now: Now) -> Self {

@@ -10,7 +10,17 @@ pub(super) const WORK_PER_BYTE: usize = 8;
 /// `length` bytes. The output is not preallocated, because `length` is untrusted.
 pub(super) fn decompress(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
     let (mut output, mut rest) = (Vec::new(), bytes);
-    while let Some(control) = rest.split_off_first().copied().map(usize::from) {
+    expand_lzf(&mut rest, &mut output, length)?;
+    (output.len() == length && rest.is_empty()).then_some(output)
+}
+
+/// Decompresses LZF data from `rest` until it is empty or `output` has at least `length` bytes.
+/// `output` must end with the last 8 KB that were decompressed. Returns `None` if the data is
+/// corrupted.
+pub fn expand_lzf(rest: &mut &[u8], output: &mut Vec<u8>, length: usize) -> Option<()> {
+    while output.len() < length
+        && let Some(control) = rest.split_off_first().copied().map(usize::from)
+    {
         if control < 32 {
             output.extend_from_slice(rest.split_off(..=control)?);
         } else {
@@ -25,9 +35,6 @@ pub(super) fn decompress(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
                 output.push(output[at]);
             }
         }
-        if output.len() > length {
-            return None;
-        }
     }
-    (output.len() == length).then_some(output)
+    Some(())
 }

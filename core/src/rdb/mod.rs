@@ -27,15 +27,16 @@ use alloc::vec::Vec;
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
 pub use json::is_json_module_type;
+pub use lzf::expand_lzf;
 pub use write::put_length;
 
-use read::RdbDecoder;
+pub(crate) use read::RdbDecoder;
 
 use crate::base::budget::Budget;
 use crate::base::cost::Work;
 use crate::base::error::ReplyError;
 use crate::base::stamp::{NEVER, Now, WallOffset};
-use crate::types::value::Value;
+use crate::types::value::{TypeName, Value};
 use crate::types::{StreamEntry, StreamId};
 
 /// The RDB version of written payloads. Hashes with field deadlines, which Redis 7.0 does not
@@ -86,8 +87,37 @@ const BAD_FOOTER: ReplyError =
 /// The value is malformed.
 const BAD_FORMAT: ReplyError = ReplyError::from_static("ERR Bad data format");
 
+/// How much of a value some bytes hold. `read.rs` describes the encoding of a part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[allow(missing_docs)]
+pub enum ValuePart {
+    #[default]
+    Whole,
+    First,
+    Middle,
+    Last,
+}
+
+impl ValuePart {
+    /// Returns whether no part precedes this one.
+    pub const fn is_first(self) -> bool {
+        matches!(self, Self::Whole | Self::First)
+    }
+
+    /// Returns whether no part follows this one.
+    pub const fn is_last(self) -> bool {
+        matches!(self, Self::Whole | Self::Last)
+    }
+}
+
 /// A decoded string. It is owned if it was stored as an integer or compressed.
 type Element<'a> = Cow<'a, [u8]>;
+
+/// Returns whether values of this RDB type are lists, sorted sets or streams, on which clients can
+/// block. Types after Redis 7.4 must have been converted.
+pub fn is_queue_type(kind: u8) -> bool {
+    read::type_of(kind).is_some_and(TypeName::is_queue)
+}
 
 /// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time.
 pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {

@@ -1,4 +1,7 @@
 //! Decodes RDB values. Every function here returns `None` if its input is malformed.
+//!
+//! A large value can be decoded in parts. Each part is the encoding of the elements that have not
+//! been decoded yet, cut off before one of them.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -11,8 +14,8 @@ use crate::base::bytes::read_array;
 use crate::base::cost::Work;
 use crate::base::number::{decode_signed_le, int_bytes, parse_double, parse_int};
 use crate::base::stamp::WallOffset;
-use crate::types::value::{STRING_BYTES_MAX, Value};
-use crate::types::{Hash, List, ListEnd, Set, Zset};
+use crate::types::value::{STRING_BYTES_MAX, TypeName, Value};
+use crate::types::{Hash, List, ListEnd, Set, Stream, Zset};
 
 /// The latest field deadline that Redis accepts, in Unix milliseconds.
 const DEADLINE_MAX: u64 = (1 << 48) - 1;
@@ -23,8 +26,12 @@ type ElementVisitor<'v, W> = &'v mut dyn FnMut(W) -> Option<()>;
 type PairVisitor<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
 
 /// A cursor over RDB-encoded bytes.
-pub(super) struct RdbDecoder<'a, 'b> {
+pub(crate) struct RdbDecoder<'a, 'b> {
     rest: &'a [u8],
+    /// Whether the bytes are one part of a value.
+    is_part: bool,
+    /// Added to the deadline of each hash field.
+    delay_ms: u64,
     pub(super) charges: DecodeCharges<'b>,
 }
 
@@ -53,47 +60,103 @@ enum Length {
     Special(u8),
 }
 
+/// Returns the type of the values that have this RDB type.
+pub(super) const fn type_of(kind: u8) -> Option<TypeName> {
+    Some(match kind {
+        rdb_type::STRING => TypeName::String,
+        rdb_type::LIST
+        | rdb_type::LIST_ZIPLIST
+        | rdb_type::LIST_QUICKLIST
+        | rdb_type::LIST_QUICKLIST_2 => TypeName::List,
+        rdb_type::SET | rdb_type::SET_INTSET | rdb_type::SET_LISTPACK => TypeName::Set,
+        rdb_type::HASH
+        | rdb_type::HASH_ZIPMAP
+        | rdb_type::HASH_ZIPLIST
+        | rdb_type::HASH_LISTPACK
+        | rdb_type::HASH_METADATA
+        | rdb_type::HASH_LISTPACK_EX => TypeName::Hash,
+        rdb_type::ZSET | rdb_type::ZSET_2 | rdb_type::ZSET_ZIPLIST | rdb_type::ZSET_LISTPACK => {
+            TypeName::Zset
+        }
+        rdb_type::STREAM_LISTPACKS
+        | rdb_type::STREAM_LISTPACKS_2
+        | rdb_type::STREAM_LISTPACKS_3 => TypeName::Stream,
+        rdb_type::MODULE => TypeName::Json,
+        _ => return None,
+    })
+}
+
 impl<'a, 'b> RdbDecoder<'a, 'b> {
-    pub(super) const fn new(bytes: &'a [u8], budget: &'b Budget, work: &'b Work) -> Self {
-        Self { rest: bytes, charges: DecodeCharges { budget, work } }
+    pub(crate) const fn new(bytes: &'a [u8], budget: &'b Budget, work: &'b Work) -> Self {
+        Self { rest: bytes, is_part: false, delay_ms: 0, charges: DecodeCharges { budget, work } }
+    }
+
+    /// Sets whether the bytes are one part of a value, and how far field deadlines are postponed.
+    pub(crate) const fn for_load(self, is_part: bool, delay_ms: u64) -> Self {
+        Self { is_part, delay_ms, ..self }
     }
 
     /// Reads a type byte and the value that follows it. Like Redis, ignores trailing bytes.
-    pub(super) fn value(&mut self, wall_offset: WallOffset) -> Option<Value> {
-        let kind = self.byte()?;
-        match kind {
-            rdb_type::STRING => self
-                .string()
-                .filter(|bytes| self.charges.try_add_element(bytes.len(), 1))
-                .map(|text| Value::string(&text)),
-            rdb_type::LIST
-            | rdb_type::LIST_ZIPLIST
-            | rdb_type::LIST_QUICKLIST
-            | rdb_type::LIST_QUICKLIST_2 => self.list(kind).map(Value::List),
-            rdb_type::SET | rdb_type::SET_INTSET | rdb_type::SET_LISTPACK => {
-                self.set(kind).map(Value::Set)
+    pub(crate) fn value(&mut self, wall_offset: WallOffset) -> Option<Value> {
+        let mut value = match type_of(*self.rest.first()?)? {
+            TypeName::String => {
+                let text = self.byte().and_then(|_| self.string())?;
+                return self.charges.try_add_element(text.len(), 1).then(|| Value::string(&text));
             }
-            rdb_type::HASH
-            | rdb_type::HASH_ZIPMAP
-            | rdb_type::HASH_ZIPLIST
-            | rdb_type::HASH_LISTPACK => self.hash(kind).map(Value::Hash),
-            rdb_type::HASH_METADATA | rdb_type::HASH_LISTPACK_EX => {
-                self.hash_with_ttl(kind, wall_offset).map(Value::Hash)
+            TypeName::Json => return self.byte().and_then(|_| read_json(self)).map(Value::from),
+            TypeName::List => List::default().into(),
+            TypeName::Set => Set::default().into(),
+            TypeName::Hash => Hash::default().into(),
+            TypeName::Zset => Zset::default().into(),
+            TypeName::Stream => Stream::default().into(),
+        };
+        self.extend(&mut value, wall_offset)?;
+        (value.entries() > 0 || value.type_name() == TypeName::Stream).then_some(value)
+    }
+
+    /// Reads a type byte and a collection, and adds the elements to `value`, which must have the
+    /// same type. After a failure, `value` must be discarded.
+    pub(crate) fn extend(&mut self, value: &mut Value, wall_offset: WallOffset) -> Option<()> {
+        let kind = self.byte().filter(|kind| type_of(*kind) == Some(value.type_name()))?;
+        match value {
+            Value::List(list) => self.list(list, kind),
+            Value::Set(set) => self.set(set, kind),
+            Value::Hash(hash) if kind >= rdb_type::HASH_METADATA => {
+                self.hash_with_ttl(hash, kind, wall_offset)
             }
-            rdb_type::ZSET
-            | rdb_type::ZSET_2
-            | rdb_type::ZSET_ZIPLIST
-            | rdb_type::ZSET_LISTPACK => self.zset(kind).map(Value::Zset),
-            rdb_type::STREAM_LISTPACKS
-            | rdb_type::STREAM_LISTPACKS_2
-            | rdb_type::STREAM_LISTPACKS_3 => read_stream(self, kind, wall_offset).map(Value::from),
-            rdb_type::MODULE => read_json(self).map(Value::from),
-            _ => None,
+            Value::Hash(hash) => self.hash(hash, kind),
+            Value::Zset(zset) => self.zset(zset, kind),
+            Value::Stream(stream) => read_stream(self, stream, kind, wall_offset),
+            Value::Json(_) | Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => None,
         }
     }
 
-    fn list(&mut self, kind: u8) -> Option<List> {
-        let mut list = List::default();
+    pub(super) const fn is_part(&self) -> bool {
+        self.is_part
+    }
+
+    /// Returns whether the rest of the value is in later parts.
+    pub(super) const fn is_at_end_of_part(&self) -> bool {
+        self.is_part && self.rest.is_empty()
+    }
+
+    /// Reads a count, and calls `read` for each of that many elements that the input has.
+    pub(super) fn each(&mut self, read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
+        let count = self.count()?;
+        self.repeat(count, read)
+    }
+
+    fn repeat(&mut self, count: u64, mut read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
+        for _ in 0..count {
+            if self.is_at_end_of_part() {
+                break;
+            }
+            read(self)?;
+        }
+        Some(())
+    }
+
+    fn list(&mut self, list: &mut List, kind: u8) -> Option<()> {
         let charges = self.charges;
         let mut push = |element: Element<'_>| {
             charges.try_add_element(element.len(), 1).then(|| list.push(ListEnd::Right, &element))
@@ -104,33 +167,29 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             rdb_type::LIST_QUICKLIST => {
                 self.for_each_string(&mut |node| ziplist::for_each_entry(&node, &mut push))?;
             }
-            _ => {
-                for _ in 0..self.count()? {
-                    match self.count()? {
-                        NODE_PLAIN => push(self.string()?)?,
-                        NODE_PACKED => for_each_listpack_entry(&self.string()?, &mut push)?,
-                        _ => return None,
-                    }
-                }
-            }
+            _ => self.each(|it| match it.count()? {
+                NODE_PLAIN => push(it.string()?),
+                NODE_PACKED => for_each_listpack_entry(&it.string()?, &mut push),
+                _ => None,
+            })?,
         }
-        (list.len() > 0).then_some(list)
+        Some(())
     }
 
-    fn set(&mut self, kind: u8) -> Option<Set> {
-        let mut set = None;
+    fn set(&mut self, set: &mut Set, kind: u8) -> Option<()> {
         let charges = self.charges;
         let mut add = |element: &[u8], count: u64| {
             charges.try_add_element(element.len(), 1).then_some(())?;
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            set.get_or_insert_with(|| Set::for_members(element, count)).add(element).then_some(())
+            if set.len() == 0 {
+                *set = Set::for_members(element, count);
+            }
+            set.add(element).then_some(())
         };
         match kind {
             rdb_type::SET => {
                 let count = self.count()?;
-                for _ in 0..count {
-                    add(&self.string()?, count)?;
-                }
+                self.repeat(count, |it| add(&it.string()?, count))?;
             }
             rdb_type::SET_INTSET => {
                 let bytes = self.string()?;
@@ -155,15 +214,15 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
                 for_each_listpack_entry(&bytes, &mut |element| add(&element, count))?;
             }
         }
-        set
+        Some(())
     }
 
-    fn hash(&mut self, kind: u8) -> Option<Hash> {
-        let (mut hash, charges) = (Hash::default(), self.charges);
+    fn hash(&mut self, hash: &mut Hash, kind: u8) -> Option<()> {
+        let charges = self.charges;
         let count = if kind == rdb_type::HASH { self.count()? } else { 0 };
         // Trust the count only if the input is long enough for that many pairs. Each pair takes at
         // least two bytes.
-        if count <= self.rest.len() as u64 / 2 {
+        if self.is_part || count <= self.rest.len() as u64 / 2 {
             hash.reserve(count as usize);
         }
         let mut set = |field: &[u8], value: &[u8]| {
@@ -171,17 +230,17 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
                 .then_some(())
         };
         match kind {
-            rdb_type::HASH => (0..count).try_for_each(|_| set(&self.string()?, &self.string()?))?,
+            rdb_type::HASH => self.repeat(count, |it| set(&it.string()?, &it.string()?))?,
             rdb_type::HASH_ZIPMAP => ziplist::for_each_zipmap_pair(&self.string()?, &mut set)?,
             _ => self.for_each_pair(kind == rdb_type::HASH_LISTPACK, &mut set)?,
         }
-        (hash.len() > 0).then_some(hash)
+        Some(())
     }
 
     /// Reads a hash with field deadlines. Deadlines are in milliseconds, and 0 means no deadline.
     /// `HASH_METADATA` stores each deadline as `deadline - earliest + 1`.
-    fn hash_with_ttl(&mut self, kind: u8, wall_offset: WallOffset) -> Option<Hash> {
-        let (mut hash, first) = (Hash::default(), u64::from_le_bytes(self.array()?));
+    fn hash_with_ttl(&mut self, hash: &mut Hash, kind: u8, wall_offset: WallOffset) -> Option<()> {
+        let (delay_ms, first) = (self.delay_ms, u64::from_le_bytes(self.array()?));
         let charges = self.charges;
         let mut set = |field: &[u8], value: &[u8], at: Option<u64>| {
             // A field with a deadline is stored in three trees.
@@ -189,16 +248,17 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
                 .then_some(())?;
             hash.set(field, value).then_some(())?;
             if let Some(at) = at {
-                (at <= DEADLINE_MAX).then(|| hash.set_deadline(field, wall_offset.to_log(at).0))?;
+                (at <= DEADLINE_MAX)
+                    .then(|| hash.set_deadline(field, wall_offset.to_log(at + delay_ms).0))?;
             }
             Some(())
         };
         if kind == rdb_type::HASH_METADATA {
-            for _ in 0..self.count()? {
-                let delta = self.count()?;
+            self.each(|it| {
+                let delta = it.count()?;
                 let at = if delta == 0 { None } else { Some(first.checked_add(delta - 1)?) };
-                set(&self.string()?, &self.string()?, at)?;
-            }
+                set(&it.string()?, &it.string()?, at)
+            })?;
         } else {
             let mut elements = Vec::new();
             for_each_listpack_entry(&self.string()?, &mut |element| {
@@ -212,35 +272,28 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             })?;
             elements.is_empty().then_some(())?;
         }
-        (hash.len() > 0).then_some(hash)
+        Some(())
     }
 
-    fn zset(&mut self, kind: u8) -> Option<Zset> {
-        let mut zset = Zset::default();
+    fn zset(&mut self, zset: &mut Zset, kind: u8) -> Option<()> {
         let charges = self.charges;
         let mut set = |member: &[u8], score: f64| {
             charges.try_add_element(member.len(), 2).then_some(())?;
             (!score.is_nan() && zset.set(member, score).is_none()).then_some(())
         };
         match kind {
-            rdb_type::ZSET | rdb_type::ZSET_2 => {
-                for _ in 0..self.count()? {
-                    let member = self.string()?;
-                    let score =
-                        if kind == rdb_type::ZSET { self.text_score() } else { self.double() };
-                    set(&member, score?)?;
-                }
-            }
+            rdb_type::ZSET => self.each(|it| set(&it.string()?, it.text_score()?))?,
+            rdb_type::ZSET_2 => self.each(|it| set(&it.string()?, it.double()?))?,
             _ => self.for_each_pair(kind == rdb_type::ZSET_LISTPACK, &mut |member, score| {
                 set(member, parse_double(score)?)
             })?,
         }
-        (zset.len() > 0).then_some(zset)
+        Some(())
     }
 
     /// Reads a count followed by that many strings, and calls `visit` on each string.
     fn for_each_string(&mut self, visit: ElementVisitor<'_, Element<'a>>) -> Option<()> {
-        (0..self.count()?).try_for_each(|_| visit(self.string()?))
+        self.each(|it| visit(it.string()?))
     }
 
     /// Reads a listpack or ziplist, and calls `visit` for each pair of entries.

@@ -16,7 +16,7 @@ use super::write::{put_bytes, put_length, put_string};
 use super::{Element, listpack, rdb_type};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::{UnixMillis, WallOffset};
-use crate::types::{ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
+use crate::types::{Consumer, ConsumerGroup, NodeLimits, Stream, StreamEntry, StreamId};
 
 /// Guards against decompression bombs. A listpack stores shared field names once, but the decoder
 /// expands them for every entry. This is the maximum ratio of the expanded names' total size to the
@@ -165,21 +165,28 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &ConsumerGroup, wall_off
 
 // ---- Decoding ----
 
-/// Reads a stream of the given RDB type. Returns `None` if it is malformed.
+/// Reads a stream of the given RDB type into `stream`. Returns `None` if it is malformed. A part
+/// repeats the counters, the group and the consumer that the previous part has ended in.
 pub(super) fn read_stream(
     reader: &mut RdbDecoder<'_, '_>,
+    stream: &mut Stream,
     kind: u8,
     wall_offset: WallOffset,
-) -> Option<Stream> {
-    let (mut stream, mut last_added) = (Stream::default(), StreamId::MIN);
-    for _ in 0..reader.count()? {
+) -> Option<()> {
+    let mut last_added = stream.header().last_id;
+    reader.each(|reader| {
         let first = decode_id(reader.string()?.as_ref().try_into().ok()?);
-        last_added =
-            read_node(&mut stream, (first, last_added), &reader.string()?, reader.charges)?;
+        last_added = read_node(stream, (first, last_added), &reader.string()?, reader.charges)?;
+        Some(())
+    })?;
+    if reader.is_at_end_of_part() {
+        return Some(());
     }
     let length = reader.count()?;
     let last = id(reader)?;
-    (stream.len() as u64 == length && last_added <= last).then_some(())?;
+    let has_length =
+        stream.len() as u64 == length || reader.is_part() && length > stream.len() as u64;
+    (has_length && last_added <= last).then_some(())?;
     let mut header = stream.header();
     (header.last_id, header.entries_added) = (last, length);
     if kind != rdb_type::STREAM_LISTPACKS {
@@ -187,10 +194,7 @@ pub(super) fn read_stream(
         (header.max_deleted_id, header.entries_added) = (id(reader)?, reader.count()?);
     }
     stream.set_header(header);
-    for _ in 0..reader.count()? {
-        read_group(reader, &mut stream, kind, wall_offset)?;
-    }
-    Some(stream)
+    reader.each(|reader| read_group(reader, stream, kind, wall_offset))
 }
 
 fn decode_id(bytes: [u8; 16]) -> StreamId {
@@ -263,49 +267,83 @@ fn read_group(
     kind: u8,
     wall_offset: WallOffset,
 ) -> Option<()> {
-    let log_time = |at| wall_offset.to_log(at).0;
     let (name, last) = (reader.string()?, id(reader)?);
     let read = match kind {
         rdb_type::STREAM_LISTPACKS => stream.added_up_to(last),
         _ => Some(reader.count()?).filter(|read| *read != ENTRIES_READ_UNKNOWN),
     };
-    stream.metadata.group(&name).is_none().then_some(())?;
     reader.charges.try_add_element(name.len() + RECORD_BYTES, 2).then_some(())?;
-    let group = stream.metadata.add_group(&name, last, read);
+    let group = match stream.metadata.group(&name) {
+        Some(group) => reader.is_part().then_some(group)?,
+        None => stream.metadata.add_group(&name, last, read),
+    };
     let (mut pending, mut owned) = (BTreeMap::new(), BTreeMap::new());
-    for _ in 0..reader.count()? {
+    reader.each(|reader| {
         let id = decode_id(reader.array()?);
         reader.charges.work.insert(1);
-        reader.charges.budget.try_reserve(4 * RECORD_BYTES).then_some(())?;
         pending.insert(id, (u64::from_le_bytes(reader.array()?), reader.count()?));
-    }
-    for _ in 0..reader.count()? {
-        let (name, seen) = (reader.string()?, u64::from_le_bytes(reader.array()?));
-        let active = match kind {
-            rdb_type::STREAM_LISTPACKS_3 => u64::try_from(i64::from_le_bytes(reader.array()?)).ok(),
-            _ => Some(seen),
-        };
-        stream.metadata.consumer(&group, &name).is_none().then_some(())?;
-        reader.charges.try_add_element(name.len() + RECORD_BYTES, 3).then_some(())?;
-        let is_synthetic = name.is_empty() && seen == 0;
-        let consumer = (!is_synthetic).then(|| {
-            let mut consumer = stream.metadata.add_consumer(&group, &name, log_time(seen));
-            consumer.active_at = active.map(log_time);
-            stream.metadata.set_consumer(&name, &consumer);
-            consumer
-        });
-        for _ in 0..reader.count()? {
-            let id = decode_id(reader.array()?);
-            let (at, deliveries) = pending.remove(&id)?;
-            match consumer.filter(|_| at > 0 || !name.is_empty()) {
-                Some(consumer) => drop(owned.insert(id, (consumer, at, deliveries))),
-                None => stream.metadata.release(&group, id, deliveries),
-            }
-        }
+        reader.charges.budget.try_reserve(4 * RECORD_BYTES).then_some(())
+    })?;
+    if !reader.is_at_end_of_part() {
+        reader.each(|reader| {
+            let (consumer, has_name) = read_consumer(reader, stream, &group, kind, wall_offset)?;
+            reader.each(|reader| {
+                let id = decode_id(reader.array()?);
+                let (at, deliveries) = match pending.remove(&id) {
+                    None if reader.is_part() => {
+                        reader.charges.try_add_element(RECORD_BYTES, 3).then_some(())?;
+                        // An estimate of the size decodes each part without the earlier ones.
+                        let Some(earlier) = stream.metadata.pending(&group, id) else {
+                            return Some(());
+                        };
+                        (earlier.delivered_at, earlier.deliveries)
+                    }
+                    delivery => delivery?,
+                };
+                match consumer.filter(|_| at > 0 || has_name) {
+                    Some(consumer) => drop(owned.insert(id, (consumer, at, deliveries))),
+                    None => stream.metadata.release(&group, id, deliveries),
+                }
+                Some(())
+            })
+        })?;
     }
     // RDB does not record the order of deliveries within a millisecond, so use ID order.
     for (id, (consumer, at, deliveries)) in owned {
-        stream.metadata.deliver(&consumer, id, log_time(at), deliveries);
+        stream.metadata.deliver(&consumer, id, wall_offset.to_log(at).0, deliveries);
     }
-    pending.is_empty().then_some(())
+    (pending.is_empty() || reader.is_at_end_of_part()).then_some(())?;
+    for (id, (at, deliveries)) in pending {
+        stream.metadata.add_unowned(&group, id, at, deliveries);
+    }
+    Some(())
+}
+
+/// Reads and adds a consumer, without its pending entries. Returns the consumer unless it only
+/// stands for released entries, and whether it has a name.
+fn read_consumer(
+    reader: &mut RdbDecoder<'_, '_>,
+    stream: &mut Stream,
+    group: &ConsumerGroup,
+    kind: u8,
+    wall_offset: WallOffset,
+) -> Option<(Option<Consumer>, bool)> {
+    let log_time = |at| wall_offset.to_log(at).0;
+    let (name, seen) = (reader.string()?, u64::from_le_bytes(reader.array()?));
+    let active = match kind {
+        rdb_type::STREAM_LISTPACKS_3 => u64::try_from(i64::from_le_bytes(reader.array()?)).ok(),
+        _ => Some(seen),
+    };
+    reader.charges.try_add_element(name.len() + RECORD_BYTES, 3).then_some(())?;
+    let consumer = match stream.metadata.consumer(group, &name) {
+        None if name.is_empty() && seen == 0 => None,
+        None => {
+            let mut consumer = stream.metadata.add_consumer(group, &name, log_time(seen));
+            consumer.active_at = active.map(log_time);
+            stream.metadata.set_consumer(&name, &consumer);
+            Some(consumer)
+        }
+        known => reader.is_part().then_some(known)?,
+    };
+    Some((consumer, !name.is_empty()))
 }

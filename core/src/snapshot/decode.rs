@@ -22,11 +22,13 @@ use crate::base::stamp::{NEVER, Stamp, UnixMillis, WallOffset};
 use crate::base::xxh3::xxh3_64;
 use crate::commands::TABLE;
 use crate::entry::SEMANTICS_LEVEL;
+use crate::keyspace::STAGING_DB;
 use crate::keyspace::tombstones::Tombstones;
 use crate::rdb::{self, DeferredValue};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
+use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
 use crate::state::tables::indexes::{index_restored_keys, restore_index};
 use crate::state::tables::jobs::PendingJob;
@@ -106,6 +108,8 @@ pub struct DumpedKey {
     pub key: Vec<u8>,
     /// The expiry as Unix time in milliseconds, if any.
     pub expires_at: Option<u64>,
+    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
+    pub lock_class: u8,
     /// The value or a part of it, depending on `part`.
     pub payload: Vec<u8>,
     /// How much of the value the payload holds.
@@ -136,7 +140,7 @@ pub enum DumpedPart {
 impl DumpedKey {
     /// Returns a part that has no key.
     const fn continuation(payload: Vec<u8>, part: DumpedPart) -> Self {
-        Self { db: 0, key: Vec::new(), expires_at: None, payload, part }
+        Self { db: 0, key: Vec::new(), expires_at: None, lock_class: 0, payload, part }
     }
 }
 
@@ -167,8 +171,8 @@ impl SnapshotDecoder {
         self.items.dumped.as_mut().map_or_else(Vec::new, core::mem::take)
     }
 
-    /// Returns the state decoded so far. Settings, users, libraries and definitions precede all
-    /// keys. In dump mode, it has nothing else.
+    /// Returns the state decoded so far. Settings, users, libraries, definitions and the
+    /// capacities of the nodes precede all keys. In dump mode, it has nothing else.
     pub const fn state(&self) -> &Replicated {
         &self.items.state
     }
@@ -290,8 +294,8 @@ impl SnapshotDecoder {
                 items.state.users = users.ok_or(SnapshotError::Damaged("invalid ACL rule"))?;
             }
             Section::Library => restore_library(&mut items.state, body.0)?,
+            Section::Gateway => restore_gateway(items, body.0)?,
             _ if items.dumped.is_some() => {} // a dump has none of the following
-            Section::Gateway => restore_gateway(&mut items.state, body.0)?,
             Section::Subscription => restore_subscription(&mut items.state, &decode(body.0)?)?,
             Section::Waiter => restore_waiter(&mut items.state, decode(body.0)?)?,
             Section::LoadedScript | Section::EvaledScript => {
@@ -350,7 +354,7 @@ fn restore_library(state: &mut Replicated, body: &[u8]) -> Result<(), SnapshotEr
     Ok(())
 }
 
-fn restore_gateway(state: &mut Replicated, mut body: &[u8]) -> Result<(), SnapshotError> {
+fn restore_gateway(items: &mut ItemSink, mut body: &[u8]) -> Result<(), SnapshotError> {
     let record = GatewayRecord::decode_length_delimited(&mut body).map_err(|_| INVALID_RECORD)?;
     let dropped = record.dropped.map(DropReason::try_from).transpose();
     let gateway = Gateway {
@@ -359,12 +363,12 @@ fn restore_gateway(state: &mut Replicated, mut body: &[u8]) -> Result<(), Snapsh
         capacity_bytes: record.capacity_bytes,
         is_too_small: record.is_too_small,
         start_record: record.start_record,
-        joined: body.to_vec(),
+        joined: if items.dumped.is_some() { Vec::new() } else { body.to_vec() },
         is_deleting: record.is_deleting,
         dropped: dropped.map_err(|_| INVALID_RECORD)?,
         unreachable_since: record.unreachable_since.map(UnixMillis),
     };
-    state.gateways.insert(record.node, gateway);
+    items.state.gateways.insert(record.node, gateway);
     Ok(())
 }
 
@@ -394,7 +398,8 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
     let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
     let ItemSink { state, dumped, jobs } = items;
     match (table, dumped) {
-        (_, None) | (TableId::QueueRules | TableId::Feeds | TableId::Indexes, _) => {}
+        (_, None)
+        | (TableId::QueueRules | TableId::Feeds | TableId::Indexes | TableId::Load, _) => {}
         (TableId::PendingJobs, Some(dumped)) => {
             let job = PendingJob::decode(&row).ok_or(SnapshotError::Damaged("invalid job"))?;
             dumped.push(DumpedKey::continuation(jobs.add(&job), DumpedPart::Job));
@@ -475,7 +480,7 @@ impl ItemSink {
         let (payload, expires_at) = (header.expect("a list has a header"), self.wall_time(at));
         let elements = list.iter_from(0).flat_map(rdb::parts::element).collect();
         self.dumped.as_mut().expect("only a dump has jobs").extend([
-            DumpedKey { db, key, expires_at, payload, part: DumpedPart::First },
+            DumpedKey { db, key, expires_at, lock_class: 0, payload, part: DumpedPart::First },
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Left))),
             DumpedKey::continuation(elements, DumpedPart::Next),
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Right))),
@@ -484,7 +489,8 @@ impl ItemSink {
 
     /// Converts a deadline to Unix time in milliseconds.
     fn wall_time(&self, at: u64) -> Option<u64> {
-        (at != NEVER).then(|| self.state.last_stamp().now().wall_offset.to_wall(UnixMillis(at)))
+        let now = (at != NEVER).then(|| PostponedDeadlines::of(&self.state).now_for(at))?;
+        Some(now.wall_offset.to_wall(UnixMillis(at)))
     }
 
     /// Stores or dumps a key. Returns false if the key is a duplicate or in the wrong slot.
@@ -499,10 +505,19 @@ impl ItemSink {
             }
             return is_new;
         };
-        let now = self.state.last_stamp().now();
-        if record.as_ref().is_live(now.time.0) {
+        let field = record.as_ref().value.as_ttl_hash().and_then(|it| it.first_deadline_from(0));
+        let now = PostponedDeadlines::of(&self.state).now_for(field.map_or(NEVER, |(at, _)| at));
+        if record.as_ref().is_live(now.time.0) && db != STAGING_DB {
+            let lock_class = record.lock_ttl.map_or(0, TtlClass::byte);
             let (key, payload) = (key.to_vec(), rdb::parts::whole(&record.value, now));
-            dumped.push(DumpedKey { db, key, expires_at, payload, part: DumpedPart::Whole });
+            dumped.push(DumpedKey {
+                db,
+                key,
+                expires_at,
+                lock_class,
+                payload,
+                part: DumpedPart::Whole,
+            });
         }
         true
     }
@@ -549,19 +564,20 @@ impl PartialItem {
         } else if let Some(deferred) = self.value.defer(now) {
             let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_complete));
             parts.extend(blocks.map(|block| (block, DumpedPart::Block)));
-            parts.extend(
-                deferred
-                    .take_if(|_| is_complete)
-                    .map(|value| (Vec::new(), DumpedPart::Deferred(value))),
-            );
+            if let Some(mut value) = deferred.take_if(|_| is_complete) {
+                value.set_now_of_hash(|at| PostponedDeadlines::of(&items.state).now_for(at));
+                parts.push((Vec::new(), DumpedPart::Deferred(value)));
+            }
         } else {
             return false;
         }
         self.has_dumped_part = true;
-        for (payload, part) in parts.into_iter().filter(|_| self.record.expires_at > now.time.0) {
+        let is_visible = self.record.expires_at > now.time.0 && self.db != STAGING_DB;
+        let lock_class = self.record.lock_ttl.map_or(0, TtlClass::byte);
+        for (payload, part) in parts.into_iter().filter(|_| is_visible) {
             let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
             let key = if has_key { self.key.clone() } else { Vec::new() };
-            dumped.push(DumpedKey { db: self.db, key, expires_at, payload, part });
+            dumped.push(DumpedKey { db: self.db, key, expires_at, lock_class, payload, part });
         }
         true
     }

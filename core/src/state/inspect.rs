@@ -8,14 +8,16 @@ use super::gateways::Gateways;
 use super::notify::check_matching_work;
 use super::pubsub::{Subscriber, Subscriptions, push_message};
 use super::tables::feeds::{all_feeds, has_feeds};
-use super::tables::indexes::{due_backfills, index_definitions};
+use super::tables::indexes::due_backfills;
 use super::tables::jobs::{jobs_of, pending_jobs};
+use super::tables::load::{LoadPhase, current_load};
 use crate::base::cost::Work;
 use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::key_hash::SLOTS;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
+use crate::keyspace::changed_keys::INDEXED_DB;
 
 impl Replicated {
     /// Returns the gateways.
@@ -154,8 +156,15 @@ impl Replicated {
             .collect())
     }
 
-    /// Returns the FT.CREATE command of each index.
-    pub fn index_definitions(&self) -> impl Iterator<Item = Vec<Vec<u8>>> {
-        index_definitions(self)
+    /// Returns the phase of the restore or import that is running or was interrupted, if any.
+    pub fn load_phase(&self) -> Option<LoadPhase> {
+        current_load(self).map(|load| load.phase)
+    }
+
+    /// Returns the databases that a flush would change, because they have keys, pending jobs or
+    /// search indexes.
+    pub(crate) fn databases_with_data(&self) -> BTreeSet<usize> {
+        let indexed = (self.indexes.used_bytes() > 0).then_some(INDEXED_DB);
+        self.databases_in_use().chain(pending_jobs(self).map(|job| job.db)).chain(indexed).collect()
     }
 }

@@ -17,6 +17,7 @@ pub mod eviction;
 pub(crate) mod expire;
 pub mod gateways;
 mod inspect;
+pub mod load;
 pub mod local;
 pub mod memory;
 pub(crate) mod notify;

@@ -16,6 +16,7 @@ use crate::base::cost::{self, FREE_PASSES, VISIT, Work};
 use crate::base::error::Result;
 use crate::base::glob;
 use crate::base::number::int_bytes;
+use crate::keyspace::STAGING_DB;
 use crate::types::value::TypeName;
 
 /// The length of `__keyspace@15__:`, which precedes the key in the channel of a notification.
@@ -122,11 +123,20 @@ impl EventClasses {
 
 /// Publishes a keyspace event if its class is enabled, and records it in the matching feeds.
 pub(crate) fn notify(state: &mut State, db: usize, class: EventClass, event: &str, key: &[u8]) {
-    if state.settings().events().has(class) {
+    if state.settings().events().has(class) && db != STAGING_DB {
         publish_event(state, db, event.as_bytes(), key);
     }
-    if has_feeds(state) {
+    if has_feeds(state) && db != STAGING_DB {
         feed_event(state, db, class, event, key);
+    }
+}
+
+/// Publishes the events of RESTORE for a key that a load has stored. Feeds do not record them.
+pub(super) fn notify_loaded(state: &mut State, db: usize, key: &[u8]) {
+    for (class, event) in [(EventClass::New, "new"), (EventClass::Generic, "restore")] {
+        if state.settings().events().has(class) {
+            publish_event(state, db, event.as_bytes(), key);
+        }
     }
 }
 

@@ -20,8 +20,8 @@ use crate::types::hyperloglog::SPARSE_BYTES_MAX;
 const SCRIPT_INSTRUCTIONS_MAX: i64 = 50_000_000_000;
 
 /// The maximum number of databases, because the log and snapshots store a database number in 16
-/// bits. A higher setting is clamped to this.
-pub const DATABASES_MAX: usize = 1 << 16;
+/// bits, and the last number is reserved for loads. A higher setting is clamped to this.
+pub const DATABASES_MAX: usize = crate::keyspace::STAGING_DB;
 /// The only setting with a string value. It therefore has no row in [`TABLE`].
 const PROTECTED_KEYS: &str = "evict-protect-keys";
 /// The id of `evict-protect-keys` in snapshots and in the bootstrap entry. The string is split

@@ -10,6 +10,7 @@ mod functions;
 mod handler;
 mod hyperloglog;
 mod indexes;
+pub(crate) mod load;
 mod monitor;
 mod prefetch;
 mod pubsub;
@@ -45,7 +46,8 @@ use crate::keyspace::Location;
 use crate::script::ScriptEngine;
 use crate::state::State;
 use crate::state::databases::{flush_all, flush_database, swap_databases};
-use crate::state::local::lru::{RestoredUsage, lru_word};
+use crate::state::load::{LoadPhase, end as end_load};
+use crate::state::local::lru::{KeyUsage, lru_word};
 use crate::state::notify::{EventClass, notify, notify_new};
 use crate::state::pubsub::{Subscriber, SubscriptionKind, reachable_subscribers, subscribed};
 use crate::state::ready::signal;
@@ -633,7 +635,7 @@ impl<'a> Txn<'a> {
         key: &[u8],
         value: Value,
         expires_at: Option<UnixMillis>,
-        usage: Option<RestoredUsage>,
+        usage: Option<KeyUsage>,
     ) {
         let expires_at = expires_at.map_or(NEVER, |at| at.0.min(NEVER - 1));
         notify_new(self.state, self.db, key, self.now.0, true);
@@ -728,8 +730,11 @@ impl<'a> Txn<'a> {
         flush_database(self.state, db);
     }
 
-    /// Empties every database.
+    /// Empties every database. A load of another connection fails, because its keys are gone.
     pub fn flush_all(&mut self) {
+        if self.state.load_phase() != Some(LoadPhase::Running(self.caller)) {
+            end_load(self.state, LoadPhase::Ending);
+        }
         flush_all(self.state);
     }
 

@@ -129,6 +129,11 @@ impl TtlHash {
         split_deadline(self.by_deadline.get(rank)?).map(|(at, _)| at)
     }
 
+    /// Returns the earliest deadline that is not before `at`, and its field.
+    pub(crate) fn first_deadline_from(&self, at: u64) -> Option<(u64, &[u8])> {
+        split_deadline(self.by_deadline.seek(&at.to_be_bytes()).1?)
+    }
+
     pub(crate) const fn earliest_deadline(&self) -> Option<u64> {
         self.earliest_deadline
     }

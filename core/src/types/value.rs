@@ -377,6 +377,14 @@ impl Value {
         }
     }
 
+    /// Returns about how much [`Self::used_bytes`] of a large value grows with these elements.
+    pub(crate) fn element_bytes(&self) -> usize {
+        match self.content() {
+            Content::Bytes(bytes) => bytes.len(),
+            Content::Entries { .. } => self.used_bytes() - TREES_OVERHEAD_BYTES,
+        }
+    }
+
     /// Returns a deterministic estimate of the bytes that the value uses outside its record.
     #[inline]
     pub(crate) fn used_bytes(&self) -> usize {

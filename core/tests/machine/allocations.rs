@@ -268,8 +268,9 @@ fn check_all_commands(cases: u32, rng: TestRng) {
     let mut seeds = TestRunner::new_with_rng(config.clone(), rng);
     let mut failures = Vec::new();
     // Commands that would remove the originals run last.
-    let keeps_originals =
-        |spec: &&CommandSpec<Handler>| !matches!(spec.name, "FLUSHALL" | "FLUSHDB" | "SWAPDB");
+    let keeps_originals = |spec: &&CommandSpec<Handler>| {
+        !matches!(spec.name, "FLUSHALL" | "FLUSHDB" | "SWAPDB" | "LOAD|FLUSH")
+    };
     let (first, last): (Vec<_>, Vec<_>) =
         FAMILIES.iter().flat_map(|family| family.commands).partition(keeps_originals);
     for spec in first.into_iter().chain(last) {

@@ -242,9 +242,10 @@ fn without_names(text: &str) -> String {
     parts.join("'")
 }
 
-/// The source files and directories of ONCE, QUEUE, FEED, JSON and search. Redis 7.4 lacks these
+/// The source files and directories of ONCE, QUEUE, FEED, LOAD, JSON and search. Redis 7.4 lacks these
 /// commands, so they are not generated.
-const OWN_COMMAND_FILES: [&str; 9] = [
+const OWN_COMMAND_FILES: [&str; 10] = [
+    "load.rs",
     "machine/once.rs",
     "list/queue.rs",
     "stream/feed.rs",

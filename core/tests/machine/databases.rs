@@ -58,25 +58,25 @@ fn lowering_the_setting_hides_no_key() {
 /// Unused databases add nothing to a snapshot, even if they have been read.
 #[test]
 fn unused_databases_are_not_stored() {
-    let (few, mut many) = (world_with(16), world_with(65_536));
-    query_in(&mut many, 65_535, "GET k");
+    let (few, mut many) = (world_with(16), world_with(65_535));
+    query_in(&mut many, 65_534, "GET k");
     assert_eq!(many.snapshot().len(), few.snapshot().len());
 }
 
 /// Expiry, eviction and FLUSHALL also apply to high-numbered databases.
 #[test]
 fn keys_of_high_databases_are_removed() {
-    let mut world = world_with(65_536);
+    let mut world = world_with(65_535);
     query_in(&mut world, 256, "SET k v PX 10");
     query_in(&mut world, 1000, "HSET h f v");
     query_in(&mut world, 1000, "HPEXPIRE h 10 FIELDS 1 f");
-    query_in(&mut world, 65_535, "SET k v");
-    assert_eq!(in_use(&world), [256, 1000, 65_535]);
+    query_in(&mut world, 65_534, "SET k v");
+    assert_eq!(in_use(&world), [256, 1000, 65_534]);
     world.now += 10;
     world.query("CONFIG SET maxmemory-policy allkeys-random");
-    assert_eq!(in_use(&world), [65_535]);
+    assert_eq!(in_use(&world), [65_534]);
     let victims = world.machine.choose_victims(1, 1, UnixMillis(world.now), 1);
-    assert_eq!(victims.first().map(|victim| victim.db), Some(65_535));
+    assert_eq!(victims.first().map(|victim| victim.db), Some(65_534));
     world.query("FLUSHALL");
     assert_eq!(in_use(&world), [0; 0]);
 }

@@ -107,9 +107,9 @@ fn the_jobs_of_a_restarted_node_return_over_several_entries() {
     cluster.entry(encode_register(OTHER_NODE, 2, ""));
     // A new client with the same id must not be able to acknowledge a job.
     assert!(!cluster.world.machine.holds_job(Subscriber { node: OTHER_NODE, client: 1 }));
-    // The offline tools apply no further entry.
+    // A recovery applies no further entry.
     let mut offline = cluster.world.restored(1 << 20);
-    offline.machine.return_all_jobs(&mut Recorded::default());
+    offline.machine.move_to_new_cluster(2, offline.machine.last_stamp(), &mut Recorded::default());
     assert!(ticks(&mut cluster.world).len() > 1);
     for world in [offline, cluster.world] {
         assert_eq!(world.read(&format!("LRANGE {queue} 0 -1")), format!("[{}]", jobs.trim()));

@@ -14,6 +14,8 @@ use crate::redis_format::{RdbCompatibility, RdbFileKind, SnapshotConverter};
 
 /// Bytes of the snapshot to convert before yielding to other clients.
 const STEP_BYTES: usize = 32 << 10;
+/// The most bytes to add to the output at once. A client with much output can be disconnected.
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// The memory used by a dump, excluding the value being converted. Most of it is snapshot
 /// read-ahead.
 pub(crate) const DUMP_BYTES: usize = 2 << 20;
@@ -40,6 +42,9 @@ pub(crate) struct Dump {
     converter: SnapshotConverter,
     /// Snapshot bytes that were received but not yet converted.
     unread: Bytes,
+    /// Converted bytes that the client has not been given yet.
+    unsent: Bytes,
+    has_disk: bool,
     /// Marks the end of the file, because its length is not known in advance.
     end_mark: String,
 }
@@ -53,7 +58,14 @@ impl Dump {
         dir: Option<&Path>,
     ) -> Self {
         let converter = SnapshotConverter::new(RdbFileKind::Backup, reads, dir);
-        Self { chunks, converter, unread: Bytes::new(), end_mark }
+        Self {
+            chunks,
+            converter,
+            unread: Bytes::new(),
+            unsent: Bytes::new(),
+            has_disk: dir.is_some(),
+            end_mark,
+        }
     }
 
     /// Returns the line that precedes the file.
@@ -68,7 +80,7 @@ impl Dump {
         out: &mut Vec<u8>,
         account: &Account,
     ) -> Poll<Result<bool, DumpError>> {
-        if !self.converter.has_output() {
+        if self.unsent.is_empty() && !self.converter.has_output() {
             if self.unread.is_empty() {
                 let Some(chunk) = ready!(self.chunks.poll_recv(context)) else {
                     return Poll::Ready(self.end(out));
@@ -78,12 +90,21 @@ impl Dump {
             let chunk = self.unread.split_to(self.unread.len().min(STEP_BYTES));
             // A value is buffered whole and then copied into the output, so it counts twice.
             let buffered = self.converter.buffered_bytes() + chunk.len();
-            if !account.set_session(DUMP_BYTES + 2 * buffered) {
+            // A backup must work for every stored value. As during SAVE, the node spills to its
+            // disk if one value needs more memory than is free.
+            let charged_max =
+                if self.has_disk { account.budget().own_usable() / 4 } else { usize::MAX };
+            if !account.set_session(DUMP_BYTES + charged_max.min(2 * buffered)) {
                 return Poll::Ready(Err(DumpError::NoMemory));
             }
             self.converter.decode(&chunk)?;
         }
-        self.converter.step(out)?;
+        if self.unsent.is_empty() {
+            let mut converted = Vec::new();
+            self.converter.step(&mut converted)?;
+            self.unsent = converted.into();
+        }
+        out.extend_from_slice(&self.unsent.split_to(self.unsent.len().min(OUTPUT_BYTES_MAX)));
         Poll::Ready(Ok(true))
     }
 

@@ -74,6 +74,7 @@ pub(crate) struct Client {
     /// Scripts whose reply slot has a lower ticket are rejected (`replica/blocked.rs`).
     /// `u64::MAX` until the node has read the end of the pipeline.
     scripts_suspended_until: Cell<u64>,
+    may_run_load: Cell<bool>,
     is_subscriber: Cell<bool>,
     is_closed: Cell<bool>,
     /// The RDB file that is being streamed to the client, if any. No replies are sent during the
@@ -94,6 +95,7 @@ impl Client {
             last_write: Cell::new(0),
             input: Cell::new((0, 0)),
             scripts_suspended_until: Cell::new(0),
+            may_run_load: Cell::new(false),
             is_subscriber: Cell::new(false),
             is_closed: Cell::new(false),
             dump: RefCell::new(None),
@@ -210,6 +212,16 @@ impl Client {
     /// Returns a log index that covers all applied writes of this client.
     pub(crate) fn last_write(&self) -> u64 {
         self.last_write.get()
+    }
+
+    /// Records that the client has proposed LOAD BEGIN.
+    pub(crate) fn begin_load(&self) {
+        self.may_run_load.set(true);
+    }
+
+    /// Returns true after [`Self::begin_load`]. The end of the connection must then be logged.
+    pub(crate) fn may_run_load(&self) -> bool {
+        self.may_run_load.get()
     }
 
     /// Rejects the read-only scripts that the client has in flight.

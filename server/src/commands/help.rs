@@ -13,6 +13,8 @@ use crate::client::session::Session;
 /// The help of containers whose other subcommands are all in the core's table.
 pub(super) const FEED: CommandFamily<LocalHandler> =
     CommandFamily { group: CommandGroup::Stream, commands: &[help("FEED|HELP", "0.1.0")] };
+pub(super) const LOAD: CommandFamily<LocalHandler> =
+    CommandFamily { group: CommandGroup::Server, commands: &[help("LOAD|HELP", "0.1.0")] };
 pub(super) const QUEUE: CommandFamily<LocalHandler> =
     CommandFamily { group: CommandGroup::List, commands: &[help("QUEUE|HELP", "0.1.0")] };
 

@@ -94,6 +94,7 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     TRANSACTIONS,
     once::FAMILY,
     help::FEED,
+    help::LOAD,
     help::QUEUE,
     command::FAMILY,
     memory::FAMILY,

@@ -486,7 +486,7 @@ pub(super) const REPLICATED: &[Directive] = &[
     directive(
         "databases",
         ValueSyntax::Number(1, i32::MAX as i64),
-        "number of databases. Values above 65536 are treated as 65536. The setting cannot be \
+        "number of databases. Values above 65535 are treated as 65535. The setting cannot be \
          lowered far enough to exclude a database that contains keys. An unused database costs \
          nothing. A database in use takes up to 3 MB on top of `maxmemory`. For databases 16 and \
          higher, this overhead counts against the data limit derived from `memory-limit`",

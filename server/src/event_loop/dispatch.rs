@@ -480,6 +480,9 @@ impl EventLoop {
                     client.begin_subscribing();
                     self.replica.await_confirmation((id, ticket), spec, argv);
                 }
+                if spec.name == "LOAD|BEGIN" {
+                    client.begin_load();
+                }
                 self.replica.order_publishes_after(client, ticket, spec.flags, argv);
                 if may_wait {
                     client.block_state.propose(ticket);

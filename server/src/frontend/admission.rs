@@ -132,7 +132,10 @@ impl Frontend {
         client.replies.borrow_mut().abandon();
         client.session.borrow_mut().transaction.discard();
         client.account.close();
-        if client.is_replicated_subscriber() || client.block_state.has_proposed() {
+        if client.is_replicated_subscriber()
+            || client.block_state.has_proposed()
+            || client.may_run_load()
+        {
             // Leave the cleanup to the next flush. This code also runs while a simulated host is
             // being torn down, when the clock cannot be read.
             self.clients.mark_disconnected(client);

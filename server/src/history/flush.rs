@@ -19,7 +19,7 @@ fn set_of(db: Option<usize>) -> DatabaseSet {
     db.map_or(DatabaseSet::ALL, |db| DatabaseSet::from_iter([db]))
 }
 
-/// What a command may flush, judging by its name.
+/// What a command may flush, based on its name.
 #[derive(Clone, Copy)]
 enum CallKind {
     /// FLUSHDB of this database, or FLUSHALL.
@@ -266,7 +266,7 @@ impl History<'_> {
         if recorded != Some(digest) || !is_selected {
             return Ok(None);
         }
-        let databases = target.map_or(0..machine.settings().databases(), |db| db..db + 1);
+        let databases = target.map_or_else(|| 0..machine.settings().databases(), |db| db..db + 1);
         let position = Position { index: index - 1, requests: Some(sink.applied) };
         let mut state = PastState::new(machine, position, index);
         state.flushed_databases = Some(databases.collect());

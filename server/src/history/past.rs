@@ -21,8 +21,6 @@ pub struct PastState {
     pub machine: StateMachine,
     /// The position of the state in the log.
     pub position: Position,
-    /// The ID of the state's cluster, as INFO reports it in `master_replid`.
-    pub cluster_id: String,
     /// For the state before a flush, the databases that the flush has emptied, in ascending order.
     /// For FLUSHALL these are all databases, because one without keys may have had pending jobs.
     pub flushed_databases: Option<Vec<usize>>,
@@ -34,8 +32,7 @@ pub struct PastState {
 
 impl PastState {
     pub(super) fn new(machine: StateMachine, position: Position, verified: u64) -> Self {
-        let (cluster_id, also_flushed) = (format!("{:040x}", machine.cluster_id()), Vec::new());
-        Self { machine, position, cluster_id, flushed_databases: None, also_flushed, verified }
+        Self { machine, position, flushed_databases: None, also_flushed: Vec::new(), verified }
     }
 
     /// Tells the operator which state this is, and how far it has been checked.

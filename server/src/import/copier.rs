@@ -1,56 +1,78 @@
-//! Writes imported data to a node. Values are sent with RESTORE, and commands are forwarded as they
-//! are. Unsupported items are counted but never sent, because inside a transaction they would abort
-//! the other commands.
+//! Writes imported data to a node. Keys are sent with the LOAD commands, and commands are forwarded
+//! as they are. Unsupported items are counted but never sent, because inside a transaction they
+//! would abort the other commands.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::number::parse_int;
-use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::state::settings::DATABASES_MAX;
-use steadfast_replication::ports::{Clock, LocalBoxFuture, Stream};
+use steadfast_core::machine::request_bytes_min;
+use steadfast_core::state::load::LoadMode;
+use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use tokio::time::sleep;
 
 use super::ImportError;
-use super::expiry::{PAYLOAD_BYTES_MAX, POSTPONE_MS, postpone_in_command, postpone_in_payload};
+use super::eviction::EvictedKeys;
+use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
-use super::metadata::BackupMetadata;
-use super::report::ImportStats;
-use super::target::{Target, display_key};
+use super::keys::KeyPacker;
+use super::metadata::{Argv, BackupUsers, Definition, split_setting};
+use super::report::{ImportStats, describe_key, display_key};
+use super::status::TargetStatus;
+use super::target::Target;
 use crate::commands::find;
-use crate::redis_format::{KeyUsage, RdbEntry, RdbItem, RdbValueKind, convert_payload};
+use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
-/// The interval between progress messages.
-pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How often to ask whether another load has ended. Its tool may have been killed a moment ago.
+const BEGIN_ATTEMPTS_MAX: u32 = 250;
 /// Part of the error that AUTH returns on a node without a password.
 const NO_PASSWORD: &str = "without any password configured";
 /// Part of the error that WAITAOF returns on a node without persistence.
 const NO_PERSISTENCE: &str = "appendonly is disabled";
-/// Page size of the scans that restore expiry times.
-const SCAN_COUNT: &[u8] = b"1000";
+/// The setting that is applied last, because it can make the target refuse all writes.
+const MIN_REPLICAS: &str = "min-replicas-to-write";
+/// Storing a part of a value needs at most this many copies of it.
+const PART_COPIES_MAX: u64 = 6;
 
 /// What to do with any data that is already on the target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ExistingData {
     /// Fail if the target has any keys.
+    #[default]
     MustBeEmpty,
     /// Delete the existing data.
     Flush,
-    /// Keep the existing data. Imported keys overwrite keys of the same name.
+    /// Keep the existing data.
     Keep,
 }
 
-/// How expiry times are handled until the last command has been replayed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ExpiryMode {
-    /// The source has no commands to replay, so expiry times are left unchanged.
-    Unchanged,
-    Postponed,
-    /// Expiry times are postponed, including some on hash fields.
-    PostponedWithFields,
+/// What to do if the data does not fit into the target's memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum WhenFull {
+    /// Stop with an error.
+    #[default]
+    Fail,
+    /// Count the keys that do not fit, and go on.
+    SkipKeys,
+    /// Evict keys if the policy allows it, and keep this many bytes free for one command. Only for
+    /// the first start, during which the node evicts nothing by itself.
+    Evict(u64),
+}
+
+/// The options of a load.
+#[derive(Debug, Default)]
+pub struct CopyOptions {
+    /// What to do with the target's data.
+    pub existing: ExistingData,
+    /// What to do if memory is short.
+    pub when_full: WhenFull,
+    /// Whether commands follow the keys. No key then expires before the load has ended.
+    pub has_commands: bool,
+    /// Collects the users of a backup, or `None` if they are not restored.
+    pub users: Option<BackupUsers>,
+    /// Whether the settings of a backup replace those of the target.
+    pub applies_settings: bool,
 }
 
 /// Writes imported keys and commands to a node, and counts the data that it has to omit.
@@ -59,68 +81,66 @@ pub struct Copier {
     pub target: Target,
     /// Counts of the imported and the omitted data.
     pub stats: ImportStats,
-    /// The settings and users of a backup, or `None` if they are not restored.
-    pub metadata: Option<BackupMetadata>,
-    clock: Arc<dyn Clock>,
-    /// The FT.CREATE commands to run after the last key.
-    indexes: Vec<Vec<Vec<u8>>>,
-    expiry_mode: ExpiryMode,
-    /// The databases to flush. Flushing is deferred until the first imported data arrives.
-    to_flush: Vec<u64>,
+    options: CopyOptions,
+    status: TargetStatus,
+    packer: KeyPacker,
+    /// Set if this load chooses when the target evicts.
+    evicted_keys: Option<EvictedKeys>,
+    /// The commands to run after the last key, each with its database.
+    deferred: Vec<(u64, Argv)>,
     /// The target's count of evicted keys before the import.
-    evicted: u64,
+    evicted_before: u64,
     /// The database selected in the source. `selected` is the one selected on the target.
     db: u64,
     selected: u64,
-    /// The number of databases that the target has.
-    databases: u64,
     in_multi: bool,
 }
 
 impl Copier {
-    /// Creates a copier that writes to the node at the other end of `stream`. If `postpones_expiry`
-    /// is set, expiry times are postponed until `finish`.
-    pub fn new(stream: Box<dyn Stream>, clock: Arc<dyn Clock>, postpones_expiry: bool) -> Self {
+    /// Creates a copier that writes to the node at the other end of `stream`.
+    pub fn new(stream: Box<dyn Stream>) -> Self {
+        Self::with_target(Target::new(stream))
+    }
+
+    fn with_target(target: Target) -> Self {
         Self {
-            target: Target::new(stream),
+            target,
             stats: ImportStats::default(),
-            metadata: None,
-            clock,
-            indexes: Vec::new(),
-            expiry_mode: if postpones_expiry {
-                ExpiryMode::Postponed
-            } else {
-                ExpiryMode::Unchanged
-            },
-            to_flush: Vec::new(),
-            evicted: 0,
+            options: CopyOptions::default(),
+            status: TargetStatus::default(),
+            packer: KeyPacker::new(LoadMode::Replace, 0),
+            evicted_keys: None,
+            deferred: Vec::new(),
+            evicted_before: 0,
             db: 0,
             selected: 0,
-            databases: 0,
             in_multi: false,
         }
     }
 
-    pub(super) async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
+    /// Ends a load that has failed, and returns a new copier on the same connection.
+    pub(crate) async fn abort(mut self) -> Result<Self, ImportError> {
+        self.target.discard_replies();
+        let commands = ["DISCARD", "SELECT 0", "LOAD FLUSH", "LOAD ABORT"];
+        let commands = commands.map(|line| line.split(' ').map(str::as_bytes).collect());
+        self.target.query(&commands, &mut self.stats).await?;
+        Ok(Self::with_target(self.target))
+    }
+
+    async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
+        self.send_batch().await?;
         let mut replies = self.target.query(&[args.to_vec()], &mut self.stats).await?;
         Ok(replies.pop().expect("the target returns one reply per command"))
     }
 
-    /// Sends a command and fails if the reply is an error.
-    pub(super) async fn query_ok(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
+    /// Sends a command and returns its reply. Fails if the reply is an error.
+    pub(super) async fn query_ok(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
         match self.query(args).await? {
             Reply::Error(error) => {
                 Err(ImportError::refused(args[0].escape_ascii().to_string(), &error))
             }
-            _ => Ok(()),
+            reply => Ok(reply),
         }
-    }
-
-    /// Selects a database on the target, and waits for the reply.
-    async fn select_now(&mut self, db: u64) -> Result<(), ImportError> {
-        self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await?;
-        self.selected = db;
-        Ok(())
     }
 
     /// Waits until the node has finished loading, in case it has only just started.
@@ -158,7 +178,7 @@ impl Copier {
                 Err(ImportError::Refused { error, .. }) if error.contains(NO_PASSWORD) => {
                     return Ok(());
                 }
-                result => return result,
+                result => return result.map(drop),
             }
         }
     }
@@ -176,40 +196,56 @@ impl Copier {
         Ok(!fields.as_chunks::<2>().0.contains(&none))
     }
 
-    /// Inspects the target before the import, and checks its existing data against the given
-    /// policy.
-    pub fn begin(&mut self, existing: ExistingData) -> LocalBoxFuture<'_, Result<(), ImportError>> {
+    /// Asks the target for its status.
+    ///
+    /// # Errors
+    /// The connection fails, or the user is not an administrator.
+    pub async fn status(&mut self) -> Result<&TargetStatus, ImportError> {
+        self.status = TargetStatus::parse(&self.query_ok(&[b"LOAD", b"STATUS"]).await?)?;
+        Ok(&self.status)
+    }
+
+    /// Inspects the target before the import, and checks its existing data against the options.
+    /// Nothing is changed until the first data arrives.
+    pub fn begin(&mut self, options: CopyOptions) -> LocalBoxFuture<'_, Result<(), ImportError>> {
         Box::pin(async move {
-            self.evicted = self.evicted_keys().await?;
-            self.databases = self.count_databases().await?;
-            if existing == ExistingData::Keep {
-                return Ok(());
-            }
-            let mut keys = 0;
-            for db in 0..self.databases {
-                let size = self.count_keys(db).await?;
-                keys += size;
-                if size > 0 {
-                    self.to_flush.push(db);
-                }
-            }
-            if keys > 0 && existing == ExistingData::MustBeEmpty {
+            let keys = self.status().await?.keys();
+            if keys > 0 && options.existing == ExistingData::MustBeEmpty {
                 return Err(ImportError::NotEmpty(keys));
             }
+            if let (WhenFull::Evict(margin), true) = (options.when_full, self.status.evicts()) {
+                self.evicted_keys = Some(EvictedKeys::new(options.has_commands, margin));
+            }
+            self.options = options;
+            self.evicted_before = self.evicted_keys().await?;
             Ok(())
         })
     }
 
-    async fn flush_existing_data(&mut self) -> Result<(), ImportError> {
-        if !self.to_flush.is_empty() {
-            // With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the
-            // file that is being restored.
-            for db in std::mem::take(&mut self.to_flush) {
-                self.select_now(db).await?;
-                self.query_ok(&[b"FLUSHDB"]).await?;
+    /// Begins the load on the target, unless it has begun.
+    pub(super) async fn start(&mut self) -> Result<(), ImportError> {
+        if self.stats.has_started {
+            return Ok(());
+        }
+        self.begin_load().await?;
+        self.stats.has_started = true;
+        if self.options.existing == ExistingData::Flush {
+            self.query_ok(&[b"LOAD", b"FLUSH"]).await?;
+        }
+        Ok(())
+    }
+
+    async fn begin_load(&mut self) -> Result<(), ImportError> {
+        let begin: [&[u8]; 3] = [b"LOAD", b"BEGIN", b"POSTPONE"];
+        let (begin, mut attempts) = (&begin[..2 + usize::from(self.options.has_commands)], 0);
+        while let Err(error) = self.query_ok(begin).await {
+            let is_temporary = matches!(&error, ImportError::Refused { error, .. } if error.starts_with("TRYAGAIN"));
+            if !is_temporary || attempts == BEGIN_ATTEMPTS_MAX {
+                return Err(error);
             }
-            self.query_ok(&[b"FUNCTION", b"FLUSH"]).await?;
-            self.stats.has_flushed = true;
+            // In the other phases, the target is restoring expiry times.
+            attempts += u32::from(matches!(self.status().await?.text("phase"), "running" | "none"));
+            sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -217,6 +253,8 @@ impl Copier {
     async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
         let text = match self.query(&[b"INFO", b"stats"]).await? {
             Reply::Bulk(text) | Reply::Verbatim(text) => text,
+            // INFO may be disabled. An eviction can damage only the commands that are replayed.
+            Reply::Error(_) if !self.options.has_commands => return Ok(0),
             Reply::Error(error) => return Err(ImportError::refused("INFO".to_owned(), &error)),
             _ => return Err(ImportError::NoEvictionCount),
         };
@@ -225,108 +263,91 @@ impl Copier {
         number.and_then(|number| number.parse().ok()).ok_or(ImportError::NoEvictionCount)
     }
 
-    /// Returns the ID of the target's cluster, or 0 if the target does not reveal it.
+    /// Waits for all replies, and updates the count of keys that the target has evicted.
     ///
     /// # Errors
-    /// The connection fails.
-    pub async fn cluster_id(&mut self) -> Result<u128, ImportError> {
-        let Reply::Bulk(info) = self.query(&[b"INFO", b"replication"]).await? else { return Ok(0) };
-        let id = |line: &str| u128::from_str_radix(line.strip_prefix("master_replid:")?, 16).ok();
-        Ok(String::from_utf8_lossy(&info).lines().find_map(id).unwrap_or(0))
-    }
-
-    /// Updates the count of keys that the target has evicted during the import.
-    ///
-    /// # Errors
-    /// A key was evicted while commands are being replayed. A later command could recreate the
-    /// key with only part of its contents, and the loss would go unnoticed.
-    pub async fn check_evictions(&mut self) -> Result<(), ImportError> {
+    /// The target is full, or has ended the load. Or a key was evicted while commands are being
+    /// replayed: a later command could recreate it with only part of its contents.
+    pub async fn check_target(&mut self) -> Result<(), ImportError> {
         if self.in_multi {
             return Ok(()); // the query would become part of the transaction
         }
-        let evicted = self.evicted_keys().await?.saturating_sub(self.evicted);
-        self.stats.evicted = evicted;
-        if evicted == 0 || !self.postpones_expiry() {
+        if self.stats.has_started && self.status().await?.text("phase") != "running" {
+            if self.options.has_commands {
+                // The commands since the abort have postponed deadlines too. The target restores
+                // them when this second load loses its connection.
+                self.begin_load().await?;
+            }
+            return Err(ImportError::Aborted);
+        }
+        self.check_memory()?;
+        if let Some(evicted) = &self.evicted_keys {
+            (self.stats.evicted, self.stats.evicted_bytes) = evicted.totals();
             return Ok(());
         }
-        Err(ImportError::Evicted(evicted))
+        self.stats.evicted = self.evicted_keys().await?.saturating_sub(self.evicted_before);
+        match self.stats.evicted {
+            evicted @ 1.. if self.options.has_commands => Err(ImportError::Evicted(evicted)),
+            _ => Ok(()),
+        }
     }
 
-    /// Finds the target's number of databases by a binary search with SELECT, because the user may
-    /// not be allowed to run CONFIG GET.
-    async fn count_databases(&mut self) -> Result<u64, ImportError> {
-        let (mut present, mut absent) = (0, DATABASES_MAX as u64);
-        while absent - present > 1 {
-            let db = u64::midpoint(present, absent);
-            match self.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await {
-                Ok(()) => present = db,
-                Err(ImportError::Refused { error, .. })
-                    if error.contains("DB index is out of range") =>
-                {
-                    absent = db;
-                }
-                Err(error) => return Err(error),
+    fn check_memory(&self) -> Result<(), ImportError> {
+        match self.stats.first_unfitting() {
+            Some(key) if self.options.when_full != WhenFull::SkipKeys => {
+                Err(ImportError::Full(key.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Evicts keys if that is due before `bytes` of input, for which a request needs `needed` bytes.
+    async fn make_room(&mut self, bytes: u64, needed: u64) -> Result<(), ImportError> {
+        let due = self.evicted_keys.as_mut().and_then(|it| it.count_input(bytes, needed));
+        let Some(needed) = due.filter(|_| !self.in_multi) else { return Ok(()) };
+        let mut evicted = self.evicted_keys.take().expect("the eviction is due");
+        let needed = needed.to_string();
+        while let Reply::Array(keys) =
+            self.query_ok(&[b"LOAD", b"EVICT", needed.as_bytes()]).await?
+            && !keys.is_empty()
+        {
+            for key in keys.as_chunks().0 {
+                let [Reply::Int(db), Reply::Bulk(key), Reply::Int(bytes)] = key else {
+                    return Err(ImportError::Protocol);
+                };
+                evicted.add(*db as u64, key, *bytes as u64);
             }
         }
-        self.select_now(self.selected).await?;
-        Ok(absent)
-    }
-
-    /// Raises the target's `databases` setting to match the backup. This must happen before any
-    /// keys are sent.
-    async fn raise_databases(&mut self, count: &[u8]) -> Result<(), ImportError> {
-        if parse_int(count).is_some_and(|count| count > self.databases as i64) {
-            self.query_ok(&[b"CONFIG", b"SET", b"databases", count]).await?;
-            self.databases = self.count_databases().await?;
-        }
+        evicted.schedule(self.status().await?.free_bytes(), bytes);
+        self.evicted_keys = Some(evicted);
         Ok(())
     }
 
-    /// Returns the number of databases that `begin` has found on the target.
-    pub(super) const fn databases(&self) -> u64 {
-        self.databases
-    }
-
     fn beyond_databases(&self, description: &str) -> String {
-        format!(
-            "{description} beyond database {} (raise the setting `databases`)",
-            self.databases - 1
-        )
+        let last = self.status.databases() - 1;
+        format!("{description} beyond database {last} (raise the setting `databases`)")
     }
 
-    async fn count_keys(&mut self, db: u64) -> Result<i64, ImportError> {
-        self.select_now(db).await?;
-        match self.query(&[b"DBSIZE"]).await? {
-            Reply::Int(keys) => Ok(keys),
-            other => Err(ImportError::NoKeyCount(format!("{other:?}"))),
-        }
-    }
-
-    /// Applies all steps of a source to the target, and finishes the import.
+    /// Applies all steps of a source to the target, and finishes the import. `on_batch` gets the
+    /// number of bytes that have been read.
     pub fn copy<'a>(
         &'a mut self,
         mut batches: Batches,
-        report_progress: &'a dyn Fn(String),
+        on_notice: &'a dyn Fn(&str),
+        on_batch: &'a dyn Fn(u64, &ImportStats),
     ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
         Box::pin(async move {
-            let mut last_report = self.clock.monotonic();
             while let Some(batch) = batches.recv().await {
+                if batch.is_err() {
+                    self.await_replies().await?; // so that the error can say what is stored
+                }
                 for step in batch? {
                     if let ImportStep::Notice(text) = &step {
-                        report_progress(text.clone());
+                        on_notice(text);
                     }
                     self.apply_step(step).await?;
                 }
-                if self.clock.monotonic() >= last_report + PROGRESS_INTERVAL {
-                    self.check_evictions().await?;
-                    last_report = self.clock.monotonic();
-                    let percent = batches.percent_read().map(|it| format!(", {it} % of the input"));
-                    report_progress(format!(
-                        "{} so far{}",
-                        self.stats,
-                        percent.unwrap_or_default()
-                    ));
-                }
+                on_batch(batches.bytes_read(), &self.stats);
             }
             self.finish().await
         })
@@ -337,29 +358,34 @@ impl Copier {
     /// # Errors
     /// The connection fails, or the target refuses a command. Earlier steps stay applied.
     pub async fn apply_step(&mut self, step: ImportStep) -> Result<(), ImportError> {
-        self.flush_existing_data().await?;
+        if !self.stats.has_started && !matches!(step, ImportStep::Notice(_)) {
+            Box::pin(self.start()).await?;
+        }
         match step {
-            ImportStep::Item(item) => self.apply_item(item).await?,
+            ImportStep::Item(RdbItem::Key(entry)) => self.send_key(&entry).await?,
+            ImportStep::Item(item) => Box::pin(self.apply_item(item)).await?,
+            ImportStep::Pass { mode, excess } => {
+                self.send_batch().await?;
+                self.packer = KeyPacker::new(mode, excess);
+            }
             ImportStep::Command(args, offset) => {
-                self.command(args).await?;
+                Box::pin(self.command(args)).await?;
                 self.target.record_sent_offset(offset);
             }
-            ImportStep::SnapshotEnd(from) => self.target.record_sent_offset(from),
+            ImportStep::SnapshotEnd(from) => {
+                self.await_replies().await?;
+                self.target.record_sent_offset(from);
+            }
             ImportStep::Notice(_) => {}
         }
-        Ok(())
+        self.check_memory()
     }
 
     async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
         match item {
-            RdbItem::Key(entry) => self.restore(entry).await?,
+            RdbItem::Key(entry) => self.send_key(&entry).await?,
             RdbItem::Unsupported { db, key, kind } => {
-                let description = match kind {
-                    RdbValueKind::Supported => return Ok(()),
-                    RdbValueKind::Module(name) => format!("values of the module type {name}"),
-                    RdbValueKind::Array => "values of the type array".to_owned(),
-                };
-                self.stats.record_omitted(description, &describe_key(&key, db));
+                self.stats.record_unsupported(db, &key, &kind);
             }
             RdbItem::Library(text) => {
                 self.stats.libraries += 1;
@@ -368,22 +394,28 @@ impl Copier {
             RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
-            RdbItem::Setting(text) => self.add_setting(&text).await?,
-            RdbItem::Definition(line) if line.starts_with(b"0 \"FT.CREATE\" ") => {
-                self.indexes.extend(split_args(&line[2..]));
-            }
-            RdbItem::Definition(line) => {
-                match self.metadata.as_mut().map(|metadata| metadata.add_definition(&line)) {
-                    Some(true) => {}
-                    Some(false) => self
-                        .stats
-                        .record_omitted("unknown definitions".to_owned(), &display_key(&line)),
-                    None => self.stats.ignored_metadata += 1,
+            // The node that wrote the file may have been above its limit, and so may an equal node.
+            RdbItem::DataLimit(bytes) => {
+                if self.options.existing != ExistingData::Keep
+                    && bytes <= self.status().await?.data_limit()
+                {
+                    self.packer = KeyPacker::new(LoadMode::Replace, i64::MAX);
                 }
             }
-            RdbItem::User(line) => match &mut self.metadata {
-                Some(metadata) => metadata.add_user(&line),
-                None => self.stats.ignored_metadata += 1,
+            RdbItem::Setting(text) => self.add_setting(&text).await?,
+            RdbItem::Definition(line) => match Definition::parse(&line) {
+                Some(Definition::Index(command)) => self.create_index(&command).await?,
+                Some(Definition::QueueRule(db, command)) => self.send_in(db, &command).await?,
+                // A feed continues the numbers in its stream, which has not arrived yet.
+                Some(Definition::Feed(db, command)) => self.deferred.push((db, command)),
+                None => {
+                    self.stats
+                        .record_omitted("unknown definitions".to_owned(), &display_key(&line));
+                }
+            },
+            RdbItem::User(line) => match &mut self.options.users {
+                Some(users) => users.add(&line),
+                None => self.stats.ignored_users += 1,
             },
         }
         Ok(())
@@ -391,77 +423,72 @@ impl Copier {
 
     /// Handles a replicated setting from a backup: its name, a space and its value.
     async fn add_setting(&mut self, text: &[u8]) -> Result<(), ImportError> {
-        let Some(metadata) = &mut self.metadata else {
-            self.stats.ignored_metadata += 1;
-            return Ok(());
-        };
-        let Some(space) = text.iter().position(|byte| *byte == b' ') else {
+        let Some((name, value)) = split_setting(text) else {
             self.stats.record_omitted("settings without a value".to_owned(), &display_key(text));
             return Ok(());
         };
-        let (name, value) = (&text[..space], &text[space + 1..]);
-        if name == b"databases" {
-            return self.raise_databases(value).await;
+        if self.status.text(&name) == value {
+            return Ok(());
         }
-        match metadata.add_setting(name, value) {
-            Some(args) => self.send(&args).await,
-            None => Ok(()),
+        self.stats
+            .other_settings
+            .push(format!("{name} {}", if value.is_empty() { "\"\"" } else { &value }));
+        let command = ["LOAD", "CONFIG", &name, &value].map(Vec::from).to_vec();
+        if self.options.applies_settings && name == MIN_REPLICAS {
+            self.deferred.push((0, command));
+        } else if self.options.applies_settings {
+            self.send_in(0, &command).await?;
+            self.status().await?;
         }
-    }
-
-    fn postpones_expiry(&self) -> bool {
-        self.expiry_mode != ExpiryMode::Unchanged
+        Ok(())
     }
 
     /// Selects a database on the target. Returns `false` if it does not exist.
-    async fn select(&mut self, db: u64) -> Result<bool, ImportError> {
-        if db >= self.databases {
-            return Ok(false);
-        }
-        if self.selected != db {
+    pub(super) async fn select(&mut self, db: u64) -> Result<bool, ImportError> {
+        if self.selected != db && db < self.status.databases() {
             self.send(&[b"SELECT", db.to_string().as_bytes()]).await?;
             self.selected = db;
         }
-        Ok(true)
+        Ok(self.selected == db)
     }
 
-    async fn restore(&mut self, entry: RdbEntry) -> Result<(), ImportError> {
-        let RdbEntry { db, key, expires_at, usage, mut payload } = entry;
-        let example = describe_key(&key, db);
-        if payload.len() > PAYLOAD_BYTES_MAX {
-            self.stats.record_omitted("values larger than 512 MB".to_owned(), &example);
+    async fn send_key(&mut self, entry: &RdbEntry) -> Result<(), ImportError> {
+        if !self.select(entry.db).await? {
+            if entry.part.is_last() {
+                let example = describe_key(&entry.key, entry.db);
+                self.stats.record_omitted(self.beyond_databases("keys"), &example);
+            }
             return Ok(());
         }
-        if !self.select(db).await? {
-            self.stats.record_omitted(self.beyond_databases("keys"), &example);
-            return Ok(());
+        let bytes = (entry.key.len() + entry.decoded_bytes) as u64;
+        self.make_room(bytes, PART_COPIES_MAX * bytes).await?;
+        if KeyPacker::is_large(entry) {
+            for command in self.packer.take().into_iter().chain(self.packer.parts(entry)) {
+                self.target.send_keys(command, &mut self.stats).await?;
+            }
+        } else if let Some(command) = self.packer.push(entry) {
+            self.target.send_keys(command, &mut self.stats).await?;
         }
-        let delay_ms = if self.postpones_expiry() { POSTPONE_MS } else { 0 };
-        if self.postpones_expiry() && postpone_in_payload(&mut payload) {
-            self.expiry_mode = ExpiryMode::PostponedWithFields;
-        }
-        let expires_at = expires_at.filter(|_| !is_injected(Canary::RestoreDropsExpiry));
-        // RESTORE treats 0 as "no expiry", so an expiry time of 0 is sent as 1, which is also in
-        // the past.
-        let expiry = expires_at.map_or(0, |at| at.saturating_add(delay_ms).max(1)).to_string();
-        let mut args: Vec<&[u8]> =
-            vec![b"RESTORE", &key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
-        let usage = usage.map(|usage| match usage {
-            KeyUsage::Idle(seconds) => ("IDLETIME", seconds.to_string()),
-            KeyUsage::Frequency(counter) => ("FREQ", counter.to_string()),
-        });
-        if let Some((name, number)) = &usage {
-            args.extend([name.as_bytes(), number.as_bytes()]);
-        }
-        self.stats.keys += 1;
-        let has_passed = |at| self.clock.wall_ms() >= at;
-        self.stats.expired_keys += u64::from(expires_at.is_some_and(has_passed));
-        self.send(&args).await
+        Ok(())
+    }
+
+    /// Sends the keys that wait for their batch to fill.
+    async fn send_batch(&mut self) -> Result<(), ImportError> {
+        let Some(command) = self.packer.take() else { return Ok(()) };
+        self.target.send_keys(command, &mut self.stats).await
+    }
+
+    async fn await_replies(&mut self) -> Result<(), ImportError> {
+        self.send_batch().await?;
+        self.target.finish(&mut self.stats).await
     }
 
     async fn command(&mut self, mut args: Vec<Vec<u8>>) -> Result<(), ImportError> {
         let name =
             args.first().expect("the reader rejects a command without a name").to_ascii_uppercase();
+        let (bytes, longest) = (args.iter().map(Vec::len).sum(), args.iter().map(Vec::len).max());
+        let needed = request_bytes_min(&name, bytes, longest.unwrap_or(0));
+        self.make_room(bytes as u64, needed.unwrap_or(0)).await?;
         match &*name {
             b"REPLCONF" => return Ok(()), // meaningful only between a primary and its replicas
             // An idle primary sends PING periodically. Forward it so that the target's idle
@@ -497,169 +524,85 @@ impl Copier {
             self.stats.record_omitted(self.beyond_databases("commands"), &example);
             return Ok(());
         }
-        if self.postpones_expiry() && postpone_in_command(&mut args) {
-            self.expiry_mode = ExpiryMode::PostponedWithFields;
-        }
         self.stats.commands += 1;
-        self.send_args(&args).await
-    }
-
-    /// Makes [`Self::finish`] run an FT.CREATE command.
-    pub(super) fn add_index(&mut self, command: Vec<Vec<u8>>) {
-        self.indexes.push(command);
-    }
-
-    /// Creates the search indexes of the source. An index that the target already has is kept.
-    async fn create_indexes(&mut self) -> Result<(), ImportError> {
-        for command in std::mem::take(&mut self.indexes) {
-            self.select_now(0).await?;
-            match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
-                Err(ImportError::Refused { error, .. })
-                    if error.contains("Index already exists") =>
-                {
-                    let name = command.get(1).map_or(&[][..], Vec::as_slice).escape_ascii();
-                    self.stats.skipped.insert(format!(
-                        "the definition of the index `{name}`, because that name is in use"
-                    ));
-                }
-                created => created?,
+        if let Some(keys) = self.evicted_keys.as_mut().and_then(|it| it.follow(self.db, &argv)) {
+            for (db, key) in keys {
+                self.send_in(db, &[b"DEL".to_vec(), key.to_vec()]).await?;
             }
+            return Ok(());
+        }
+        if self.options.has_commands {
+            postpone_in_command(&mut args);
+        }
+        self.send_in(self.db, &args).await
+    }
+
+    /// Creates a search index. It precedes the keys, so that the target counts its memory as they
+    /// arrive. An index that the target already has is kept.
+    async fn create_index(&mut self, command: &[Vec<u8>]) -> Result<(), ImportError> {
+        self.select(0).await?;
+        let name = command[1].escape_ascii().to_string();
+        match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
+            Err(ImportError::Refused { error, .. }) if error.contains("Index already exists") => {
+                let text =
+                    format!("the definition of the index `{name}`, because that name is in use");
+                self.stats.skipped.insert(text);
+            }
+            Err(error) if error.is_out_of_memory() => {
+                self.stats.record_omitted("indexes that do not fit into memory".to_owned(), &name);
+            }
+            created => drop(created?),
         }
         Ok(())
     }
 
-    /// Completes the import after the last step. Restores the expiry times, and returns when all
-    /// data is on the node's disk.
+    /// Completes the import after the last step. Returns when the keys have their true expiry times
+    /// and all data is on the node's disk.
     pub fn finish(&mut self) -> LocalBoxFuture<'_, Result<(), ImportError>> {
         Box::pin(async move {
-            self.flush_existing_data().await?;
+            self.start().await?;
             if std::mem::take(&mut self.in_multi) {
                 // The stream ended before EXEC, so the transaction never ran on the source.
                 self.query_ok(&[b"DISCARD"]).await?;
+                self.selected = u64::MAX; // it may have had a SELECT
             }
-            self.target.finish(&mut self.stats).await?;
-            self.check_evictions().await?;
-            if self.postpones_expiry() {
-                for db in 0..self.databases {
-                    if self.count_keys(db).await? > 0 {
-                        self.restore_key_expiry().await?;
-                        self.restore_field_expiry().await?;
-                    }
-                }
+            self.make_room(u64::MAX, 0).await?;
+            self.check_target().await?;
+            let (own_user, users) = self.options.users.take().unwrap_or_default().into_commands();
+            let users = users.into_iter().map(|command| (0, command));
+            for (db, command) in users.chain(std::mem::take(&mut self.deferred).into_iter().rev()) {
+                self.send_in(db, &command).await?;
             }
-            self.create_indexes().await?;
-            let mut rest =
-                self.metadata.take().map_or_else(Vec::new, BackupMetadata::into_commands);
-            let last = rest.pop();
-            for args in rest {
-                self.send_args(&args).await?;
+            self.await_replies().await?;
+            self.query_ok(&[b"LOAD", b"END"]).await?;
+            while self.status().await?.text("phase") == "ending" {
+                sleep(RETRY_DELAY).await;
             }
-            self.target.finish(&mut self.stats).await?;
             match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
                 Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
                     self.stats.is_in_memory_only = true;
                 }
-                synced => synced?,
+                synced => drop(synced?),
             }
-            if let Some(args) = last {
-                // this command may revoke the importing user's permissions
-                self.send_args(&args).await?;
-                self.target.finish(&mut self.stats).await?;
+            for command in own_user {
+                self.send_in(0, &command).await?; // may revoke the importing user's permissions
             }
-            Ok(())
+            self.await_replies().await
         })
     }
 
     async fn send(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
+        self.send_batch().await?;
         self.target.send(args, &mut self.stats).await
     }
 
-    async fn send_args(&mut self, args: &[Vec<u8>]) -> Result<(), ImportError> {
-        let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        self.send(&argv).await
-    }
-
-    /// Restores the original expiry times of the keys in the selected database.
-    async fn restore_key_expiry(&mut self) -> Result<(), ImportError> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let found = self.query(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
-            let (next, keys) = parse_scan_reply(&found)?;
-            let queries: Vec<_> =
-                keys.iter().map(|key| vec![&b"PEXPIRETIME"[..], key.as_slice()]).collect();
-            let deadlines = self.target.query(&queries, &mut self.stats).await?;
-            for (key, deadline) in keys.iter().zip(deadlines) {
-                if let Some(at) = original_expiry(&deadline) {
-                    self.send(&[b"PEXPIREAT", key, at.as_bytes(), b"XX"]).await?;
-                }
-            }
-            if next == b"0" {
-                return self.target.finish(&mut self.stats).await;
-            }
-            cursor = next;
+    /// Sends a command for a database, or counts it as omitted if the target lacks that database.
+    async fn send_in(&mut self, db: u64, args: &[Vec<u8>]) -> Result<(), ImportError> {
+        if !self.select(db).await? {
+            self.stats.record_omitted(self.beyond_databases("commands"), &display_key(&args[0]));
+            return Ok(());
         }
-    }
-
-    /// Restores the original expiry times of hash fields, if any were postponed. Queries are
-    /// pipelined by page, because there may be millions of hashes.
-    async fn restore_field_expiry(&mut self) -> Result<(), ImportError> {
-        let mut cursor = b"0".to_vec();
-        while self.expiry_mode == ExpiryMode::PostponedWithFields {
-            let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"COUNT", SCAN_COUNT, b"TYPE", b"hash"];
-            let (next, keys) = parse_scan_reply(&self.query(&scan).await?)?;
-            let mut remaining: Vec<_> = keys.into_iter().map(|key| (key, b"0".to_vec())).collect();
-            while !remaining.is_empty() {
-                remaining = self.restore_field_expiry_page(&remaining).await?;
-            }
-            if next == b"0" {
-                break;
-            }
-            cursor = next;
-        }
-        self.target.finish(&mut self.stats).await
-    }
-
-    /// For each hash, restores the expiry times in its next page of fields. Returns the hashes that
-    /// have more pages.
-    async fn restore_field_expiry_page(
-        &mut self,
-        hashes: &[HashCursor],
-    ) -> Result<Vec<HashCursor>, ImportError> {
-        let queries: Vec<Vec<&[u8]>> = hashes
-            .iter()
-            .map(|(key, cursor)| {
-                vec![b"HSCAN", &key[..], cursor, b"COUNT", SCAN_COUNT, b"NOVALUES"]
-            })
-            .collect();
-        let (mut remaining, mut found) = (Vec::new(), Vec::new());
-        for ((key, _), reply) in
-            hashes.iter().zip(self.target.query(&queries, &mut self.stats).await?)
-        {
-            let (next, fields) = parse_scan_reply(&reply)?;
-            if next != b"0" {
-                remaining.push((key.clone(), next));
-            }
-            if !fields.is_empty() {
-                found.push((key, fields.len().to_string(), fields));
-            }
-        }
-        let queries: Vec<Vec<&[u8]>> = found
-            .iter()
-            .map(|(key, count, fields)| {
-                let head: [&[u8]; 4] = [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
-                head.into_iter().chain(fields.iter().map(Vec::as_slice)).collect()
-            })
-            .collect();
-        let replies = self.target.query(&queries, &mut self.stats).await?;
-        for ((key, _, fields), reply) in found.iter().zip(replies) {
-            let Reply::Array(deadlines) = reply else { return Err(ImportError::NoKeyList) };
-            for (field, deadline) in fields.iter().zip(&deadlines) {
-                if let Some(at) = original_expiry(deadline) {
-                    self.send(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field]).await?;
-                }
-            }
-        }
-        Ok(remaining)
+        self.send(&args.iter().map(Vec::as_slice).collect::<Vec<_>>()).await
     }
 }
 
@@ -675,10 +618,6 @@ fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> bool {
         || is("DROP") && (has(b"KEEPDOCS") || has(b"_FORCEKEEPDOCS"))
 }
 
-fn describe_key(key: &[u8], db: u64) -> String {
-    format!("{} in database {db}", display_key(key))
-}
-
 /// Converts a Redis 8 or Valkey 9 DUMP payload in a replicated command to a supported format.
 fn convert_argument(payload: Option<&mut Vec<u8>>) {
     if let Some(payload) = payload
@@ -686,28 +625,6 @@ fn convert_argument(payload: Option<&mut Vec<u8>>) {
     {
         *payload = converted;
     }
-}
-
-/// The key of a hash and its HSCAN cursor.
-type HashCursor = (Vec<u8>, Vec<u8>);
-
-/// Converts a postponed expiry time back to the original. Returns `None` if the reply is not a
-/// postponed time.
-fn original_expiry(postponed: &Reply<'_>) -> Option<String> {
-    let Reply::Int(at) = postponed else { return None };
-    let at = u64::try_from(*at).ok()?.checked_sub(POSTPONE_MS)?;
-    Some(at.to_string())
-}
-
-/// Parses a SCAN or HSCAN reply into the next cursor and the keys or fields.
-pub(super) fn parse_scan_reply(reply: &Reply<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), ImportError> {
-    let Reply::Array(parts) = reply else { return Err(ImportError::NoKeyList) };
-    let [cursor, Reply::Array(keys)] = &parts[..] else { return Err(ImportError::NoKeyList) };
-    let bytes = |part: &Reply<'_>| match part {
-        Reply::Bulk(bytes) => Ok(bytes.to_vec()),
-        _ => Err(ImportError::NoKeyList),
-    };
-    Ok((bytes(cursor)?, keys.iter().map(bytes).collect::<Result<_, _>>()?))
 }
 
 #[cfg(test)]
@@ -725,12 +642,11 @@ mod tests {
         runtime.block_on(async {
             let (stream, mut node) = duplex(1024);
             node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has enough capacity");
-            let mut copier = Copier::new(Box::new(stream), Arc::new(crate::os::SystemClock), false);
+            let mut copier = Copier::new(Box::new(stream));
             assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
 
-            copier.metadata = Some(BackupMetadata::new(""));
             let setting = RdbItem::Setting(b"evict-protect-keys".to_vec());
-            copier.apply_step(ImportStep::Item(setting)).await.expect("nothing is sent");
+            copier.apply_item(setting).await.expect("nothing is sent");
             assert!(copier.stats.describe_omitted().contains("settings without a value"));
         });
     }

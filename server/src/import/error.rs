@@ -8,13 +8,12 @@ use std::path::PathBuf;
 use steadfast_core::base::error::ReplyError;
 use thiserror::Error;
 
+use super::report::format_bytes;
 use crate::redis_format::ReadError;
 
 /// An error reading from the source or writing to the target node.
 #[derive(Debug, Error)]
 pub enum ImportError {
-    #[error("{} is not a regular file. Nothing was changed", .0.display())]
-    NotAFile(PathBuf),
     #[error("{}: {source}", .path.display())]
     Read { path: PathBuf, source: ReadError },
     #[error(
@@ -48,7 +47,7 @@ pub enum ImportError {
         "the target node holds {0} keys, and nothing was changed. If they are left over from an \
          earlier import or are not needed, use --empty-first to delete them all first"
     )]
-    NotEmpty(i64),
+    NotEmpty(u64),
     #[error(
         "the target node ran out of memory, and {0} keys were evicted that later commands may \
          depend on. Raise `maxmemory` on the target until the import is complete (CONFIG SET \
@@ -57,13 +56,35 @@ pub enum ImportError {
     Evicted(u64),
     #[error("the target node does not report evicted_keys in INFO")]
     NoEvictionCount,
-    #[error("the target node did not return its number of keys: {0}")]
-    NoKeyCount(String),
-    #[error("failed to list the keys of the target node")]
-    NoKeyList,
+    #[error(
+        "the data needs {} of memory, and the target has room for {}. Raise `maxmemory`, or give \
+         the smallest node more memory",
+        format_bytes(*.needed),
+        format_bytes(*.available)
+    )]
+    TooLarge { needed: u64, available: u64 },
+    #[error(
+        "the data needs {needed} databases, and the target has {available}. Raise the setting `databases`"
+    )]
+    TooFewDatabases { needed: u64, available: u64 },
+    #[error(
+        "the target node is out of memory (OOM), and cannot store `{0}`. Raise `maxmemory`, or give \
+         the smallest node more memory"
+    )]
+    Full(String),
+    #[error("another client has ended the load with LOAD ABORT or FLUSHALL")]
+    Aborted,
 }
 
 impl ImportError {
+    /// Returns whether the target had too little memory for a key or a command.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        match self {
+            Self::Refused { error, .. } => error.split(' ').any(|word| word == "OOM"),
+            _ => matches!(self, Self::Full(_)),
+        }
+    }
+
     pub(super) fn refused(command: String, error: &ReplyError) -> Self {
         Self::Refused { command, error: String::from_utf8_lossy(error.text()).into_owned() }
     }

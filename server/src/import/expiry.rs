@@ -1,28 +1,19 @@
-//! Postpones expiry times while Redis commands are replayed.
-//!
-//! In the command stream, a key expires at the point where the primary sends a DEL for it. The
-//! target would instead expire the key by its own clock, which is ahead of the stream. For example,
-//! in `SET hits 1 PXAT …` followed by `INCR hits`, the key would expire early and INCR would
-//! recreate it with no expiry. To prevent this, all expiry times are moved far into the future and
-//! restored after the last command.
+//! Postpones the expiry times in Redis's commands while they are replayed. The node restores them
+//! at the end of the load. `core/src/state/load/deadlines.rs` explains why.
 
 use steadfast_core::base::number::parse_int;
 use steadfast_core::commands::FIELD_DEADLINE_MAX;
 use steadfast_core::rdb;
-
-/// How far expiry times are postponed: about 2,000 years. It is a whole number of seconds so that
-/// it also works for commands that take seconds.
-pub(super) const POSTPONE_MS: u64 = 60_000_000_000_000;
+use steadfast_core::state::load::POSTPONE_MS;
 
 /// The largest payload that a server accepts as one argument (`proto-max-bulk-len`).
-pub(super) const PAYLOAD_BYTES_MAX: usize = 512 << 20;
+const PAYLOAD_BYTES_MAX: usize = 512 << 20;
 
-/// Postpones any absolute expiry times in a command. Returns whether the command may set expiry
-/// times on hash fields.
+/// Postpones any absolute expiry times in a command.
 ///
 /// Relative times are left unchanged, because they are measured from when the command runs. Only
 /// Redis versions before 6.2 send them.
-pub(super) fn postpone_in_command(args: &mut [Vec<u8>]) -> bool {
+pub(super) fn postpone_in_command(args: &mut [Vec<u8>]) {
     let name = args[0].to_ascii_uppercase();
     let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
     match &*name {
@@ -35,7 +26,7 @@ pub(super) fn postpone_in_command(args: &mut [Vec<u8>]) -> bool {
             if is_absolute && args.get(2).is_some_and(|at| at != b"0") {
                 add_to_arg(args.get_mut(2), POSTPONE_MS, u64::MAX);
             }
-            return args.get_mut(3).is_some_and(postpone_in_payload);
+            args.get_mut(3).into_iter().for_each(postpone_in_payload);
         }
         b"SET" | b"GETEX" | b"HSETEX" | b"HGETEX" => {
             let max = if name[0] == b'H' { FIELD_DEADLINE_MAX } else { u64::MAX };
@@ -56,16 +47,15 @@ pub(super) fn postpone_in_command(args: &mut [Vec<u8>]) -> bool {
         }
         _ => {}
     }
-    matches!(&*name, b"HPEXPIREAT" | b"HEXPIREAT" | b"HSETEX" | b"HGETEX")
 }
 
-/// Postpones the field expiry times in a DUMP payload, and returns whether any changed. The
-/// rewritten payload is uncompressed and may exceed the size limit, in which case the original is
-/// kept.
-pub(super) fn postpone_in_payload(payload: &mut Vec<u8>) -> bool {
+/// Postpones the field expiry times in a DUMP payload. The rewritten payload is uncompressed and may
+/// exceed the size limit, in which case the original is kept.
+fn postpone_in_payload(payload: &mut Vec<u8>) {
     let later = rdb::shift_field_deadlines(payload, POSTPONE_MS);
-    let later = later.filter(|later| later.len() <= PAYLOAD_BYTES_MAX);
-    later.map(|later| *payload = later).is_some()
+    if let Some(later) = later.filter(|later| later.len() <= PAYLOAD_BYTES_MAX) {
+        *payload = later;
+    }
 }
 
 /// Adds `by` to a numeric argument, capping the result at `max`. An invalid number is left

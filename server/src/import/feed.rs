@@ -2,20 +2,19 @@
 //! batches. Only a few batches are in flight, so memory use is bounded regardless of the speed of
 //! either side.
 
-use std::io::{self, Read};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use steadfast_core::state::load::LoadMode;
 use tokio::sync::mpsc;
 
 use super::ImportError;
-use crate::redis_format::{InputReader, RdbItem, RdbReader, ReadError, RedisFiles, next_command};
+use crate::redis_format::RdbItem;
 
 /// Target size of a batch in bytes. The last step may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// Estimated memory overhead per step, excluding its data.
-const STEP_OVERHEAD_BYTES: usize = 64;
+/// Estimated memory overhead per argument, excluding its data.
+const ARGUMENT_BYTES: usize = 64;
 /// Maximum number of batches waiting to be written.
 const BATCHES_WAITING_MAX: usize = 2;
 
@@ -24,6 +23,13 @@ const BATCHES_WAITING_MAX: usize = 2;
 pub enum ImportStep {
     /// An item from an RDB file.
     Item(RdbItem),
+    /// The options of the following keys.
+    Pass {
+        /// What happens to a key that the target has.
+        mode: LoadMode,
+        /// The bytes by which the target may exceed its limit. If negative, that much stays free.
+        excess: i64,
+    },
     /// A command, and the stream offset just after it.
     Command(Vec<Vec<u8>>, u64),
     /// The initial snapshot is complete. The commands that follow start at this stream offset.
@@ -34,12 +40,10 @@ pub enum ImportStep {
 
 impl ImportStep {
     fn bytes(&self) -> usize {
-        STEP_OVERHEAD_BYTES
+        size_of::<Self>()
             + match self {
-                Self::Item(RdbItem::Key(entry)) => entry.key.len() + entry.payload.len(),
-                Self::Command(args, _) => {
-                    args.iter().map(|arg| arg.len() + STEP_OVERHEAD_BYTES).sum()
-                }
+                Self::Item(RdbItem::Key(entry)) => entry.key.len() + entry.payload.capacity(),
+                Self::Command(args, _) => args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum(),
                 _ => 0,
             }
     }
@@ -58,7 +62,6 @@ pub enum FeedError {
 pub struct Batches {
     receiver: mpsc::Receiver<Result<Vec<ImportStep>, ImportError>>,
     bytes_read: Arc<AtomicU64>,
-    bytes_total: u64,
 }
 
 impl Batches {
@@ -67,9 +70,9 @@ impl Batches {
         self.receiver.recv().await
     }
 
-    /// Returns how much of the source has been read, if its size is known.
-    pub(super) fn percent_read(&self) -> Option<u64> {
-        (self.bytes_read.load(Ordering::Relaxed) * 100).checked_div(self.bytes_total)
+    /// Returns the number of bytes that have been read from files.
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.bytes_read.load(Ordering::Relaxed)
     }
 }
 
@@ -83,12 +86,17 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Creates a feed for a source of `bytes_total` bytes. 0 means that the size is unknown.
-    pub(crate) fn new(bytes_total: u64) -> (Self, Batches) {
+    pub(crate) fn new() -> (Self, Batches) {
         let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
         let feed = Self { sender, batch: Vec::new(), bytes: 0, bytes_read: Arc::default() };
-        let batches = Batches { receiver, bytes_read: Arc::clone(&feed.bytes_read), bytes_total };
+        let batches = Batches { receiver, bytes_read: Arc::clone(&feed.bytes_read) };
         (feed, batches)
+    }
+
+    /// Returns a function that counts the bytes that are read from files.
+    pub(crate) fn byte_counter(&self) -> impl Fn(u64) + use<> {
+        let total = Arc::clone(&self.bytes_read);
+        move |bytes| _ = total.fetch_add(bytes, Ordering::Relaxed)
     }
 
     /// Sends the remaining steps, followed by the error if reading has failed.
@@ -121,76 +129,5 @@ impl Feed {
         }
         let batch = std::mem::take(&mut self.batch);
         self.sender.blocking_send(Ok(batch)).map_err(|_| FeedError::Closed)
-    }
-}
-
-/// Reads all files into the feed.
-pub(crate) fn read_files<R: Read>(
-    files: &RedisFiles,
-    open: impl Fn(&Path) -> io::Result<R>,
-    feed: &mut Feed,
-) -> Result<(), FeedError> {
-    let mut base_offset = 0;
-    for (at, path) in files.paths.iter().enumerate() {
-        let is_last = at + 1 == files.paths.len();
-        let failed = |source| FeedError::Failed(ImportError::Read { path: path.clone(), source });
-        let file = open(path).map_err(|error| failed(ReadError::Io(error)))?;
-        let mut input = InputReader::new(file, 0);
-        if !files.has_commands || matches!(input.peek().map_err(failed)?, Some(b'R' | b'V')) {
-            let mut rdb = RdbReader::new(&mut input).map_err(failed)?;
-            while let Some(item) = rdb.next_item().map_err(failed)? {
-                feed.push(ImportStep::Item(item))?;
-                feed.bytes_read.store(base_offset + rdb.offset(), Ordering::Relaxed);
-            }
-        }
-        if !files.has_commands
-            && let Some(next) = input.peek().map_err(failed)?
-        {
-            let (shown, at) = (path.display(), input.offset());
-            if next != b'*' {
-                let note = format!(
-                    "{shown} has trailing bytes, starting at byte {at}. Like Redis, this import \
-                     ignores them"
-                );
-                return feed.push(ImportStep::Notice(note));
-            }
-            return Err(FeedError::Failed(ImportError::CommandsAfterRdb {
-                path: path.clone(),
-                at,
-            }));
-        }
-        read_commands(&mut input, path, is_last, base_offset, feed)?;
-        base_offset += input.offset();
-    }
-    Ok(())
-}
-
-/// Reads the commands of an append-only file. If Redis was killed, the last file may end with a
-/// partial command. That command was never acknowledged as durable, so it is skipped, as Redis does
-/// with `aof-load-truncated`.
-fn read_commands(
-    input: &mut InputReader<impl Read>,
-    path: &Path,
-    is_last: bool,
-    base_offset: u64,
-    feed: &mut Feed,
-) -> Result<(), FeedError> {
-    loop {
-        match next_command(input) {
-            Ok(Some(args)) => feed.push(ImportStep::Command(args, 0))?,
-            Ok(None) => return Ok(()),
-            Err(ReadError::Truncated { offset }) if is_last => {
-                let skipped_bytes = input.offset() - offset;
-                return feed.push(ImportStep::Notice(format!(
-                    "{} ends in the middle of a command, probably because Redis was killed. \
-                     Skipping its last {skipped_bytes} bytes, starting at byte {offset}",
-                    path.display()
-                )));
-            }
-            Err(source) => {
-                return Err(FeedError::Failed(ImportError::Read { path: path.into(), source }));
-            }
-        }
-        feed.bytes_read.store(base_offset + input.offset(), Ordering::Relaxed);
     }
 }

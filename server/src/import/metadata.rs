@@ -1,31 +1,52 @@
-//! The replicated settings, users, queue rules and feeds in a backup. They are applied after all keys
-//! have been restored. If they were applied earlier, a memory limit could evict or reject keys, a
-//! feed would record the restore, and the restoring user could lose write permission.
+//! The users, settings and definitions that Steadfast stores in the auxiliary fields of an RDB file.
 
 use steadfast_core::acl::DEFAULT;
+use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting::split_args;
 
 /// A command name and its arguments.
-type Argv = Vec<Vec<u8>>;
+pub(super) type Argv = Vec<Vec<u8>>;
 
-/// The setting for the memory limit, which is disabled until all keys are restored.
-const MAXMEMORY: &[u8] = b"maxmemory";
+/// Splits the text of a setting into its name and its value.
+pub(super) fn split_setting(text: &[u8]) -> Option<(String, String)> {
+    let (name, value) = str::from_utf8(text).ok()?.split_once(' ')?;
+    Some((name.to_owned(), value.to_owned()))
+}
 
-/// The replicated settings and the ACL users of a backup.
+/// The command that defines an index, or a queue rule or a feed in the given database.
+pub(super) enum Definition {
+    Index(Argv),
+    QueueRule(u64, Argv),
+    Feed(u64, Argv),
+}
+
+impl Definition {
+    /// Returns `None` for any other command, which a file must not be able to run.
+    pub(super) fn parse(line: &[u8]) -> Option<Self> {
+        let mut args = split_args(line).filter(|args| args.len() > 3)?;
+        let db = u64::try_from(parse_int(&args.remove(0))?).ok()?;
+        match (&*args[0], &*args[1]) {
+            (b"FT.CREATE", _) => Some(Self::Index(args)),
+            (b"QUEUE", b"SET") => Some(Self::QueueRule(db, args)),
+            (b"FEED", b"SET") => Some(Self::Feed(db, args)),
+            _ => None,
+        }
+    }
+}
+
+/// The ACL users of a backup. They are defined after all keys have been restored, because the
+/// restoring user could lose its permissions.
 #[derive(Debug, Default)]
-pub struct BackupMetadata {
+pub struct BackupUsers {
     /// The ACL user that runs the restore.
     restoring_user: Vec<u8>,
     /// Whether the `default` user keeps its current passwords on the target.
     keeps_passwords: bool,
-    settings: Vec<(Vec<u8>, Vec<u8>)>,
     users: Vec<Argv>,
-    /// The commands that define queue rules and feeds, each preceded by a SELECT.
-    definitions: Vec<Argv>,
 }
 
-impl BackupMetadata {
-    /// Creates empty metadata. `restoring_user` is the ACL user that runs the restore, or empty for
+impl BackupUsers {
+    /// Creates an empty list. `restoring_user` is the ACL user that runs the restore, or empty for
     /// `default`.
     pub fn new(restoring_user: &str) -> Self {
         let user = if restoring_user.is_empty() { DEFAULT } else { restoring_user.as_bytes() };
@@ -39,37 +60,14 @@ impl BackupMetadata {
         Self { keeps_passwords, ..self }
     }
 
-    /// Stores a setting to apply at the end. Returns a command that must run before the keys
-    /// arrive, if there is one.
-    pub(super) fn add_setting(&mut self, name: &[u8], value: &[u8]) -> Option<[&'static [u8]; 4]> {
-        self.settings.push((name.to_vec(), value.to_vec()));
-        (name == MAXMEMORY).then_some([b"CONFIG", b"SET", MAXMEMORY, b"0"])
-    }
-
     /// Stores a user from a line of the form `user NAME rules`.
-    pub(super) fn add_user(&mut self, line: &[u8]) {
+    pub(super) fn add(&mut self, line: &[u8]) {
         self.users.push(line.split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec).collect());
     }
 
-    /// Stores the definition of a queue rule or a feed. Returns false if the line holds any other
-    /// command, which a backup must not be able to run.
-    pub(super) fn add_definition(&mut self, line: &[u8]) -> bool {
-        let args = split_args(line).unwrap_or_default();
-        let [db, command @ ..] = &args[..] else { return false };
-        let is_known = matches!(command, [name, sub, ..] if (name == b"QUEUE" || name == b"FEED") && sub == b"SET");
-        if is_known {
-            self.definitions.extend([vec![b"SELECT".to_vec(), db.clone()], command.to_vec()]);
-        }
-        is_known
-    }
-
-    /// Returns the commands that apply the metadata. The memory limit comes after the
-    /// eviction settings, and the restoring user comes last.
-    pub(super) fn into_commands(mut self) -> Vec<Argv> {
-        self.settings.sort_by_key(|(name, _)| name == MAXMEMORY);
-        self.users.sort_by_key(|args| args.first() == Some(&self.restoring_user));
-        let set = |(name, value)| vec![b"CONFIG".to_vec(), b"SET".to_vec(), name, value];
-        let define = |mut args: Argv| {
+    /// Returns the commands that define the restoring user, and those that define all others.
+    pub(super) fn into_commands(self) -> (Vec<Argv>, Vec<Argv>) {
+        let define = |mut args: Argv| -> Argv {
             let name = if args.is_empty() { Vec::new() } else { args.remove(0) };
             let mut resets: &[&str] = &["reset"];
             if name == DEFAULT && self.keeps_passwords {
@@ -79,8 +77,7 @@ impl BackupMetadata {
             let head = [b"ACL".to_vec(), b"SETUSER".to_vec(), name];
             head.into_iter().chain(resets.iter().map(|rule| Vec::from(*rule))).chain(args).collect()
         };
-        let commands = self.definitions.into_iter().chain(self.settings.into_iter().map(set));
-        commands.chain(self.users.into_iter().map(define)).collect()
+        self.users.into_iter().map(define).partition(|command| command[2] == self.restoring_user)
     }
 }
 
@@ -88,32 +85,29 @@ impl BackupMetadata {
 mod tests {
     use super::*;
 
-    /// The memory limit and the restoring user's new rules are applied late, because they could
-    /// cause subsequent commands to be rejected.
     #[test]
-    fn maxmemory_and_restoring_user_are_applied_last() {
-        for (restoring_user, last) in [("", "default on nopass"), ("bob", "bob on (+get ~b)")] {
-            let mut metadata = BackupMetadata::new(restoring_user);
-            for text in ["maxmemory 5", "maxmemory-policy allkeys-lru", "notify-keyspace-events "] {
-                let (name, value) = text.split_once(' ').expect("the setting has a value");
-                let command = metadata.add_setting(name.as_bytes(), value.as_bytes());
-                assert_eq!(command.is_some(), text == "maxmemory 5");
+    fn restoring_user_is_defined_separately() {
+        for (restoring_user, expected) in
+            [("", "default reset on nopass"), ("bob", "bob reset on (+get ~b)")]
+        {
+            let mut users = BackupUsers::new(restoring_user);
+            for user in ["default on nopass", "ann off", "bob on (+get ~b)"] {
+                users.add(format!("user {user}").as_bytes());
             }
-            let mut users = vec!["default on nopass", "ann off", "bob on (+get ~b)"];
-            users.iter().for_each(|user| metadata.add_user(format!("user {user}").as_bytes()));
-            users.retain(|user| *user != last);
-            users.push(last);
-            let lines = metadata.into_commands().into_iter().map(|args| args.join(&b' '));
-            let lines: Vec<_> =
-                lines.map(|line| String::from_utf8_lossy(&line).into_owned()).collect();
-            let mut expected = vec![
-                "CONFIG SET maxmemory-policy allkeys-lru".to_owned(),
-                "CONFIG SET notify-keyspace-events ".to_owned(),
-                "CONFIG SET maxmemory 5".to_owned(),
-            ];
-            let define = |user: &str| format!("ACL SETUSER {}", user.replacen(' ', " reset ", 1));
-            expected.extend(users.into_iter().map(define));
-            assert_eq!(lines, expected);
+            let (own, others) = users.into_commands();
+            assert_eq!(own.concat().join(&b' '), format!("ACL SETUSER {expected}").as_bytes());
+            assert_eq!(others.len(), 2);
+        }
+    }
+
+    #[test]
+    fn file_can_run_only_definitions() {
+        assert!(matches!(
+            Definition::parse(b"3 \"QUEUE\" \"SET\" \"q\""),
+            Some(Definition::QueueRule(3, _))
+        ));
+        for line in ["0 CONFIG SET dir /", "0 FEED DEL f", "-1 QUEUE SET q", "0 FT.CREATE", ""] {
+            assert!(Definition::parse(line.as_bytes()).is_none(), "{line}");
         }
     }
 }

@@ -2,17 +2,23 @@
 //! files, and for `steadfast import` and `steadfast restore`. Data is written through a client
 //! connection, and the Redis files are never modified.
 //!
-//! A thread reads the source and sends steps through a `feed`. The `copier` turns them into
-//! commands for the `target`, and counts them in a `report`. `past` writes the keys of a past state
-//! instead of a file.
+//! `files` reads a file once to make a `plan`, which is checked against the `status` of the node. A
+//! thread then reads the source and sends steps through a `feed`. The `copier` turns them into
+//! commands for the `target`, and counts them in a `report`. `past` selects the keys of an undo.
+//! The node's side is `core/src/state/load`.
 
 pub mod copier;
 mod error;
+mod eviction;
 mod expiry;
 pub mod feed;
+pub mod files;
+mod keys;
 pub mod metadata;
 pub mod past;
+pub mod plan;
 pub mod report;
+pub mod status;
 mod target;
 
 use std::error::Error;
@@ -48,7 +54,7 @@ impl InitialImport {
             let mut event_loop = event_loop.borrow_mut();
             match result {
                 Ok(ImportStats { keys, expired_keys, .. }) => {
-                    event_loop.end_import(keys - expired_keys, expired_keys);
+                    event_loop.end_import(keys, expired_keys);
                 }
                 Err(error) => event_loop.fail_import(error),
             }

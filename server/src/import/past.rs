@@ -1,244 +1,307 @@
-//! Writes the keys of a past state to a running node, for `steadfast restore --to`. Each key is one
-//! RESTORE command. Without REPLACE, the node itself decides whether the key is missing, so a
-//! concurrent write is never overwritten.
+//! Selects the keys of a past state that `steadfast restore --to` writes. The state is exported to
+//! an RDB file, and loaded like a backup. The node decides whether a key is missing, so a concurrent
+//! write is never overwritten.
 
-use steadfast_core::base::canary::{Canary, is_injected};
+use std::collections::BTreeMap;
+
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::{ReadOutcome, StateMachine};
-use steadfast_replication::ports::{Clock, LocalBoxFuture};
+use steadfast_core::base::xxh3::xxh3_128_with_seed;
+use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
+use steadfast_core::state::load::{KeyUsage, LoadMode};
 
 use super::ImportError;
-use super::copier::{Copier, ExistingData, parse_scan_reply};
-use super::expiry::PAYLOAD_BYTES_MAX;
-use super::target::display_key;
+use super::copier::Copier;
+use super::feed::{Batches, ImportStep};
+use super::metadata::Definition;
+use super::plan::{Pass, Selection};
+use super::report::ImportStats;
+use super::status::TargetStatus;
+use crate::history::{History, PastState, ReplaySource};
+use crate::redis_format::{RdbEntry, RdbItem};
 
-/// A key of a past state.
-struct PastKey {
-    db: usize,
-    key: Vec<u8>,
-    /// The expiry as Unix time in milliseconds, if any.
-    expires_at: Option<u64>,
-    /// The value, in the format that RESTORE accepts.
-    payload: Vec<u8>,
+/// What the log says about the keys that clients have written since a flush. The target cannot tell
+/// that a missing key was written and has expired since, or at which end a list grows.
+#[derive(Debug, Default)]
+pub struct LaterWrites {
+    /// The sorted hashes of the keys that were overwritten or deleted.
+    replaced: Vec<u64>,
+    /// The sorted hashes of the keys that RPUSH has added to.
+    growing_right: Vec<u64>,
+    /// Whether a key without a TTL may have been evicted. Otherwise the target has each such key,
+    /// unless it has refused the write for lack of memory.
+    evicts_any_key: bool,
+    first_missing: Option<u64>,
 }
 
-/// A batch of keys is sent once it has reached one of these sizes.
-const BATCH_KEYS: usize = 1000;
-const BATCH_BYTES: usize = 1 << 20;
-
-/// What a restore does with the keys that the target has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExistingKeys {
-    /// Overwrite those that the past state has too.
-    Overwrite,
-    /// Leave all of them unchanged.
-    Keep,
-    /// Delete all selected keys first.
-    Delete,
+fn hash_of(db: u64, key: &[u8]) -> u64 {
+    xxh3_128_with_seed(key, db) as u64
 }
 
-/// Which keys to restore, and how.
-#[derive(Clone, Copy)]
-pub struct PastRestore<'a> {
-    /// A glob pattern that selects keys.
-    pub pattern: &'a [u8],
-    /// The selected database, or `None` for all of them.
-    pub db: Option<usize>,
-    /// What to do with the keys that the target has.
-    pub existing: ExistingKeys,
+impl LaterWrites {
+    /// Reads the entries after the flush that follows `past`, as far as the history has them.
+    pub fn read(history: &History<'_>, past: &PastState) -> Self {
+        let gateways = past.machine.gateways().states();
+        let mut applied: BTreeMap<_, _> =
+            gateways.map(|(node, it)| (node, (it.incarnation, it.last_applied))).collect();
+        let (mut writes, flush_index) = (Self::default(), past.position.index + 1);
+        writes.evicts_any_key = past
+            .machine
+            .settings()
+            .all()
+            .any(|(name, value)| name == "maxmemory-policy" && value.starts_with("allkeys"));
+        for (index, logged) in (flush_index..).zip(history.entries_after(past.position.index)) {
+            if !logged.as_ref().is_ok_and(|it| it.index == index) {
+                writes.first_missing.get_or_insert(index);
+            }
+            let Ok(logged) = logged else { break };
+            let Ok((stamp, ops)) = entry::decode_entry(logged.state_machine_payload()) else {
+                continue;
+            };
+            for op in ops {
+                let Ok(Op::Proposal(proposal)) = op else { continue };
+                // After a change of leader, a proposal from before the flush can be logged again.
+                let (last, this) = (
+                    applied.entry(proposal.node).or_default(),
+                    (proposal.incarnation, proposal.sequence),
+                );
+                let is_later =
+                    std::mem::replace(last, this.max(*last)) < this && logged.index > flush_index;
+                let batch = (proposal.part == BatchPart::Whole)
+                    .then(|| entry::decode_whole_batch(proposal.bytes));
+                for request in batch.into_iter().flatten().flatten() {
+                    writes.add_request(&request, is_later && stamp.time <= request.latest);
+                }
+            }
+        }
+        for hashes in [&mut writes.replaced, &mut writes.growing_right] {
+            hashes.sort_unstable();
+            hashes.dedup();
+            hashes.shrink_to_fit();
+        }
+        writes
+    }
+
+    /// Returns the index of the first later entry that could not be read, if there is one.
+    pub const fn first_missing(&self) -> Option<u64> {
+        self.first_missing
+    }
+
+    fn add_request(&mut self, request: &Request<'_>, is_later: bool) {
+        // A request with ONCE may be the retry of a write from before the flush.
+        let may_be_retry = |call: &Call<'_>| {
+            let name = call.arguments().next().unwrap_or_default().to_ascii_uppercase();
+            request.once.is_some() && !matches!(&*name, b"DEL" | b"UNLINK" | b"GETDEL")
+        };
+        match &request.body {
+            RequestBody::Command(call) => self.add_call(call, is_later && !may_be_retry(call)),
+            RequestBody::Transaction(transaction) => {
+                // A transaction with WATCH may not have run.
+                let has_run = is_later && transaction.watches().next().is_none();
+                transaction
+                    .calls()
+                    .for_each(|call| self.add_call(&call, has_run && !may_be_retry(&call)));
+            }
+            RequestBody::Unblock { .. } => {}
+        }
+    }
+
+    fn add_call(&mut self, call: &Call<'_>, has_run: bool) {
+        let name = call.arguments().next().unwrap_or_default().to_ascii_uppercase();
+        let arguments = call.arguments().skip(1).map(|key| hash_of(call.db.into(), key));
+        let needs_key = |option: &[u8]| {
+            [&b"XX"[..], b"IFEQ", b"IFDEQ"].iter().any(|it| option.eq_ignore_ascii_case(it))
+        };
+        let is_root = matches!(call.arguments().nth(2), None | Some(b"$" | b"."));
+        match &*name {
+            b"RPUSH" => self.growing_right.extend(arguments.take(1)),
+            _ if !has_run => {}
+            b"SET" if call.arguments().skip(3).any(needs_key) => {}
+            b"SET" if !self.evicts_any_key && call.arguments().count() < 5 => {} // it has no TTL
+            b"SET" | b"SETEX" | b"PSETEX" => self.replaced.extend(arguments.take(1)),
+            b"MSET" if self.evicts_any_key => self.replaced.extend(arguments.step_by(2)),
+            b"HSET" | b"HMSET" | b"HINCRBY" | b"SADD" | b"INCR" | b"INCRBY" | b"GETSET"
+                if self.evicts_any_key =>
+            {
+                self.replaced.extend(arguments.take(1))
+            }
+            b"JSON.SET"
+                if self.evicts_any_key && is_root && !call.arguments().skip(4).any(needs_key) =>
+            {
+                self.replaced.extend(arguments.take(1))
+            }
+            b"JSON.DEL" if is_root => self.replaced.extend(arguments.take(1)),
+            b"DEL" | b"UNLINK" | b"GETDEL" => self.replaced.extend(arguments),
+            _ => {}
+        }
+    }
+}
+
+/// The keys that the operator has chosen.
+#[derive(Debug, Clone, Default)]
+pub struct KeyFilter {
+    /// A glob pattern, or `None` for all keys.
+    pub pattern: Option<Vec<u8>>,
+    /// The databases in ascending order, or `None` for all of them.
+    pub databases: Option<Vec<usize>>,
     /// Whether to restore lock-like keys too.
     pub restores_locks: bool,
-    /// Whether to count the keys without changing anything.
-    pub is_dry_run: bool,
-    /// The clock that decides which keys have expired since.
-    pub clock: &'a dyn Clock,
 }
 
-/// The numbers of keys that a restore has handled, or would handle in a dry run.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RestoreCounts {
-    /// Keys that were written.
-    pub restored: u64,
-    /// Keys that the target already had. Without `ExistingKeys::Keep`, only a dry run counts them.
-    pub existing: u64,
-    /// Keys that were deleted first.
-    pub deleted: u64,
-    /// Lock-like keys, which are skipped because their holders have lost them.
-    pub locks: u64,
-    /// Keys that are skipped because their deadlines have passed since.
-    pub expired: u64,
-}
+impl KeyFilter {
+    fn has_database(&self, db: u64) -> bool {
+        self.databases.as_ref().is_none_or(|all| all.binary_search(&(db as usize)).is_ok())
+    }
 
-impl PastRestore<'_> {
-    /// Writes the selected keys of `past`, and returns when they are on the node's disk. `counts`
-    /// is also valid after an error. `on_progress` is called after each batch.
+    /// Deletes the chosen keys on the target, or only counts them in a dry run. Does not flush,
+    /// which would change the meaning of `before-flush` for another attempt.
     ///
     /// # Errors
-    /// Fails at the first command that the target refuses.
-    pub fn run<'a>(
-        &'a self,
-        past: &'a StateMachine,
-        copier: &'a mut Copier,
-        counts: &'a mut RestoreCounts,
-        on_progress: &'a dyn Fn(&RestoreCounts),
-    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
-        Box::pin(async move {
-            copier.begin(ExistingData::Keep).await?;
-            let is_selected = |db: &usize| self.db.is_none_or(|selected| selected == *db);
-            let databases: Vec<usize> = past.databases_in_use().filter(is_selected).collect();
-            // If the target has too few databases, fail before anything is changed.
-            select(copier, self.db.or_else(|| databases.last().copied()).unwrap_or(0)).await?;
-            if self.existing == ExistingKeys::Delete {
-                for db in (0..copier.databases() as usize).filter(is_selected) {
-                    select(copier, db).await?;
-                    self.delete_keys(copier, counts, on_progress).await?;
-                }
-            }
-            for db in databases {
-                select(copier, db).await?;
-                let mut keys =
-                    dumped_keys(past, db).filter(|it| glob::matches(self.pattern, &it.key));
-                loop {
-                    let batch = next_batch(&mut keys, past, self, counts);
-                    if batch.is_empty() {
-                        break;
-                    }
-                    self.send(&batch, copier, counts).await?;
-                    on_progress(counts);
-                }
-            }
-            if self.pattern == b"*" && is_selected(&0) {
-                // A flush drops the indexes along with the keys.
-                past.index_definitions().for_each(|command| copier.add_index(command));
-            }
-            if self.is_dry_run { Ok(()) } else { copier.finish().await }
-        })
-    }
-
-    /// Does not use FLUSHDB, which would change the meaning of `before-flush` for another attempt.
-    async fn delete_keys(
+    /// The target refuses a command.
+    pub async fn delete_keys(
         &self,
         copier: &mut Copier,
-        counts: &mut RestoreCounts,
-        on_progress: &dyn Fn(&RestoreCounts),
+        is_dry_run: bool,
     ) -> Result<(), ImportError> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"MATCH", self.pattern, b"COUNT", b"1000"];
-            let (next, keys) = parse_scan_reply(&copier.query(&scan).await?)?;
-            if !self.is_dry_run && !keys.is_empty() {
-                let keys = keys.iter().map(Vec::as_slice);
-                let unlink: Vec<&[u8]> = std::iter::once(&b"UNLINK"[..]).chain(keys).collect();
-                copier.query_ok(&unlink).await?;
-            }
-            counts.deleted += keys.len() as u64;
-            on_progress(counts);
-            if next == b"0" {
-                return Ok(());
-            }
-            cursor = next;
+        let pattern = self.pattern.as_deref().unwrap_or(b"*");
+        if !is_dry_run {
+            copier.start().await?;
         }
-    }
-
-    async fn send(
-        &self,
-        batch: &[PastKey],
-        copier: &mut Copier,
-        counts: &mut RestoreCounts,
-    ) -> Result<(), ImportError> {
-        let deadline = |key: &PastKey| key.expires_at.unwrap_or(0).to_string();
-        let deadlines: Vec<String> = batch.iter().map(deadline).collect();
-        let mut commands: Vec<Vec<&[u8]>> = Vec::new();
-        for (PastKey { key, payload, .. }, deadline) in batch.iter().zip(&deadlines) {
-            if payload.len() > PAYLOAD_BYTES_MAX {
-                copier
-                    .stats
-                    .record_omitted("values larger than 512 MB".to_owned(), &display_key(key));
-            } else if self.is_dry_run {
-                commands.push(vec![b"EXISTS", key]);
-            } else {
-                let replaces =
-                    self.existing != ExistingKeys::Keep || is_injected(Canary::UndoOverwrites);
-                let replace = replaces.then_some(&b"REPLACE"[..]);
-                let restore: [&[u8]; 5] =
-                    [b"RESTORE", key, deadline.as_bytes(), payload, b"ABSTTL"];
-                commands.push(restore.into_iter().chain(replace).collect());
-            }
-        }
-        let replies = copier.target.query(&commands, &mut copier.stats).await?;
-        let mut refused = None;
-        for (command, reply) in commands.iter().zip(replies) {
-            let exists = match reply {
-                Reply::Error(error) if !error.text().starts_with(b"BUSYKEY") => {
-                    let (name, key) = (command[0].escape_ascii(), display_key(command[1]));
-                    refused.get_or_insert_with(|| {
-                        ImportError::refused(format!("`{name} {key}`"), &error)
-                    });
-                    continue;
+        for db in (0..copier.status().await?.databases()).filter(|db| self.has_database(*db)) {
+            copier.select(db).await?;
+            let mut cursor = Some(b"0".to_vec());
+            while let Some(from) = cursor {
+                let reply = copier
+                    .query_ok(&[b"SCAN", &from, b"MATCH", pattern, b"COUNT", b"1000"])
+                    .await?;
+                let (next, keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
+                if !is_dry_run && !keys.is_empty() {
+                    copier.query_ok(&[&[&b"UNLINK"[..]], &keys[..]].concat()).await?;
                 }
-                reply => matches!(reply, Reply::Error(_) | Reply::Int(1)),
-            };
-            counts.existing += u64::from(exists);
-            counts.restored += u64::from(!exists || self.existing != ExistingKeys::Keep);
+                copier.stats.deleted += keys.len() as u64;
+                cursor = (next != b"0").then(|| next.to_vec());
+            }
         }
-        refused.map_or(Ok(()), Err)
+        Ok(())
     }
 }
 
-async fn select(copier: &mut Copier, db: usize) -> Result<(), ImportError> {
-    copier.query_ok(&[b"SELECT", db.to_string().as_bytes()]).await
+/// Parses a SCAN reply into the next cursor and the keys.
+fn parse_scan_reply<'r>(reply: &'r Reply<'static>) -> Option<(&'r [u8], Vec<&'r [u8]>)> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
+    let keys = keys.iter().map(|key| if let Reply::Bulk(key) = key { Some(&**key) } else { None });
+    Some((cursor, keys.collect::<Option<_>>()?))
 }
 
-/// Takes the next keys to write, and counts the skipped ones. The result is empty at the end.
-fn next_batch(
-    keys: &mut impl Iterator<Item = PastKey>,
-    past: &StateMachine,
-    restore: &PastRestore<'_>,
-    counts: &mut RestoreCounts,
-) -> Vec<PastKey> {
-    let now_ms = restore.clock.wall_ms();
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    while batch.len() < BATCH_KEYS
-        && bytes < BATCH_BYTES
-        && let Some(key) = keys.next()
-    {
-        if key.expires_at.is_some_and(|at| at <= now_ms) {
-            counts.expired += 1;
-        } else if !restore.restores_locks && past.is_lock_like(key.db, &key.key) {
-            counts.locks += 1;
+/// Selects keys and index definitions. The target keeps its functions, rules, feeds and users.
+#[derive(Debug)]
+pub struct PastSelection {
+    filter: KeyFilter,
+    later: LaterWrites,
+    protected_patterns: String,
+    now_ms: u64,
+    idle_seconds: u64,
+}
+
+impl PastSelection {
+    /// `past_ms` is the Unix time of the state, and `now_ms` the current one.
+    pub fn new(
+        filter: KeyFilter,
+        later: LaterWrites,
+        target: &TargetStatus,
+        (past_ms, now_ms): (u64, u64),
+    ) -> Self {
+        /// Keeps a restored key older than every later write, however long the restore takes.
+        const MARGIN_SECONDS: u64 = 3600;
+        let protected_patterns = target.text("evict-protect-keys").to_owned();
+        let idle_seconds = now_ms.saturating_sub(past_ms) / 1000 + MARGIN_SECONDS;
+        Self { filter, later, protected_patterns, now_ms, idle_seconds }
+    }
+}
+
+impl Selection for PastSelection {
+    fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
+        let matches = |pattern: &[u8]| glob::matches(pattern, &entry.key);
+        if !self.filter.has_database(entry.db)
+            || !self.filter.pattern.as_deref().is_none_or(matches)
+        {
+            return None;
+        }
+        let hash = hash_of(entry.db, &entry.key);
+        let skipped = if entry.expires_at.is_some_and(|at| at <= self.now_ms) {
+            &mut stats.expired_keys
+        } else if entry.lock_class != 0 && !self.filter.restores_locks {
+            &mut stats.skipped_locks
+        } else if self.later.replaced.binary_search(&hash).is_ok() {
+            &mut stats.kept
         } else {
-            bytes += key.key.len() + key.payload.len();
-            batch.push(key);
+            let is_protected =
+                self.protected_patterns.split_whitespace().map(str::as_bytes).any(matches);
+            entry.grows_right = self.later.growing_right.binary_search(&hash).is_ok();
+            entry.usage = Some(KeyUsage::Unused(self.idle_seconds));
+            return Some(match (entry.is_queue, is_protected, entry.expires_at) {
+                (true, false, Some(_)) => Pass::ExpiringQueues,
+                (true, ..) => Pass::Queues,
+                (false, true, _) => Pass::Protected,
+                (false, false, None) => Pass::Data,
+                (false, false, Some(_)) => Pass::Expiring,
+            });
+        };
+        *skipped += 1;
+        None
+    }
+
+    fn selects(&self, item: &RdbItem) -> bool {
+        match item {
+            // A flush drops the indexes along with the keys.
+            RdbItem::Definition(line) => {
+                matches!(Definition::parse(line), Some(Definition::Index(_)))
+                    && self.filter.pattern.is_none()
+                    && self.filter.has_database(0)
+            }
+            item => matches!(item, RdbItem::FencingToken(_)),
         }
     }
-    batch
 }
 
-/// Iterates over the live keys of a database, with their values in DUMP format.
-fn dumped_keys(machine: &StateMachine, db: usize) -> impl Iterator<Item = PastKey> {
-    let mut cursor = Some(b"0".to_vec());
-    let pages = std::iter::from_fn(move || {
-        let reply = read(machine, db, &[b"SCAN", &cursor.take()?, b"COUNT", b"1000"]);
-        let (next, keys) = parse_scan_reply(&reply).ok()?;
-        cursor = Some(next).filter(|next| next != b"0");
-        Some(keys)
-    });
-    pages.flatten().filter_map(move |key| {
-        let Reply::Bulk(payload) = read(machine, db, &[b"DUMP", &key]) else { return None };
-        let expires_at = match read(machine, db, &[b"PEXPIRETIME", &key]) {
-            Reply::Int(at) => u64::try_from(at).ok(),
+/// Counts what loading the keys in `batches` would do if they all fitted, and changes nothing.
+///
+/// # Errors
+/// The source cannot be read, or the target refuses a command.
+pub async fn dry_run(
+    copier: &mut Copier,
+    mut batches: Batches,
+    mode: LoadMode,
+) -> Result<(), ImportError> {
+    while let Some(batch) = batches.recv().await {
+        let entries = batch?.into_iter().filter_map(|step| match step {
+            ImportStep::Item(RdbItem::Key(entry)) if entry.part.is_last() => Some(entry),
             _ => None,
-        };
-        Some(PastKey { db, key, expires_at, payload: payload.into_owned() })
-    })
-}
-
-/// Runs a read command at the log time of the last entry. Keys that had expired by then are not
-/// visible.
-fn read<'m>(machine: &'m StateMachine, db: usize, argv: &[&[u8]]) -> Reply<'m> {
-    match machine.read(db, argv, machine.last_stamp().time, 0) {
-        ReadOutcome::Reply(reply) => reply,
-        ReadOutcome::AwaitStamp(_) => Reply::Nil,
+        });
+        for entries in entries.collect::<Vec<_>>().chunk_by(|one, next| one.db == next.db) {
+            copier.select(entries[0].db).await?;
+            let commands: Vec<_> = entries.iter().map(|it| vec![&b"PTTL"[..], &it.key]).collect();
+            let (replies, stats) =
+                (copier.target.query(&commands, &mut copier.stats).await?, &mut copier.stats);
+            for (entry, reply) in entries.iter().zip(replies) {
+                match (reply, mode) {
+                    (Reply::Error(error), _) => {
+                        return Err(ImportError::refused("PTTL".into(), &error));
+                    }
+                    (Reply::Int(-2), _) => stats.keys += 1,
+                    (Reply::Int(-1), LoadMode::Merge)
+                        if entry.is_queue && entry.expires_at.is_none() =>
+                    {
+                        stats.merged += 1;
+                    }
+                    (_, LoadMode::Replace) => {
+                        (stats.keys, stats.kept) = (stats.keys + 1, stats.kept + 1);
+                    }
+                    _ => stats.kept += 1,
+                }
+            }
+        }
     }
+    Ok(())
 }

@@ -3,24 +3,46 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use steadfast_core::state::load::LoadOutcome;
+
+use crate::redis_format::RdbValueKind;
+
+/// How many of the keys that do not fit are named.
+const EXAMPLES_MAX: usize = 3;
+
 /// Counts of the data that an import has written and omitted.
 #[derive(Debug, Default)]
 pub struct ImportStats {
-    /// Number of keys imported from RDB files.
+    /// Number of keys from RDB files that the target has stored.
     pub keys: u64,
-    /// Number of imported keys that had already expired.
-    pub(super) expired_keys: u64,
+    /// Number of keys that were skipped because they had expired.
+    pub expired_keys: u64,
+    /// Number of lock-like keys that were skipped because their holders have lost them.
+    pub skipped_locks: u64,
+    /// Number of keys for which the target keeps what was written later.
+    pub kept: u64,
+    /// Number of queues that were merged with an existing one.
+    pub merged: u64,
+    /// Number of existing keys that were deleted one by one.
+    pub deleted: u64,
+    /// The keys that did not fit into the target's memory, apart from `unfitting_queues`.
+    pub unfitting_keys: KeyList,
+    /// The lists, sorted sets and streams that did not fit, as far as they were sent separately.
+    pub unfitting_queues: KeyList,
     /// Number of function libraries imported from RDB files.
     pub libraries: u64,
     /// Number of replayed commands.
     pub commands: u64,
-    /// Whether existing keys were deleted first.
-    pub has_flushed: bool,
+    /// Whether the load has begun, so that the target may have changed.
+    pub has_started: bool,
     /// Number of keys that the target evicted during the import.
     pub evicted: u64,
-    /// Number of users and settings in a backup that were ignored because the operator did not ask
-    /// to restore them.
-    pub ignored_metadata: u64,
+    /// The bytes of the evicted keys. Only the first start knows them.
+    pub(crate) evicted_bytes: u64,
+    /// Number of users in a backup that were ignored.
+    pub ignored_users: u64,
+    /// The settings of a backup that differ from those of the target, each as `name value`.
+    pub other_settings: Vec<String>,
     /// Descriptions of skipped metadata. No key or value depends on this metadata.
     pub skipped: BTreeSet<String>,
     /// Whether the node runs without persistence.
@@ -29,7 +51,62 @@ pub struct ImportStats {
     omitted: BTreeMap<String, (u64, String)>,
 }
 
+/// A number of keys, and the names of the first few.
+#[derive(Debug, Default)]
+pub struct KeyList {
+    /// The number of keys.
+    pub count: u64,
+    /// Each key as `NAME in database N`.
+    pub examples: Vec<String>,
+}
+
 impl ImportStats {
+    pub(super) fn record_outcome(
+        &mut self,
+        outcome: LoadOutcome,
+        is_queue: bool,
+        name: impl FnOnce() -> String,
+    ) {
+        match outcome {
+            LoadOutcome::Stored => self.keys += 1,
+            LoadOutcome::Merged => self.merged += 1,
+            LoadOutcome::Kept => self.kept += 1,
+            LoadOutcome::Expired => self.expired_keys += 1,
+            LoadOutcome::Invalid => self.record_invalid(name),
+            LoadOutcome::NoRoom => {
+                let list =
+                    if is_queue { &mut self.unfitting_queues } else { &mut self.unfitting_keys };
+                list.count += 1;
+                list.examples.extend((list.examples.len() < EXAMPLES_MAX).then(name));
+            }
+        }
+    }
+
+    /// Adds the keys that a plan has left out on purpose.
+    pub const fn add_skipped(&mut self, planned: &Self) {
+        self.expired_keys += planned.expired_keys;
+        self.skipped_locks += planned.skipped_locks;
+        self.kept += planned.kept;
+    }
+
+    /// Returns the name of a key that did not fit, if there is one.
+    pub fn first_unfitting(&self) -> Option<&String> {
+        self.unfitting_keys.examples.iter().chain(&self.unfitting_queues.examples).next()
+    }
+
+    pub(super) fn record_invalid(&mut self, name: impl FnOnce() -> String) {
+        self.record_omitted("values that are malformed or larger than 512 MB".to_owned(), &name());
+    }
+
+    pub(super) fn record_unsupported(&mut self, db: u64, key: &[u8], kind: &RdbValueKind) {
+        let description = match kind {
+            RdbValueKind::Supported => return,
+            RdbValueKind::Module(name) => format!("values of the module type {name}"),
+            RdbValueKind::Array => "values of the type array".to_owned(),
+        };
+        self.record_omitted(description, &describe_key(key, db));
+    }
+
     pub(super) fn record_omitted(&mut self, description: String, example: &str) {
         self.omitted.entry(description).or_insert_with(|| (0, example.to_owned())).0 += 1;
     }
@@ -58,5 +135,24 @@ impl fmt::Display for ImportStats {
             write!(f, "{separator}{count} {description}")?;
         }
         Ok(())
+    }
+}
+
+/// Escapes and truncates a key for use in a message.
+pub(super) fn display_key(key: &[u8]) -> String {
+    const BYTES_MAX: usize = 60;
+    let shown = key.get(..BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
+    if key.len() > BYTES_MAX { format!("{shown}...") } else { shown }
+}
+
+pub(super) fn describe_key(key: &[u8], db: u64) -> String {
+    format!("{} in database {db}", display_key(key))
+}
+
+/// Formats a size for a message.
+pub(crate) fn format_bytes(bytes: u64) -> String {
+    match bytes >> 20 {
+        0 => format!("{bytes} bytes"),
+        _ => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
     }
 }

@@ -10,23 +10,27 @@ use steadfast_replication::ports::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 
 use super::ImportError;
-use super::report::ImportStats;
+use super::keys::{LoadCommand, OutcomeCounter};
+use super::report::{ImportStats, display_key};
 use crate::resp::{encode_command, read_reply};
 
 /// Maximum total size of the commands in flight. A single command may exceed it.
-const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// Number of bytes to buffer before writing.
 const OUTPUT_BYTES: usize = 64 << 10;
 const INPUT_BYTES: usize = 16 << 10;
 /// Errors that abort the import. After any of them, the command either was not applied or has an
 /// unknown outcome, so later commands could produce wrong data.
-const FATAL_ERRORS: [&str; 11] = [
+const FATAL_ERRORS: [&str; 14] = [
+    "BUSY",
     "CLUSTERDOWN",
     "LOADING",
     "MASTERDOWN",
     "MISCONF",
     "NOAUTH",
+    "NOLOAD",
     "NOPERM",
+    "NOREPLICAS",
     "OOM",
     "READONLY",
     "TRYAGAIN",
@@ -35,7 +39,7 @@ const FATAL_ERRORS: [&str; 11] = [
 ];
 
 /// Commands whose first argument is a subcommand.
-const CONTAINERS: [&[u8]; 2] = [b"ACL", b"CONFIG"];
+const CONTAINERS: [&[u8]; 2] = [b"ACL", b"LOAD"];
 
 /// How a reply is handled.
 #[derive(Debug)]
@@ -44,6 +48,8 @@ enum ReplyHandling {
     CheckError(String),
     /// Return the reply to the caller.
     Collect,
+    /// Count what has happened to the keys of this command.
+    CountKeys(LoadCommand),
 }
 
 #[derive(Debug)]
@@ -65,6 +71,7 @@ pub struct Target {
     pending: VecDeque<PendingReply>,
     in_flight_bytes: usize,
     replies: Vec<Reply<'static>>,
+    counter: OutcomeCounter,
     /// The offset in the source stream up to which all commands have received replies.
     pub confirmed_offset: u64,
 }
@@ -82,6 +89,7 @@ impl Target {
             pending: VecDeque::new(),
             in_flight_bytes: 0,
             replies: Vec::new(),
+            counter: OutcomeCounter::default(),
             confirmed_offset: 0,
         }
     }
@@ -89,6 +97,12 @@ impl Target {
     /// Returns whether any replies are outstanding.
     pub fn has_pending_replies(&self) -> bool {
         !self.pending.is_empty()
+    }
+
+    /// Ignores the replies to the commands that were sent so far.
+    pub(super) fn discard_replies(&mut self) {
+        self.pending.iter_mut().for_each(|it| it.handling = ReplyHandling::Collect);
+        self.counter = OutcomeCounter::default();
     }
 
     /// Records that the source stream has been sent up to this offset.
@@ -99,10 +113,14 @@ impl Target {
         }
     }
 
-    fn push(&mut self, args: &[&[u8]], handling: ReplyHandling) {
+    /// Adds a command to the output, and returns its size.
+    fn encode(&mut self, args: &[&[u8]]) -> usize {
         let before = self.output.len();
         encode_command(args, &mut self.output);
-        let bytes = self.output.len() - before;
+        self.output.len() - before
+    }
+
+    fn await_reply(&mut self, bytes: usize, handling: ReplyHandling) {
         self.in_flight_bytes += bytes;
         let source_offset =
             self.pending.back().map_or(self.confirmed_offset, |last| last.source_offset);
@@ -117,7 +135,23 @@ impl Target {
     ) -> Result<(), ImportError> {
         let named = if CONTAINERS.contains(&args[0]) { 3 } else { 2 };
         let named: Vec<String> = args.iter().take(named).map(|arg| display_key(arg)).collect();
-        self.push(args, ReplyHandling::CheckError(named.join(" ")));
+        let bytes = self.encode(args);
+        self.await_reply(bytes, ReplyHandling::CheckError(named.join(" ")));
+        self.limit_output(stats).await
+    }
+
+    /// Sends a command that stores keys.
+    pub(super) async fn send_keys(
+        &mut self,
+        command: LoadCommand,
+        stats: &mut ImportStats,
+    ) -> Result<(), ImportError> {
+        let bytes = self.encode(&command.argv());
+        self.await_reply(bytes, ReplyHandling::CountKeys(command));
+        self.limit_output(stats).await
+    }
+
+    async fn limit_output(&mut self, stats: &mut ImportStats) -> Result<(), ImportError> {
         while self.output.len() - self.sent >= OUTPUT_BYTES
             || self.in_flight_bytes > IN_FLIGHT_BYTES_MAX
         {
@@ -133,7 +167,10 @@ impl Target {
         commands: &[Vec<&[u8]>],
         stats: &mut ImportStats,
     ) -> Result<Vec<Reply<'static>>, ImportError> {
-        commands.iter().for_each(|args| self.push(args, ReplyHandling::Collect));
+        for args in commands {
+            let bytes = self.encode(args);
+            self.await_reply(bytes, ReplyHandling::Collect);
+        }
         self.finish(stats).await?;
         Ok(std::mem::take(&mut self.replies))
     }
@@ -174,9 +211,10 @@ impl Target {
     }
 
     fn process_replies(&mut self, stats: &mut ImportStats) -> Result<(), ImportError> {
-        let mut consumed = 0;
-        while let Some((reply, length)) =
-            read_reply(&self.input[consumed..]).map_err(|_| ImportError::Protocol)?
+        let (mut consumed, mut result) = (0, Ok(()));
+        while result.is_ok()
+            && let Some((reply, length)) =
+                read_reply(&self.input[consumed..]).map_err(|_| ImportError::Protocol)?
         {
             consumed += length;
             let PendingReply { bytes, handling, source_offset } =
@@ -185,15 +223,18 @@ impl Target {
             self.confirmed_offset = source_offset;
             match handling {
                 ReplyHandling::Collect => self.replies.push(reply),
+                ReplyHandling::CountKeys(command) => {
+                    result = self.counter.count(&command, &reply, stats);
+                }
                 ReplyHandling::CheckError(name) => {
                     if let Some(error) = first_error(&reply) {
-                        handle_error(&name, error, stats)?;
+                        result = handle_error(&name, error, stats);
                     }
                 }
             }
         }
         self.input.drain(..consumed);
-        Ok(())
+        result
     }
 }
 
@@ -223,11 +264,4 @@ fn handle_error(
     let command = name.split_once(' ').map_or(name, |(command, _)| command);
     stats.record_omitted(format!("{command}, refused with `{text}`"), name);
     Ok(())
-}
-
-/// Escapes and truncates a key for use in a message.
-pub(super) fn display_key(key: &[u8]) -> String {
-    const BYTES_MAX: usize = 60;
-    let shown = key.get(..BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
-    if key.len() > BYTES_MAX { format!("{shown}...") } else { shown }
 }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
 
 use super::{NodeView, SectionContext, SectionFields};
@@ -201,6 +202,13 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     }
     // While the log is replayed, the state describes the past.
     if node.front.lifecycle.is_serving() {
+        if machine.load_phase() == Some(LoadPhase::Interrupted) {
+            warn(
+                "load-interrupted",
+                "a restore or an import was interrupted, so data may be missing. Run it again, or \
+                 accept the data with LOAD ABORT",
+            );
+        }
         if machine.is_full() {
             warn(
                 "memory-full",

@@ -53,7 +53,7 @@ pub(crate) use net::listen_tcp;
 pub use null_disk::NullDisk;
 pub use pid_file::PidFile;
 pub use process::SystemProcess;
-pub use redis_files::{read_redis_files, spawn_feed, verify_redis_files};
+pub use redis_files::{OpenFiles, spawn_feed};
 pub(crate) use service::reap_orphans;
 pub use service::{daemonize, notify_parent};
 pub use shared_limit::{limit_tool_memory, temporary_dir_on_disk};

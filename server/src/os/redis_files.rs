@@ -1,21 +1,23 @@
-//! Runs the thread that reads the source of an import.
+//! Opens the files of an import, and runs the thread that reads its source.
 
-use std::fs::{self, File};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::path::Path;
 
 use crate::import::ImportError;
-use crate::import::feed::{Batches, Feed, FeedError, read_files};
-use crate::redis_format::RedisFiles;
+use crate::import::feed::{Batches, Feed, FeedError};
+use crate::import::files::FileReader;
+use crate::import::plan::{LoadPlan, Selection};
+use crate::redis_format::{ReadError, RedisFiles};
 
-/// Runs `work` on a new thread, and returns the batches that it produces. `bytes_total` is the size
-/// of the source, or 0 if it is unknown.
+/// Runs `work` on a new thread, and returns the batches that it produces.
 ///
 /// # Errors
 /// The thread cannot be started.
 pub fn spawn_feed(
-    bytes_total: u64,
     work: impl FnOnce(&mut Feed) -> Result<(), FeedError> + Send + 'static,
 ) -> Result<Batches, ImportError> {
-    let (mut feed, batches) = Feed::new(bytes_total);
+    let (mut feed, batches) = Feed::new();
     let started = std::thread::Builder::new().name("steadfast-read".to_owned()).spawn(move || {
         let result = work(&mut feed);
         feed.finish(result);
@@ -23,27 +25,106 @@ pub fn spawn_feed(
     started.map(|_| batches).map_err(ImportError::Thread)
 }
 
-/// Starts to read the files.
-///
-/// # Errors
-/// The thread cannot be started.
-pub fn read_redis_files(files: RedisFiles) -> Result<Batches, ImportError> {
-    spawn_feed(files.bytes(), move |feed| read_files(&files, |path| File::open(path), feed))
+/// The files of an import. They stay open, because a node may replace its `dump.rdb` between two
+/// passes.
+pub struct OpenFiles {
+    files: RedisFiles,
+    /// Each file, with its size unless it is a pipe.
+    handles: Vec<(File, Option<u64>)>,
 }
 
-/// Reads the files completely. Call this before deleting the data that they replace.
-///
-/// # Errors
-/// A file is invalid, or is a pipe, which cannot be read twice.
-pub async fn verify_redis_files(files: &RedisFiles) -> Result<(), ImportError> {
-    for path in &files.paths {
-        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
-            return Err(ImportError::NotAFile(path.clone()));
+struct CountedFile<'a>(&'a File, &'a dyn Fn(u64));
+
+impl Read for CountedFile<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|bytes| self.1(*bytes as u64))
+    }
+}
+
+fn with_size(file: File) -> (File, Option<u64>) {
+    let size = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
+    (file, size)
+}
+
+impl OpenFiles {
+    /// Opens the files.
+    ///
+    /// # Errors
+    /// A file cannot be opened.
+    pub fn open(files: RedisFiles) -> Result<Self, ImportError> {
+        let handles = files.paths.iter().map(|path| {
+            let failed =
+                |error| ImportError::Read { path: path.clone(), source: ReadError::Io(error) };
+            File::open(path).map(with_size).map_err(failed)
+        });
+        Ok(Self { handles: handles.collect::<Result<_, _>>()?, files })
+    }
+
+    /// Uses an RDB file that is already open. Messages call it `name`.
+    pub fn rdb(name: &str, file: File) -> Self {
+        Self { files: RedisFiles::rdb(Path::new(name)), handles: vec![with_size(file)] }
+    }
+
+    /// Returns whether the files may contain commands.
+    pub const fn has_commands(&self) -> bool {
+        self.files.has_commands
+    }
+
+    /// Returns about how many bytes are read to make a plan, or to carry out `plan`. Returns `None`
+    /// if a file is a pipe, which cannot be planned.
+    pub fn bytes(&self, plan: Option<&LoadPlan>) -> Option<u64> {
+        let repeats = plan.map_or(0, |plan| plan.passes().len() as u64 - 1);
+        Some(
+            self.handles.iter().map(|(_, size)| *size).sum::<Option<u64>>()?
+                + repeats * self.handles[0].1?,
+        )
+    }
+
+    /// Replaces each pipe with a copy in a temporary file in `dir`.
+    ///
+    /// # Errors
+    /// Reading or writing fails.
+    pub fn store_pipes(&mut self, dir: &Path, on_read: &dyn Fn(u64)) -> io::Result<()> {
+        for handle in self.handles.iter_mut().filter(|(_, size)| size.is_none()) {
+            let mut copy = tempfile::tempfile_in(dir)?;
+            io::copy(&mut CountedFile(&handle.0, on_read), &mut copy)?;
+            *handle = with_size(copy);
         }
+        Ok(())
     }
-    let mut batches = read_redis_files(files.clone())?;
-    while let Some(batch) = batches.recv().await {
-        batch.map_err(|error| ImportError::Verification(error.into()))?;
+
+    fn with_reader<T>(&self, on_read: &dyn Fn(u64), work: impl FnOnce(FileReader<'_>) -> T) -> T {
+        let open = |at: usize| -> io::Result<Box<dyn Read>> {
+            let (mut file, size) = (&self.handles[at].0, self.handles[at].1);
+            size.map_or(Ok(()), |_| file.rewind())?;
+            Ok(Box::new(CountedFile(file, on_read)))
+        };
+        work(FileReader { files: &self.files, open: &open })
     }
-    Ok(())
+
+    /// Calls [`FileReader::plan`]. `on_read` gets the number of bytes of each read.
+    ///
+    /// # Errors
+    /// A file is damaged or cannot be read.
+    pub fn plan(
+        &self,
+        selection: Box<dyn Selection>,
+        verifies: bool,
+        on_read: &dyn Fn(u64),
+    ) -> Result<LoadPlan, ImportError> {
+        self.with_reader(on_read, |reader| reader.plan(selection, verifies))
+    }
+
+    /// Starts to read the steps, in the order of `plan` if there is one.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn read(self, plan: Option<LoadPlan>) -> Result<Batches, ImportError> {
+        spawn_feed(move |feed| {
+            let on_read = feed.byte_counter();
+            let push = &mut |step| feed.push(step).map_err(|_| ReadError::Stopped);
+            self.with_reader(&on_read, |it| it.steps(plan.as_ref(), push))
+                .map_err(FeedError::Failed)
+        })
+    }
 }

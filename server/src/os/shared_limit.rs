@@ -24,7 +24,7 @@ pub fn limit_tool_memory(allocator: &SpillingAllocator, dir: &Path) -> io::Resul
     let mut config = Config::default();
     detect_memory_limit(&mut config);
     let Some(plan) = config.memory_plan() else { return Ok(()) };
-    if !has_node_in_cgroup() {
+    if config.memory_limit == 0 || !has_node_in_cgroup() {
         // Without the file, a state that a node of this size has held still fits.
         let _ = allocator.set_limit(plan.spill_threshold(), dir);
         return Ok(());

@@ -21,8 +21,10 @@ const SMALL_HASH_WITH_DEADLINES: u8 = 25;
 /// A value that has been read and, if necessary, converted.
 pub(super) struct ConvertedValue {
     pub(super) kind: RdbValueKind,
-    /// The payload for RESTORE, if the kind is `RdbValueKind::Supported`.
+    /// The type and the value, or its last part, if the kind is `RdbValueKind::Supported`.
     pub(super) payload: Vec<u8>,
+    /// About the size of `payload` after decompression.
+    pub(super) decoded_bytes: usize,
     /// Set if the value is a stream whose idempotent producer records (`XADD IDMP`) were dropped.
     pub(super) has_lost_producers: bool,
 }
@@ -30,10 +32,9 @@ pub(super) struct ConvertedValue {
 /// Reads a value whose type byte was already consumed. Returns `None` if the type is unknown,
 /// because the end of the value cannot be found.
 pub(super) fn read_value<R: Read>(
-    input: &mut InputReader<R>,
+    mut walker: ValueWalker<'_, R>,
     (kind, version): (u8, RdbVersion),
 ) -> Result<Option<ConvertedValue>, ReadError> {
-    let mut walker = ValueWalker { input, kept: Some(Vec::new()) };
     let (mut value_kind, mut has_lost_producers) = (Some(RdbValueKind::Supported), false);
     match kind {
         22 if version.is_valkey() => walker.valkey_hash()?,
@@ -59,9 +60,9 @@ pub(super) fn read_value<R: Read>(
             value_kind = walker.value(kind)?;
         }
     }
-    let mut payload = walker.kept.unwrap_or_default(); // a module value keeps no bytes
-    append_footer(&mut payload, version.0.min(VERSION_READ_MAX));
-    Ok(value_kind.map(|kind| ConvertedValue { kind, payload, has_lost_producers }))
+    let payload = walker.kept.unwrap_or_default(); // a module value keeps no bytes
+    let decoded_bytes = walker.splitter.map_or(payload.len(), |it| it.decoded_bytes(&payload));
+    Ok(value_kind.map(|kind| ConvertedValue { kind, payload, decoded_bytes, has_lost_producers }))
 }
 
 /// Converts a DUMP or FUNCTION DUMP payload that is too new for RESTORE and FUNCTION RESTORE.
@@ -81,11 +82,11 @@ pub(crate) fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
             Some(converted)
         }
         Some((&kind, rest)) => {
-            let value = read_value(&mut InputReader::new(rest, 0), (kind, version));
-            value
-                .ok()?
-                .filter(|value| value.kind == RdbValueKind::Supported)
-                .map(|value| value.payload)
+            let mut input = InputReader::new(rest, 0);
+            let value = read_value(ValueWalker::new(&mut input, Some(Vec::new())), (kind, version));
+            let mut value = value.ok()?.filter(|value| value.kind == RdbValueKind::Supported)?;
+            append_footer(&mut value.payload, VERSION_READ_MAX);
+            Some(value.payload)
         }
     }
 }

@@ -161,12 +161,6 @@ impl RedisFiles {
         let path = Some(original(&dir.join(&names.aof))).filter(|path| path.is_file());
         Ok(path.map(|path| Self::commands(&path, vec![path.clone()])))
     }
-
-    /// Returns the total size of the files, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
-        let size = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
-        self.paths.iter().map(size).sum()
-    }
 }
 
 /// Returns a file's modification time in Unix seconds. Archives do not preserve a finer resolution.

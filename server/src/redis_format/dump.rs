@@ -42,10 +42,7 @@ pub fn read_dump<E: From<ReadError>>(
     let start = file_start(key, kind)?;
     let file = start.as_slice().chain((&mut payload).take(value_bytes)).chain(&FILE_END[..]);
     let mut file = InputReader::new(file, 0);
-    let mut reader = RdbReader::new(&mut file)?;
-    while let Some(item) = reader.next_item()? {
-        push(item)?;
-    }
+    RdbReader::new(&mut file)?.read_all(&mut push)?;
     let _version: [u8; 2] = payload.array()?;
     let computed = payload.checksum;
     if u64::from_le_bytes(payload.array()?) != computed {

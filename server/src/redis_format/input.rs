@@ -15,7 +15,7 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The input ended unexpectedly.
-    #[error("it is truncated after {offset} bytes")]
+    #[error("it is truncated after {offset} bytes, or a length in it is damaged")]
     Truncated {
         /// The offset at which the input ended.
         offset: u64,
@@ -35,6 +35,9 @@ pub enum ReadError {
     /// An I/O error.
     #[error("it cannot be read: {0}")]
     Io(#[source] io::Error),
+    /// The receiver of the data has ended the reading.
+    #[error("the reading was interrupted")]
+    Stopped,
 }
 
 /// A buffered reader that tracks the byte offset and a running CRC-64.
@@ -47,14 +50,24 @@ pub struct InputReader<R> {
     end: usize,
     /// The offset of the next byte.
     offset: u64,
-    /// The CRC-64 of the bytes consumed since the last reset.
+    /// The CRC-64 of the bytes consumed since the last reset, without `buffer[summed..start]`. It is much
+    /// faster on long input.
     checksum: u64,
+    summed: usize,
 }
 
 impl<R: Read> InputReader<R> {
     /// Creates a reader whose first byte has the given offset.
     pub fn new(reader: R, offset: u64) -> Self {
-        Self { reader, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, offset, checksum: 0 }
+        Self {
+            reader,
+            buffer: vec![0; BUFFER_BYTES],
+            start: 0,
+            end: 0,
+            offset,
+            checksum: 0,
+            summed: 0,
+        }
     }
 
     /// Returns the offset of the next byte.
@@ -79,11 +92,11 @@ impl<R: Read> InputReader<R> {
 
     /// Restarts the checksum at the next byte.
     pub(super) const fn reset_checksum(&mut self) {
-        self.checksum = 0;
+        (self.checksum, self.summed) = (0, self.start);
     }
 
-    pub(super) const fn checksum(&self) -> u64 {
-        self.checksum
+    pub(super) fn checksum(&self) -> u64 {
+        crc64(self.checksum, &self.buffer[self.summed..self.start])
     }
 
     /// Returns a corruption error for the last consumed byte.
@@ -95,9 +108,10 @@ impl<R: Read> InputReader<R> {
     /// end of the input.
     fn fill_buffer(&mut self) -> Result<&[u8], ReadError> {
         while self.start == self.end {
+            (self.checksum, self.summed, self.start, self.end) = (self.checksum(), 0, 0, 0);
             match self.reader.read(&mut self.buffer) {
                 Ok(0) => return Ok(&[]),
-                Ok(read) => (self.start, self.end) = (0, read),
+                Ok(read) => self.end = read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(ReadError::Io(error)),
             }
@@ -130,7 +144,6 @@ impl<R: Read> InputReader<R> {
             let taken = usize::try_from(length).unwrap_or(usize::MAX).min(available);
             let chunk = &self.buffer[self.start..self.start + taken];
             visit(chunk);
-            self.checksum = crc64(self.checksum, chunk);
             self.start += taken;
             self.offset += taken as u64;
             length -= taken as u64;
@@ -161,6 +174,11 @@ impl<R: Read> InputReader<R> {
     /// # Errors
     /// The input ends early, or reading fails.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
+        if let Some(&array) = self.buffer[self.start..self.end].first_chunk() {
+            self.start += N;
+            self.offset += N as u64;
+            return Ok(array);
+        }
         let (mut array, mut filled) = ([0; N], 0);
         self.consume(N as u64, &mut |chunk| {
             let end = filled + chunk.len();

@@ -15,6 +15,7 @@ mod guard;
 mod input;
 mod known;
 mod rdb;
+mod split;
 mod value;
 mod version;
 mod write;
@@ -29,7 +30,7 @@ pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
 pub(crate) use rdb::is_from_save;
-pub use rdb::{KeyUsage, RdbEntry, RdbItem, RdbReader};
+pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader};
 pub use value::RdbValueKind;
 
 pub use from_snapshot::{ExportOptions, ExportedKeys, export_state, write_state};

@@ -1,14 +1,17 @@
-//! Reads RDB files key by key, as written by Redis up to 8.8 and Valkey up to 9.1. Only one value
-//! is in memory at a time. Input after the end of the RDB data is not consumed, because an
+//! Reads RDB files key by key, as written by Redis up to 8.8 and Valkey up to 9.1. Only one part of
+//! a value is in memory at a time. Input after the end of the RDB data is not consumed, because an
 //! append-only file or a replication stream may continue there.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use steadfast_core::rdb::FOOTER_BYTES;
+use steadfast_core::base::number::parse_int;
+use steadfast_core::rdb::{ValuePart, is_queue_type};
+use steadfast_core::state::load::{KeyHeader, KeyUsage};
 
-use super::convert::read_value;
+use super::convert::{ConvertedValue, read_value};
 use super::input::{InputReader, ReadError};
+use super::split::Splitter;
 use super::value::{RdbValueKind, ValueWalker, module_name};
 use super::version::RdbVersion;
 
@@ -16,6 +19,10 @@ use super::version::RdbVersion;
 pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
 /// The auxiliary field that marks a file as saved by a node under `dbfilename`.
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
+/// The auxiliary field that holds the limit on the data of the node that wrote the file, in bytes.
+pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
+/// The auxiliary field that precedes a lock-like key. Its value is one byte, the class of the TTL.
+pub(super) const LOCK: &str = "steadfast-lock";
 
 /// The maximum number of key bytes quoted in an error.
 const KEY_BYTES_SHOWN: usize = 60;
@@ -39,17 +46,8 @@ pub(super) mod opcode {
     pub(in crate::redis_format) const END: u8 = 255;
 }
 
-/// The access statistics of a key, which depend on the server's eviction policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyUsage {
-    /// Seconds since the last access (LRU).
-    Idle(u64),
-    /// Redis's logarithmic access counter (LFU).
-    Frequency(u8),
-}
-
-/// A key and its value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A key and its value, or one part of a large value.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RdbEntry {
     /// The database number.
     pub db: u64,
@@ -59,8 +57,28 @@ pub struct RdbEntry {
     pub expires_at: Option<u64>,
     /// The access statistics, if the file has them.
     pub usage: Option<KeyUsage>,
-    /// The value, as a RESTORE payload.
+    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
+    pub lock_class: u8,
+    /// Whether the value is a list, a sorted set or a stream.
+    pub is_queue: bool,
+    /// Whether clients push to the right end of this list. Only an undo knows that.
+    pub grows_right: bool,
+    /// The offset of the value in the input.
+    pub offset: u64,
+    /// The RDB type and the value, in an encoding of Redis 7.4.
     pub payload: Vec<u8>,
+    /// About the size of `payload` after decompression.
+    pub decoded_bytes: usize,
+    /// How much of the value `payload` holds. The parts of a value are consecutive items.
+    pub part: ValuePart,
+}
+
+impl RdbEntry {
+    /// Returns what a node needs to know about the key.
+    pub fn header(&self) -> KeyHeader<'_> {
+        let Self { expires_at, usage, lock_class, grows_right, .. } = *self;
+        KeyHeader { key: &self.key, expires_at, usage, lock_class, grows_right }
+    }
 }
 
 /// An item of an RDB file.
@@ -86,11 +104,13 @@ pub enum RdbItem {
     Skipped(String),
     /// The highest fencing token issued by the node that wrote the file, in decimal.
     FencingToken(Vec<u8>),
+    /// The limit on the data of the node that wrote the file, in bytes.
+    DataLimit(u64),
     /// A replicated setting from a backup: its name, a space and its value.
     Setting(Vec<u8>),
     /// An ACL user from a backup, in the format of ACL LIST.
     User(Vec<u8>),
-    /// A queue rule or a feed from a backup: a database number and the quoted arguments of the
+    /// A queue rule, a feed or a search index: a database number and the quoted arguments of the
     /// command that defines it, separated by spaces.
     Definition(Vec<u8>),
 }
@@ -111,13 +131,14 @@ pub(crate) fn is_from_save(file: impl Read) -> bool {
     read_aux_fields(&mut InputReader::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
 }
 
+/// Receives the items of an RDB file. It can end the reading with [`ReadError::Stopped`].
+pub type OnItem<'a> = &'a mut dyn FnMut(RdbItem) -> Result<(), ReadError>;
+
 /// A streaming reader for an RDB file.
 pub struct RdbReader<'a, R> {
     input: &'a mut InputReader<R>,
     version: RdbVersion,
     db: u64,
-    /// A description of the last key's skipped metadata. Cleared once it has been reported.
-    skipped: Option<&'static str>,
 }
 
 impl<'a, R: Read> RdbReader<'a, R> {
@@ -129,95 +150,135 @@ impl<'a, R: Read> RdbReader<'a, R> {
         input.reset_checksum();
         let version = RdbVersion::from_header(&input.array()?);
         let version = version.ok_or_else(|| input.damaged("not an RDB file"))?;
-        Ok(Self { input, version, db: 0, skipped: None })
+        Ok(Self { input, version, db: 0 })
     }
 
-    /// Returns the offset of the next byte.
-    pub const fn offset(&self) -> u64 {
-        self.input.offset()
+    /// Passes each item to `on_item`, and then verifies the checksum.
+    ///
+    /// # Errors
+    /// The input is damaged or cannot be read, or `on_item` fails.
+    pub fn read_all<E: From<ReadError>>(
+        self,
+        on_item: &mut dyn FnMut(RdbItem) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut failure = None;
+        let read = self.read_selected(&mut |_| true, &mut |item| {
+            on_item(item).map_err(|error| {
+                failure = Some(error);
+                ReadError::Stopped
+            })
+        });
+        read.map_err(|error| failure.unwrap_or_else(|| error.into()))
     }
 
-    /// Returns the next item, or `None` at the end of the file after verifying the checksum.
+    /// Like [`Self::read_all`], but skips the keys for which `select` returns false. `select` gets
+    /// each key without its value, and may change it.
     ///
     /// # Errors
     /// See `ReadError`.
-    pub fn next_item(&mut self) -> Result<Option<RdbItem>, ReadError> {
-        if let Some(description) = self.skipped.take() {
-            return Ok(Some(RdbItem::Skipped(description.to_owned())));
-        }
-        let (mut expires_at, mut usage) = (None, None);
+    pub fn read_selected(
+        mut self,
+        select: &mut dyn FnMut(&mut RdbEntry) -> bool,
+        on_item: OnItem<'_>,
+    ) -> Result<(), ReadError> {
+        let mut next = RdbEntry::default();
         let is_redis_8 = self.version.is_newer_than_restore() && !self.version.is_valkey();
         loop {
             match self.input.byte()? {
                 opcode::EXPIRES_MS => {
                     // As in Redis, -1 means no expiry, and any other negative value is in the past.
                     let at_ms = i64::from_le_bytes(self.input.array()?);
-                    expires_at = (at_ms != -1).then(|| at_ms.max(0).unsigned_abs());
+                    next.expires_at = (at_ms != -1).then(|| at_ms.max(0).unsigned_abs());
                 }
                 opcode::EXPIRES => {
                     let seconds = u32::from_le_bytes(self.input.array()?);
-                    expires_at = Some(u64::from(seconds) * 1000);
+                    next.expires_at = Some(u64::from(seconds) * 1000);
                 }
-                opcode::FREQ => usage = Some(KeyUsage::Frequency(self.input.byte()?)),
-                opcode::IDLE => usage = Some(KeyUsage::Idle(self.skipping().count()?)),
+                opcode::FREQ => next.usage = Some(KeyUsage::Frequency(self.input.byte()?)),
+                opcode::IDLE => next.usage = Some(KeyUsage::Idle(self.skipping().count()?)),
                 opcode::SELECT_DB => self.db = self.skipping().count()?,
                 opcode::RESIZE_DB => self.skipping().counts(2)?,
                 opcode::SLOT_INFO => self.skipping().counts(3)?,
-                opcode::AUX => match &*self.text()? {
-                    b"steadfast-setting" => return self.text().map(RdbItem::Setting).map(Some),
-                    b"steadfast-user" => return self.text().map(RdbItem::User).map(Some),
-                    b"steadfast-definition" => {
-                        return self.text().map(RdbItem::Definition).map(Some);
-                    }
-                    b"repl-stream-db" => match self.text()? {
-                        db if db == b"0" => {}
-                        db => return Ok(Some(RdbItem::StreamDatabase(db))),
-                    },
-                    name if name == FENCING_TOKEN.as_bytes() => {
-                        return self.text().map(RdbItem::FencingToken).map(Some);
-                    }
-                    _ => self.skipping().string()?,
-                },
+                opcode::AUX => self.aux_field(&mut next)?.map_or(Ok(()), &mut *on_item)?,
                 opcode::MODULE_AUX => {
                     let name = module_name(self.skipping().count()?);
                     self.skipping().counts(2)?;
                     self.skipping().module_parts()?;
-                    return Ok(Some(RdbItem::Skipped(format!("data of the module {name}"))));
+                    on_item(RdbItem::Skipped(format!("data of the module {name}")))?;
                 }
                 opcode::KEY_METADATA if is_redis_8 => {
                     self.skipping()
                         .each(|walker| walker.skip(4).and_then(|()| walker.module_parts()))?;
-                    self.skipped = Some("metadata that modules have attached to keys");
+                    let text = "metadata that modules have attached to keys";
+                    on_item(RdbItem::Skipped(text.to_owned()))?;
                 }
-                opcode::FUNCTION => return self.text().map(RdbItem::Library).map(Some),
-                opcode::END => return self.end().map(|()| None),
+                opcode::FUNCTION => on_item(RdbItem::Library(self.text()?))?,
+                opcode::END => return self.end(),
                 kind @ opcode::FIRST.. => return Err(self.unknown(kind, None)),
-                kind => match self.key(kind, expires_at.take(), usage.take())? {
-                    RdbItem::Key(entry) if is_empty_collection(&entry.payload) => {}
-                    item => return Ok(Some(item)),
-                },
+                kind => {
+                    let mut entry = std::mem::take(&mut next);
+                    (entry.db, entry.key) = (self.db, self.text()?);
+                    entry.offset = self.input.offset();
+                    entry.is_queue = is_queue_type(kind) || matches!(kind, 26 | 27);
+                    if select(&mut entry) {
+                        self.value(kind, entry, on_item)?;
+                    } else if read_value(ValueWalker::new(self.input, None), (kind, self.version))?
+                        .is_none()
+                    {
+                        return Err(self.unknown(kind, Some(&entry.key)));
+                    }
+                }
             }
         }
     }
 
-    fn key(
-        &mut self,
-        kind: u8,
-        expires_at: Option<u64>,
-        usage: Option<KeyUsage>,
-    ) -> Result<RdbItem, ReadError> {
-        let (db, key) = (self.db, self.text()?);
-        let value = read_value(&mut *self.input, (kind, self.version))?;
-        let value = value.ok_or_else(|| self.unknown(kind, Some(&key)))?;
-        if value.has_lost_producers {
-            self.skipped = Some("the IDs that streams remember for XADD IDMP");
-        }
-        Ok(match value.kind {
-            RdbValueKind::Supported => {
-                RdbItem::Key(RdbEntry { db, key, expires_at, usage, payload: value.payload })
+    /// Reads an auxiliary field. Returns its item, unless it is unknown or belongs to `next_key`.
+    fn aux_field(&mut self, next_key: &mut RdbEntry) -> Result<Option<RdbItem>, ReadError> {
+        Ok(match str::from_utf8(&self.text()?) {
+            Ok("steadfast-setting") => Some(RdbItem::Setting(self.text()?)),
+            Ok("steadfast-user") => Some(RdbItem::User(self.text()?)),
+            Ok("steadfast-definition") => Some(RdbItem::Definition(self.text()?)),
+            Ok("repl-stream-db") => {
+                Some(self.text()?).filter(|db| db != b"0").map(RdbItem::StreamDatabase)
             }
-            kind => RdbItem::Unsupported { db, key, kind },
+            Ok(FENCING_TOKEN) => Some(RdbItem::FencingToken(self.text()?)),
+            Ok(DATA_LIMIT) => {
+                parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)
+            }
+            Ok(LOCK) => {
+                next_key.lock_class = self.text()?.first().copied().unwrap_or(0);
+                None
+            }
+            _ => self.skipping().string().map(|()| None)?,
         })
+    }
+
+    /// Reads the value of `entry`, whose type byte was already consumed.
+    fn value(&mut self, kind: u8, entry: RdbEntry, on_item: OnItem<'_>) -> Result<(), ReadError> {
+        /// Most values fit into this without another allocation.
+        const TYPICAL_BYTES: usize = 128;
+        let mut next_part = ValuePart::First;
+        let mut on_part = |payload, decoded_bytes| {
+            let part = std::mem::replace(&mut next_part, ValuePart::Middle);
+            on_item(RdbItem::Key(RdbEntry { payload, decoded_bytes, part, ..entry.clone() }))
+        };
+        let mut walker = ValueWalker::new(self.input, Some(Vec::with_capacity(TYPICAL_BYTES)));
+        walker.splitter = Some(Splitter::new(&mut on_part));
+        let value = read_value(walker, (kind, self.version))?;
+        let value = value.ok_or_else(|| self.unknown(kind, Some(&entry.key)))?;
+        let ConvertedValue { kind, payload, decoded_bytes, has_lost_producers } = value;
+        let part = if next_part.is_first() { ValuePart::Whole } else { ValuePart::Last };
+        match kind {
+            RdbValueKind::Supported if part.is_first() && is_empty_collection(&payload) => {}
+            RdbValueKind::Supported => {
+                on_item(RdbItem::Key(RdbEntry { payload, decoded_bytes, part, ..entry }))?;
+            }
+            kind => on_item(RdbItem::Unsupported { db: entry.db, key: entry.key, kind })?,
+        }
+        if has_lost_producers {
+            on_item(RdbItem::Skipped("the IDs that streams remember for XADD IDMP".to_owned()))?;
+        }
+        Ok(())
     }
 
     /// Returns the error for an unknown value type or opcode. The error reports corruption only if
@@ -256,7 +317,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
     }
 
     fn skipping(&mut self) -> ValueWalker<'_, R> {
-        ValueWalker { input: &mut *self.input, kept: None }
+        ValueWalker::new(self.input, None)
     }
 
     /// Reads a string, decoding it if it is compressed or stored as an integer.
@@ -268,9 +329,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
 /// Returns whether a payload is an empty collection. Old Redis releases wrote such values because
 /// of bugs, and Redis skips them on load.
 fn is_empty_collection(payload: &[u8]) -> bool {
-    let value = &payload[..payload.len().saturating_sub(FOOTER_BYTES)];
     matches!(
-        value,
+        payload,
         [1..=5 | 14 | 18, 0]
             | [10 | 12 | 13, 11, 11, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0xFF] // a ziplist
             | [14, 1, 11, 11, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0xFF]
@@ -292,20 +352,16 @@ mod tests {
     fn read(file: &[u8]) -> (Vec<RdbItem>, Option<ReadError>) {
         let mut input = InputReader::new(file, 0);
         let mut items = Vec::new();
-        let mut reader = match RdbReader::new(&mut input) {
-            Ok(reader) => reader,
-            Err(error) => return (items, Some(error)),
-        };
-        loop {
-            match reader.next_item() {
-                Ok(Some(item)) => items.push(item),
-                Ok(None) => return (items, None),
-                Err(error) => return (items, Some(error)),
-            }
-        }
+        let result = RdbReader::new(&mut input).and_then(|reader| {
+            reader.read_all::<ReadError>(&mut |item| {
+                items.push(item);
+                Ok(())
+            })
+        });
+        (items, result.err())
     }
 
-    /// Each key has its database, its expiry and a DUMP payload.
+    /// Each key has its database, its expiry and its value.
     #[test]
     fn reads_every_key() {
         let (items, error) = read(FILE);

@@ -2,13 +2,15 @@
 //! each type is walked part by part. The content is not validated, because RESTORE does that.
 //! Module values other than JSON are unsupported, but are walked too in order to reach the data
 //! after them.
-//! Encodings that RESTORE does not support are converted along the way (`convert.rs`).
+//! Encodings that RESTORE does not support are converted along the way (`convert.rs`), and a
+//! large value is cut into parts (`split.rs`).
 
 use std::io::Read;
 
 use steadfast_core::rdb::is_json_module_type;
 
 use super::input::{InputReader, ReadError};
+use super::split::{PART_BYTES, Splitter};
 
 /// Classifies an RDB value by whether it can be imported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,15 +34,29 @@ enum Length {
 pub(super) struct ValueWalker<'a, R> {
     pub(super) input: &'a mut InputReader<R>,
     pub(super) kept: Option<Vec<u8>>,
+    /// Takes the kept bytes whenever they make a part.
+    pub(super) splitter: Option<Splitter<'a>>,
 }
 
-impl<R: Read> ValueWalker<'_, R> {
+impl<'a, R> ValueWalker<'a, R> {
+    /// Creates a walker that does not split the value.
+    pub(super) const fn new(input: &'a mut InputReader<R>, kept: Option<Vec<u8>>) -> Self {
+        Self { input, kept, splitter: None }
+    }
+}
+
+impl<'a, R: Read> ValueWalker<'a, R> {
+    fn splitting(&mut self) -> Option<(&mut Splitter<'a>, &mut Vec<u8>)> {
+        self.splitter.as_mut().zip(self.kept.as_mut())
+    }
+
     /// Reads to the end of a value whose type byte was already consumed. Returns `None` if Redis
     /// 7.4 does not write this type.
     pub(super) fn value(&mut self, kind: u8) -> Result<Option<RdbValueKind>, ReadError> {
         match kind {
-            // A string, or a collection stored as one: zipmap, ziplist, intset or listpack.
-            0 | 9..=13 | 16 | 17 | 20 => self.string()?,
+            0 => self.string_value()?,
+            // A collection stored as a string: zipmap, ziplist, intset or listpack.
+            9..=13 | 16 | 17 | 20 => self.string()?,
             // Lists, sets, lists of ziplists.
             1 | 2 | 14 => self.strings(1)?,
             4 => self.strings(2)?,
@@ -75,8 +91,19 @@ impl<R: Read> ValueWalker<'_, R> {
         &mut self,
         mut read_element: impl FnMut(&mut Self) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        let level = self.splitting().map_or(0, |(splitter, kept)| splitter.begin_sequence(kept));
         let count = self.count()?;
-        (0..count).try_for_each(|_| read_element(self))
+        for left in (1..=count).rev() {
+            if let Some((splitter, kept)) = self.splitting() {
+                splitter.set_elements_left(level, left, kept);
+                splitter.begin_element(left < count, kept)?;
+            }
+            read_element(self)?;
+        }
+        if let Some((splitter, kept)) = self.splitting() {
+            splitter.set_elements_left(level, 0, kept);
+        }
+        Ok(())
     }
 
     /// Reads an element count, followed by `per_element` strings per element.
@@ -128,16 +155,23 @@ impl<R: Read> ValueWalker<'_, R> {
                 inner.skip(16 + 8)?;
                 inner.count().map(drop)
             })?;
-            let consumers_at = walker.kept_bytes();
+            if kind != 27 {
+                return walker.each(|walker| walker.consumer(kind));
+            }
+            // The conversion may change the number of consumers, so they must be in one part.
+            let (splitter, consumers_at) = (walker.splitter.take(), walker.kept_bytes());
             let consumers = walker.count()?;
             let count_range = consumers_at..walker.kept_bytes();
-            for _ in 0..consumers {
-                walker.string()?;
-                walker.skip(if kind >= 21 { 16 } else { 8 })?;
-                walker.each(|inner| inner.skip(16))?;
-            }
-            if kind == 27 { walker.released_entries(consumers, count_range) } else { Ok(()) }
+            (0..consumers).try_for_each(|_| walker.consumer(kind))?;
+            walker.splitter = splitter;
+            walker.released_entries(consumers, count_range)
         })
+    }
+
+    fn consumer(&mut self, kind: u8) -> Result<(), ReadError> {
+        self.string()?;
+        self.skip(if kind >= 21 { 16 } else { 8 })?;
+        self.each(|walker| walker.skip(16))
     }
 
     pub(super) fn kept_bytes(&self) -> usize {
@@ -146,12 +180,16 @@ impl<R: Read> ValueWalker<'_, R> {
 
     /// Returns a walker over the same input that keeps no bytes.
     pub(super) fn skipping(&mut self) -> ValueWalker<'_, R> {
-        ValueWalker { input: &mut *self.input, kept: None }
+        ValueWalker::new(self.input, None)
     }
 
     /// Reads a string and returns its content, without keeping its bytes.
     pub(super) fn text(&mut self) -> Result<Vec<u8>, ReadError> {
-        let mut walker = ValueWalker { input: &mut *self.input, kept: Some(Vec::new()) };
+        if self.input.peek()?.is_some_and(|first| first < 0xC0) {
+            let length = self.skipping().count()?;
+            return self.input.bytes(length);
+        }
+        let mut walker = ValueWalker::new(self.input, Some(Vec::new()));
         walker.string()?;
         let packed = walker.kept.expect("only a module value stops keeping bytes");
         let unpacked = steadfast_core::rdb::decode_string(&packed);
@@ -163,7 +201,7 @@ impl<R: Read> ValueWalker<'_, R> {
     }
 
     pub(super) fn skip(&mut self, length: u64) -> Result<(), ReadError> {
-        let Self { input, kept } = self;
+        let Self { input, kept, .. } = self;
         input.consume(length, &mut |chunk| {
             if let Some(kept) = kept {
                 kept.extend_from_slice(chunk);
@@ -199,20 +237,35 @@ impl<R: Read> ValueWalker<'_, R> {
         }
     }
 
-    pub(super) fn string(&mut self) -> Result<(), ReadError> {
-        let length = match self.length()? {
-            Length::Plain(length) => length,
-            Length::Special(0) => 1,
-            Length::Special(1) => 2,
-            Length::Special(2) => 4,
+    /// Reads what precedes the bytes of a string. Returns their number, and the length of the
+    /// string if they are compressed.
+    fn string_header(&mut self) -> Result<(u64, Option<u64>), ReadError> {
+        Ok(match self.length()? {
+            Length::Plain(length) => (length, None),
+            Length::Special(width @ 0..=2) => (1 << width, None),
             Length::Special(3) => {
-                let packed = self.count()?;
-                self.count()?;
-                packed
+                let (stored, length) = (self.count()?, self.count()?);
+                self.splitter.iter_mut().for_each(|it| it.add_compressed(length));
+                (stored, Some(length))
             }
             Length::Special(_) => return Err(self.input.damaged("unknown string encoding")),
-        };
-        self.skip(length)
+        })
+    }
+
+    pub(super) fn string(&mut self) -> Result<(), ReadError> {
+        let (stored, _) = self.string_header()?;
+        self.skip(stored)
+    }
+
+    fn string_value(&mut self) -> Result<(), ReadError> {
+        let (stored, length) = self.string_header()?;
+        match &mut self.splitter {
+            Some(splitter) if length.unwrap_or(stored) > PART_BYTES as u64 => {
+                self.kept = Some(splitter.split_string(self.input, stored, length)?);
+                Ok(())
+            }
+            _ => self.skip(stored),
+        }
     }
 
     /// Reads a score stored as length-prefixed text. The lengths 253 to 255 stand for NaN and the

@@ -8,7 +8,7 @@ use steadfast_core::rdb::{crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
-use super::rdb::{FENCING_TOKEN, SAVE_MARKER, opcode};
+use super::rdb::{DATA_LIMIT, FENCING_TOKEN, LOCK, SAVE_MARKER, opcode};
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
 const VERSION: u16 = 10;
@@ -39,15 +39,15 @@ impl RdbCompatibility {
     }
 }
 
-/// The purpose of an RDB file, which determines what it holds besides keys, functions and the
-/// highest fencing token.
+/// The purpose of an RDB file, which determines what it holds besides keys, functions, queue rules,
+/// feeds, index definitions and the highest fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RdbFileKind {
     /// The file `dbfilename`. As in Redis, it has no users or settings, so loading it never
     /// restores a revoked password.
     Save,
-    /// A backup or an export, with the ACL users, replicated settings, queue rules and feeds. Redis
-    /// ignores them, and `steadfast restore` reads them.
+    /// A backup or an export, with the ACL users and replicated settings. Redis ignores them, and
+    /// `steadfast restore` reads them.
     Backup,
 }
 
@@ -91,6 +91,14 @@ impl RdbWriter {
             RdbFileKind::Save => file.aux_field(SAVE_MARKER, b"yes", out),
             RdbFileKind::Backup => file.metadata(state, out),
         }
+        if let Some(bytes) = state.configured_limit() {
+            file.aux_field(DATA_LIMIT, bytes.to_string().as_bytes(), out);
+        }
+        for (db, command) in state.definitions() {
+            let mut line = vec![db.to_string().into_bytes()];
+            line.extend(command.iter().map(|arg| quoted(arg)));
+            file.aux_field("steadfast-definition", &line.join(&b' '), out);
+        }
         state.libraries().for_each(|library| file.library(library, out));
         file
     }
@@ -98,11 +106,6 @@ impl RdbWriter {
     fn metadata(&mut self, state: &Replicated, out: &mut Vec<u8>) {
         for (name, value) in state.settings().all() {
             self.aux_field("steadfast-setting", format!("{name} {value}").as_bytes(), out);
-        }
-        for (db, command) in state.definitions() {
-            let mut line = vec![db.to_string().into_bytes()];
-            line.extend(command.iter().map(|arg| quoted(arg)));
-            self.aux_field("steadfast-definition", &line.join(&b' '), out);
         }
         // As in Redis, a password that was set only with `requirepass` is not copied to another
         // server along with the data.
@@ -164,6 +167,9 @@ impl RdbWriter {
             return false;
         }
         self.select(key.db, out);
+        if key.lock_class != 0 {
+            self.aux_field(LOCK, &[key.lock_class], out);
+        }
         // The checksum is fastest on long input.
         let start = out.len();
         if let Some(at) = key.expires_at {

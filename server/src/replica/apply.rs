@@ -138,9 +138,8 @@ impl Replica {
             let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
-            let (before, flushed) =
-                (self.machine.last_stamp().time, self.machine.stats().flushed());
-            let flushall_count = self.machine.stats().flushes();
+            let (before, stats) = (self.machine.last_stamp().time, self.machine.stats());
+            let (flushed, flushall_count) = (stats.flushed(), stats.flushes());
             let altered = self.observer.payload_to_apply(index, payload);
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;

@@ -110,10 +110,10 @@ impl Replica {
         client.replies.borrow_mut().stall(); // later commands must run after the reset
     }
 
-    /// Cancels a client's blocked command and subscriptions and returns its pending job, because its
-    /// connection has closed or the node is shutting down.
+    /// Cancels a client's blocked command, load and subscriptions and returns its pending job,
+    /// because its connection has closed or the node is shutting down.
     pub(crate) fn clean_up_client(&mut self, env: &Env, client: &Rc<Client>) {
-        if client.block_state.blocking_ticket().is_some() {
+        if client.block_state.blocking_ticket().is_some() || client.may_run_load() {
             self.propose_cleanup(env, ReplyTo::new(client, UNBLOCK_TICKET));
         } else if self.may_hold_job(client) {
             self.blocked.job_holders.push_back((env.now() + JOB_RETURN_DELAY, Rc::clone(client)));

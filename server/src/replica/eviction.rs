@@ -10,6 +10,7 @@ use std::time::Duration;
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::state::eviction::{MAKE_ROOM, Victim, evict_argv};
+use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::Role;
 
 use super::Replica;
@@ -51,12 +52,15 @@ impl Evictor {
         else {
             return false;
         };
-        // A key is imported in chunks. If it were evicted partway through, the remaining chunks
-        // would recreate it with partial contents.
+        // The import at the first start evicts by itself (`import/eviction.rs`).
         if front.lifecycle.is_importing() {
             return false;
         }
-        let pending_bytes = replica.proposals.waiting_bytes() + replica.proposals.bytes_inflight();
+        // A load leaves out the keys that do not fit, so nothing may be evicted ahead of it.
+        let pending_bytes = match replica.machine.load_phase() {
+            Some(LoadPhase::Running(_)) => 0,
+            _ => replica.proposals.waiting_bytes() + replica.proposals.bytes_inflight(),
+        };
         let used = replica.machine.used_bytes() + pending_bytes as u64;
         let Some(excess) = used.checked_sub(limit).filter(|excess| *excess > 0) else {
             return false;

@@ -59,7 +59,13 @@ pub(super) enum FirstStartError {
     #[error(
         "this node cannot start, because the Redis files in its directory could not be imported: \
          {0}. The Redis files are unchanged. Fix the problem and restart this node to repeat the \
-         import"
+         import{advice}",
+        advice = if .0.is_out_of_memory() {
+            ". To evict what does not fit, including queues, start once with --maxmemory-policy \
+             allkeys-lru --evict-protect no"
+        } else {
+            ""
+        }
     )]
     Copy(#[source] ImportError),
     #[error(

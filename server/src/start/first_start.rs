@@ -12,11 +12,12 @@
 //! restored copy, the marker also records the ID of that copy (`ImportMarker`). Data from a backup
 //! is deleted only if the backup contains a marker, which shows that the data is incomplete.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{Origin, origin};
@@ -26,12 +27,13 @@ use tokio::sync::oneshot;
 use super::conflict;
 use super::error::FirstStartError;
 use crate::config::{Config, ImportMode};
-use crate::import::copier::{Copier, ExistingData};
-use crate::import::metadata::BackupMetadata;
-use crate::import::report::ImportStats;
+use crate::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
+use crate::import::metadata::BackupUsers;
+use crate::import::plan::Everything;
+use crate::import::report::{ImportStats, format_bytes};
 use crate::import::{ImportError, InitialImport};
+use crate::os::OpenFiles;
 use crate::os::logging::format_date;
-use crate::os::{SystemClock, read_redis_files, verify_redis_files};
 use crate::private_files::{private_file, rename_durably};
 use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_reserved_name};
 use crate::replica::rdb_save::RdbDirectory;
@@ -40,6 +42,8 @@ use crate::replica::rdb_save::RdbDirectory;
 pub const MARKER_FILE: &str = "import-under-way";
 /// The temporary name of the marker file while it is written.
 const MARKER_TEMP_FILE: &str = "import-under-way.part";
+/// The interval between progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the pipe to the node.
 const PIPE_BYTES: usize = 256 << 10;
 /// Names or name prefixes of the files that a node creates in its data directory. Some of the files
@@ -127,7 +131,9 @@ fn files_to_import(
         check_append_only_setting(config, &files)?;
         // The import begins by deleting the node's data, so first verify that the files are
         // complete.
-        runtime()?.block_on(verify_redis_files(&files))?;
+        OpenFiles::open(files.clone())
+            .and_then(|files| files.plan(Box::new(Everything), true, &|_| ()))
+            .map_err(|error| ImportError::Verification(error.into()))?;
         return Ok(Some(files));
     }
     let found = if is_interrupted {
@@ -344,12 +350,12 @@ fn spawn_import(
 ) -> Result<InitialImport, FirstStartError> {
     let (stream, client_stream) = duplex(PIPE_BYTES);
     let (sender, done) = oneshot::channel();
-    // A node without persistence loads the file on every startup, and takes its users and settings
+    // A node without persistence loads the file on every startup, and takes its users
     // from the command line instead of the file.
-    let (import, restores_metadata) = (config.import_redis, !config.persistence.is_off());
+    let (import, restores_users) = (config.import_redis, !config.persistence.is_off());
     let work = move || {
         let imported = runtime().map_err(FirstStartError::from).and_then(|runtime| {
-            runtime.block_on(run_import(client_stream, files, import, restores_metadata))
+            runtime.block_on(run_import(client_stream, files, import, restores_users))
         });
         // the node may have been stopped
         let _ =
@@ -364,17 +370,37 @@ async fn run_import(
     stream: DuplexStream,
     files: RedisFiles,
     import: ImportMode,
-    restores_metadata: bool,
+    restores_users: bool,
 ) -> Result<ImportStats, FirstStartError> {
-    let mut copier = Copier::new(Box::new(stream), Arc::new(SystemClock), files.has_commands);
-    // a Steadfast backup also contains the users and settings
-    copier.metadata = restores_metadata.then(|| BackupMetadata::new(""));
+    let mut copier = Copier::new(Box::new(stream));
     copier.wait_until_serving().await?;
-    let log = |text| tracing::info!("import: {text}");
-    copier.begin(ExistingData::Flush).await?;
-    let copied = copier.copy(read_redis_files(files)?, &log).await;
-    copied.map_err(FirstStartError::Copy)?;
+    let mut margins = copier.status().await?.eviction_margins();
+    let mut margin = 0;
+    while let Err(error) = copy_files(&mut copier, &files, margin, restores_users).await {
+        // The size of a command does not always show how much memory it needs.
+        let next = margins.next().filter(|_| error.is_out_of_memory() && files.has_commands);
+        margin = next.ok_or(FirstStartError::Copy(error))?;
+        tracing::warn!(
+            "a command of the import needs more memory; starting again with {} kept free",
+            format_bytes(margin)
+        );
+        copier = copier.abort().await?;
+    }
     let stats = copier.stats;
+    if stats.evicted > 0 {
+        tracing::warn!(
+            "the Redis files hold more data than this node can, so the import evicted {} keys ({}) \
+             under `maxmemory-policy`. The files still have them",
+            stats.evicted,
+            format_bytes(stats.evicted_bytes)
+        );
+    }
+    if !stats.other_settings.is_empty() {
+        tracing::warn!(
+            "this node keeps its own settings. The file has: {}",
+            stats.other_settings.join(", ")
+        );
+    }
     stats.skipped.iter().for_each(|description| tracing::warn!("the import skipped {description}"));
     if stats.is_complete() {
         tracing::info!("imported {stats} from the Redis files in the data directory");
@@ -386,6 +412,32 @@ async fn run_import(
         return Ok(stats);
     }
     Err(FirstStartError::Unsupported(missing))
+}
+
+async fn copy_files(
+    copier: &mut Copier,
+    files: &RedisFiles,
+    margin: u64,
+    restores_users: bool,
+) -> Result<(), ImportError> {
+    let files = OpenFiles::open(files.clone())?;
+    let plan = files.plan(Box::new(Everything), false, &|_| ())?;
+    let options = CopyOptions {
+        existing: ExistingData::Flush,
+        when_full: WhenFull::Evict(margin),
+        has_commands: files.has_commands(),
+        users: restores_users.then(|| BackupUsers::new("")),
+        applies_settings: false,
+    };
+    copier.begin(options).await?;
+    let (total, last_report) = (files.bytes(Some(&plan)).unwrap_or(0), Cell::new(Instant::now()));
+    let on_batch = |bytes: u64, stats: &ImportStats| {
+        if last_report.get().elapsed() >= PROGRESS_INTERVAL {
+            last_report.set(Instant::now());
+            tracing::info!("import: {stats} so far, {} % of the input", bytes * 100 / total.max(1));
+        }
+    };
+    copier.copy(files.read(Some(plan))?, &|text| tracing::info!("import: {text}"), &on_batch).await
 }
 
 #[cfg(test)]

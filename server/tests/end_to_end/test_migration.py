@@ -115,7 +115,8 @@ def directory_with_unsupported_key(start_redis):
 
 def test_import_names_unsupported_keys_and_skips_them_only_on_request(directory_with_unsupported_key, node, import_files):
     path = directory_with_unsupported_key / "dump.rdb"
-    rejected = import_files(path, "--empty-first")
+    assert_failed(import_files(path, "--empty-first"), "needs 19 databases")
+    rejected = import_files(path)
     assert_failed(rejected, "beyond")
     assert "mylib" not in rejected.stderr
     assert_succeeded(import_files(path, "--empty-first", "--skip-unsupported"))

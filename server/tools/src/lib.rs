@@ -91,15 +91,17 @@ fn restore(mut args: RestoreArgs) -> ExitCode {
 /// For a tool that reads stored data, returns where to keep the part that does not fit into memory.
 fn spill_dir(command: &Command) -> Option<PathBuf> {
     match command {
-        Command::Restore(args) => args.to.map(|_| args.dir.temporary_dir()),
+        Command::Restore(args) if args.to.is_some() => Some(args.dir.temporary_dir()),
         Command::Export(args) => Some(args.dir.temporary_dir()),
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
         Command::Recover(args) => Some(args.temporary_dir()),
         // These hold one value or entry at a time, and also work on a read-only file system.
-        Command::Backup(_) | Command::Check { .. } | Command::Archive(_) => {
-            Some(bucket::temporary_dir().to_owned())
-                .filter(|dir| tempfile::tempfile_in(dir).is_ok())
-        }
+        Command::Backup(_)
+        | Command::Check { .. }
+        | Command::Archive(_)
+        | Command::Restore(_)
+        | Command::Import(_) => Some(bucket::temporary_dir().to_owned())
+            .filter(|dir| tempfile::tempfile_in(dir).is_ok()),
         _ => None,
     }
 }

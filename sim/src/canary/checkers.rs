@@ -1,8 +1,7 @@
 //! The list of all checkers.
 //!
-//! Each checker must be the sole detector of at least one injected bug or detect a known problem,
-//! or its entry must explain why that is impossible. Otherwise the checker could stop working
-//! without anyone noticing.
+//! Each checker must be the sole detector of at least one injected bug, or its entry must explain
+//! why that is impossible. Otherwise the checker could stop working without anyone noticing.
 
 use super::{COVERAGE, DETERMINISM};
 

@@ -56,3 +56,21 @@ pub(super) const UNDO_OVERWRITES: CanarySpec = CanarySpec::new(
 )
 .found_in("full-restore", 10)
 .alone();
+/// An undo on a full cache loses acknowledged writes.
+pub(super) const LOAD_IGNORES_LIMIT: CanarySpec = CanarySpec::new(
+    "load-ignores-limit",
+    InjectedBug::Product(Canary::LoadIgnoresLimit),
+    "undoing a flush stores keys that do not fit, so that the node evicts others",
+    &["undo"],
+)
+.found_in("full-restore", 10)
+.alone();
+/// A long queue comes back without its last jobs.
+pub(super) const LOAD_DROPS_LAST_PART: CanarySpec = CanarySpec::new(
+    "load-drops-last-part",
+    InjectedBug::Product(Canary::LoadDropsLastPart),
+    "a large value is loaded without its last part",
+    &["undo"],
+)
+.found_in("full-restore", 10)
+.alone();

@@ -527,6 +527,8 @@ pub const ALL: &[CanarySpec] = &[
     history::HAS_UNCOMMITTED,
     history::KEEPS_DIVERGED,
     history::RESTORE_DROPS_EXPIRY,
+    history::LOAD_IGNORES_LIMIT,
+    history::LOAD_DROPS_LAST_PART,
     history::UNDO_OVERWRITES,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,

@@ -9,10 +9,12 @@ use steadfast_core::machine::{ReadOutcome, StateMachine};
 use super::final_state::{self, Items};
 use super::observer::LogRecord;
 use crate::base::Violation;
-use crate::base::known_problems::Situation;
 use crate::history::value::readable_argv;
 use crate::model::{Item, Model};
 use crate::trace::readable;
+
+/// The entries that the feeds get at the end of an undo can take the room of a few restored keys.
+const EVICTED_KEYS_MAX: u64 = 4;
 
 /// Compares the state that was backed up with the state after the restore. `log` led to `source`.
 pub fn check_backup(
@@ -27,7 +29,7 @@ pub fn check_backup(
     let now_ms = restored.last_stamp().wall_ms();
     let all = |machine| contents(machine, now_ms).into_iter().chain(metadata(machine));
     let expected = all(source).chain(model.into_queues_of_backup()).collect();
-    compare("backup", &expected, &all(restored).collect(), restored.statistics().evicted_keys > 0)
+    compare("backup", &expected, &all(restored).collect())
 }
 
 /// Checks the state after an undo, given the states before the flush and before the undo.
@@ -37,29 +39,63 @@ pub fn check_undo(
     after_undo: &StateMachine,
 ) -> Option<Violation> {
     let now_ms = after_undo.last_stamp().wall_ms();
-    let has_evicted = after_undo.statistics().evicted_keys > before_undo.statistics().evicted_keys;
+    let evicted = after_undo.statistics().evicted_keys - before_undo.statistics().evicted_keys;
+    if evicted > EVICTED_KEYS_MAX {
+        return Some(Violation::new("undo", format!("the undo has evicted {evicted} keys")));
+    }
     let (mut expected, actual) = (contents(before_flush, now_ms), contents(after_undo, now_ms));
     // The undo may have left room that is too small for the next key.
     let is_full = after_undo.memory_limit().is_some_and(|it| after_undo.used_bytes() > it / 4 * 3);
     if is_full {
-        expected.retain(|key, _| actual.contains_key(key));
+        // Registers are protected from eviction, so they come back first.
+        expected.retain(|key, _| actual.contains_key(key) || readable(key).contains("register:"));
     }
+    expected.retain(|key, _| !before_flush.is_lock_like(0, key));
     expected.extend(contents(before_undo, now_ms));
-    compare("undo", &expected, &actual, has_evicted)
+    // A queue has its old elements, and then those since the flush. A feed also records the undo.
+    for (key, item) in &actual {
+        let [old, new, found] = [before_flush, before_undo, after_undo].map(|it| elements(it, key));
+        let is_merged = found
+            .strip_prefix(&[old, new.clone()].concat()[..])
+            .or_else(|| found.strip_prefix(&new[..]).filter(|_| is_full));
+        match is_merged {
+            _ if new.is_empty() => None,
+            Some([]) => expected.insert(key.clone(), item.clone()),
+            Some([marker]) if marker.contains("load") => expected.insert(key.clone(), item.clone()),
+            _ => {
+                return Some(Violation::new(
+                    "undo",
+                    format!("the queue {} is not merged", readable(key)),
+                ));
+            }
+        };
+    }
+    compare("undo", &expected, &actual)
 }
 
-/// Reports one difference, preferably one that the eviction of cache entries does not explain.
-fn compare(
-    check: &'static str,
-    expected: &Items,
-    actual: &Items,
-    has_evicted: bool,
-) -> Option<Violation> {
-    let is_evicted = |key: &&Vec<u8>| {
-        has_evicted && !actual.contains_key(*key) && expected[*key].deadline.is_some()
-    };
-    let keys = actual.keys().chain(expected.keys());
-    let key = keys.filter(|key| expected.get(*key) != actual.get(*key)).min_by_key(is_evicted)?;
+/// Returns the elements of a list, or the entries of a stream.
+fn elements(machine: &StateMachine, key: &[u8]) -> Vec<String> {
+    let reads: [[&[u8]; 4]; 2] = [[b"LRANGE", key, b"0", b"-1"], [b"XRANGE", key, b"-", b"+"]];
+    let all =
+        reads.iter().flat_map(|argv| match machine.read(0, argv, machine.last_stamp().time, 0) {
+            ReadOutcome::Reply(Reply::Array(elements)) => elements,
+            _ => Vec::new(),
+        });
+    all.map(|element| text(&element)).collect()
+}
+
+fn text(reply: &Reply<'_>) -> String {
+    match reply {
+        Reply::Array(parts) => parts.iter().map(text).collect::<Vec<_>>().join(" "),
+        Reply::Bulk(bytes) => bytes.escape_ascii().to_string(),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Reports the first difference.
+fn compare(check: &'static str, expected: &Items, actual: &Items) -> Option<Violation> {
+    let key =
+        actual.keys().chain(expected.keys()).find(|key| expected.get(*key) != actual.get(*key))?;
     let [expected_item, actual_item] = [expected, actual].map(|items| match items.get(key) {
         Some(Item { value, deadline: Some(ms) }) => format!("{} until {ms}", readable(value)),
         Some(Item { value, deadline: None }) => readable(value),
@@ -67,7 +103,7 @@ fn compare(
     });
     let text =
         format!("after the restore, {} is {actual_item} and not {expected_item}", readable(key));
-    Some(Violation::new(check, text).during(is_evicted(&key).then_some(Situation::FullRestore)))
+    Some(Violation::new(check, text))
 }
 
 /// Returns the keys that are still alive at the Unix time `now_ms`. Their deadlines are in Unix time
@@ -95,27 +131,4 @@ fn metadata(state: &StateMachine) -> impl Iterator<Item = (Vec<u8>, Item)> {
     let settings = state.settings().all().map(|(name, value)| (name.into(), value.into_bytes()));
     let definitions = state.definitions().map(|(_, it)| (readable_argv(&it).into(), it.concat()));
     settings.chain(definitions).map(|(name, value)| (name, Item { value, deadline: None }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn eviction_explains_only_missing_keys() {
-        let items = |pairs: &[(&str, &str)]| -> Items {
-            let item = |value: &str| Item { value: value.into(), deadline: Some(1) };
-            pairs.iter().map(|&(key, value)| (key.into(), item(value))).collect()
-        };
-        let expected = [("a", "1"), ("b", "2")];
-        let situation = |actual: &[(&str, &str)], has_evicted| {
-            compare("undo", &items(&expected), &items(actual), has_evicted)
-                .map(|mut it| it.situations.pop())
-        };
-        assert_eq!(situation(&expected, true), None);
-        assert_eq!(situation(&[("b", "2")], true), Some(Some(Situation::FullRestore)));
-        assert_eq!(situation(&[("b", "2")], false), Some(None));
-        assert_eq!(situation(&[("b", "3")], true), Some(None));
-        assert_eq!(situation(&[("c", "3")], true), Some(None));
-    }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::known_problems::Situation;
 use crate::base::rng::SimRng;
 use crate::plan::{
     ClockPlan, Fault, FaultClass, Plan, PlanHeader, SCRUB_PAUSE_MS, Target, VERSION, WorkloadMix,
@@ -140,7 +139,7 @@ pub const ALL: &[Scenario] = &[
         plan: production::small_node,
     },
     Scenario {
-        name: Situation::FullRestore.scenario(),
+        name: "full-restore",
         description: "a full cache is backed up and restored, and a flush of it is undone",
         plan: production::full_restore,
     },

@@ -7,7 +7,6 @@ use super::outcome::RunOutcome;
 use super::runs::scenario_named;
 use super::sweep::{RunOptions, sweep};
 use super::{ExitStatus, ToolError, find_bug};
-use crate::base::known_problems;
 use crate::canary::{self, CanarySpec, CheckerSpec};
 
 /// Prints the injectable bugs and the checkers that must detect them.
@@ -111,12 +110,10 @@ impl DetectionMatrix {
     }
 
     /// Returns the checkers that were never the sole detector of a bug, except those with a
-    /// documented reason and those that detect a known problem.
+    /// documented reason.
     fn unproven_checkers(&self) -> Vec<&'static str> {
         let is_unproven = |checker: &&CheckerSpec| {
-            checker.never_alone_because.is_none()
-                && !self.alone.contains_key(checker.check)
-                && known_problems::all().all(|known| known.check != checker.check)
+            checker.never_alone_because.is_none() && !self.alone.contains_key(checker.check)
         };
         canary::CHECKERS.iter().filter(is_unproven).map(|checker| checker.check).collect()
     }

@@ -42,10 +42,7 @@ pub enum ToolError {
     #[error("--seeds {0}: the range is empty (its end is exclusive)")]
     EmptyRange(String),
     /// The plan to minimize does not fail.
-    #[error(
-        "the plan does not fail, so there is nothing to minimize. To minimize a known problem, first \
-         remove it from docs/known-problems.md"
-    )]
+    #[error("the plan does not fail, so there is nothing to minimize")]
     NothingToMinimize,
 }
 

@@ -1,7 +1,7 @@
 //! The summary of a run as one line of JSON. Child processes report their results in this format,
 //! and `--json` prints it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -54,9 +54,6 @@ pub struct RunOutcome {
     pub marks: BTreeMap<String, u64>,
     /// The violations that were found.
     pub violations: Vec<ReportedViolation>,
-    /// The names of the known problems that occurred. They do not fail the run.
-    #[serde(default)]
-    pub known_problems: BTreeSet<String>,
 }
 
 /// The serializable form of a violation.
@@ -90,7 +87,6 @@ impl RunOutcome {
             steps: report.steps.clone(),
             fault_counts: report.fault_counters.clone(),
             marks: report.marks.clone(),
-            known_problems: report.known_problems.keys().cloned().collect(),
             violations: found
                 .map(|violation| ReportedViolation {
                     check: violation.check.to_owned(),

@@ -70,15 +70,13 @@ fn print_summary(report: &Report) {
     outputln!("trace {:032x}", report.hash);
     print_violations(report);
     match report.violations.len() {
-        0 if report.known_problems.is_empty() => outputln!("PASSED: no check was violated"),
-        0 => outputln!("PASSED, apart from problems listed in docs/known-problems.md"),
+        0 => outputln!("PASSED: no check was violated"),
         count => outputln!("FAILED: {count} violation(s)"),
     }
 }
 
-/// Prints one line per known problem and per violation.
+/// Prints one line per violation.
 pub fn print_violations(report: &Report) {
-    report.known_problems.iter().for_each(|(name, text)| outputln!("KNOWN {name}: {text}"));
     for violation in &report.violations {
         outputln!("VIOLATED {}: {}", violation.check, violation.text);
     }

@@ -1,6 +1,5 @@
 //! Runs scenarios over many seeds.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -110,8 +109,6 @@ pub(super) struct SweepTotals {
     events: u64,
     fault_counts: FaultCounts,
     marks: MarkCoverage,
-    /// For each known problem, the number of runs that had it and the options for the first one.
-    known_problems: BTreeMap<String, (u64, String)>,
     failed: Vec<(Plan, RunOutcome)>,
 }
 
@@ -125,10 +122,6 @@ impl SweepTotals {
         self.events += outcome.events;
         self.fault_counts.add(&outcome.fault_counts);
         self.marks.add(&outcome);
-        for name in &outcome.known_problems {
-            let options = format!("--scenario {} --seed {}", outcome.scenario, outcome.seed);
-            self.known_problems.entry(name.clone()).or_insert((0, options)).0 += 1;
-        }
         if !outcome.passed() {
             self.failed.push((plan.clone(), outcome));
         }
@@ -153,9 +146,6 @@ impl SweepTotals {
             self.events
         );
         outputln!("{}", self.fault_counts.summary());
-        for (name, (runs, options)) in &self.known_problems {
-            outputln!("known problem {name}: {runs} of {} seeds, such as {options}", self.seeds);
-        }
         for (plan, outcome) in &self.failed {
             outputln!("{}: {}", outcome.failure_message(), replay_command(plan, bug));
         }

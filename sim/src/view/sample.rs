@@ -105,7 +105,6 @@ pub(super) fn report() -> Report {
     let record =
         |at| LogRecord { term: 1, payload: Vec::new(), digest: 1, revision: 1, applied_at: ms(at) };
     Report {
-        known_problems: BTreeMap::new(),
         plan,
         violations: vec![Violation::new("persistence", text)],
         events: events(),

@@ -88,8 +88,7 @@ pub(super) fn header(scene: &Scene<'_>, command: &str) -> String {
         seconds(report.simulated)
     );
     match report.violations.split_first() {
-        None if report.known_problems.is_empty() => html += "<h1>All checks passed.</h1>\n",
-        None => html += "<h1>Only known problems occurred.</h1>\n",
+        None => html += "<h1>All checks passed.</h1>\n",
         Some((first, rest)) => {
             let (check, description) = (escape(first.check), escape(describe_check(first.check)));
             html.extend(["<h1><b>", &check, "</b>: ", &description, ".</h1>\n"]);

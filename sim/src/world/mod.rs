@@ -59,8 +59,6 @@ pub struct Report {
     pub plan: Plan,
     /// The violations, with those closest to the root cause first.
     pub violations: Vec<Violation>,
-    /// The first violation of each known problem, by its name. These are not in `violations`.
-    pub known_problems: BTreeMap<String, String>,
     /// The events of the trace.
     pub events: Vec<Event>,
     /// The hash of all events.
@@ -216,7 +214,6 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.extend(service_violations);
     Report {
         plan: plan.clone(),
-        known_problems: take_known_problems(&mut violations),
         violations,
         hash: trace.hash(),
         hash_checkpoints: trace.hash_checkpoints().to_vec(),
@@ -229,17 +226,6 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
         fault_counters,
         marks: marks.iter().map(|&(mark, times)| (mark.name().to_owned(), times.into())).collect(),
     }
-}
-
-/// Removes the violations that are known problems, and returns the first text for each problem.
-fn take_known_problems(violations: &mut Vec<Violation>) -> BTreeMap<String, String> {
-    let mut known = BTreeMap::new();
-    violations.retain(|violation| {
-        let Some(problem) = violation.known_problem() else { return true };
-        known.entry(problem.to_string()).or_insert_with(|| violation.text.clone());
-        false
-    });
-    known
 }
 
 /// Activates the injected bug, resets what earlier runs have recorded, and returns a new recorder.

@@ -6,17 +6,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
+use steadfast_core::state::load::LoadMode;
+use steadfast_replication::ports::Clock;
 use steadfast_server::config::{Config, Persistence};
 use steadfast_server::history::{History, Point};
-use steadfast_server::import::copier::{Copier, ExistingData};
-use steadfast_server::import::feed::ImportStep;
-use steadfast_server::import::metadata::BackupMetadata;
-use steadfast_server::import::past::{ExistingKeys, PastRestore, RestoreCounts};
-use steadfast_server::redis_format::{InputReader, RdbReader, write_state};
+use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
+use steadfast_server::import::files::FileReader;
+use steadfast_server::import::metadata::BackupUsers;
+use steadfast_server::import::past::{KeyFilter, LaterWrites, PastSelection};
+use steadfast_server::import::plan::{Everything, Selection};
+use steadfast_server::redis_format::{RedisFiles, write_state};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use tokio::time::sleep;
 
@@ -37,6 +39,8 @@ use crate::ports::net::ClientStream;
 const PAUSE: Duration = Duration::from_millis(200);
 /// The number of new keys after the flush. Together they take a quarter of `maxmemory`.
 const NEW_KEYS: u64 = 8;
+/// Enough fields for a hash to be loaded in two parts.
+const LARGE_HASH_FIELDS: usize = 1030;
 
 type StepResult<T> = Result<T, Box<dyn Error>>;
 
@@ -107,46 +111,47 @@ impl Operator {
         log: &BTreeMap<u64, LogRecord>,
         source: &StateMachine,
     ) -> StepResult<Option<Violation>> {
-        let mut backup = Vec::new();
-        write_state(source, &mut backup)?;
         sleep(PAUSE).await;
-        let mut copier = connect().await?;
-        copier.metadata = Some(BackupMetadata::new(""));
-        copier.begin(ExistingData::MustBeEmpty).await?;
-        let mut input = InputReader::new(backup.as_slice(), 0);
-        let mut reader = RdbReader::new(&mut input)?;
-        while let Some(item) = reader.next_item()? {
-            copier.apply_step(ImportStep::Item(item)).await?;
-        }
-        copier.finish().await?;
+        let users = Some(BackupUsers::new(""));
+        let options = CopyOptions { users, applies_settings: true, ..CopyOptions::default() };
+        load(source, Box::new(Everything), options).await?;
         Ok(restore::check_backup(log, source, &self.state().await))
     }
 
     async fn undo_flush(&self) -> StepResult<Option<Violation>> {
         let mut client = Client::new("c1".to_owned(), 1, self.recorder.clone());
         // Registers are protected from eviction, which would hide whether one was overwritten.
-        write(&mut client, [b"MSET", b"register:0", b"old", b"register:1", b"old"]).await?;
+        write(&mut client, &[b"MSET", b"register:0", b"old", b"register:1", b"old"]).await?;
+        write(&mut client, &[b"SETRANGE", b"register:2", b"0", b"old"]).await?;
+        write(&mut client, &[b"RPUSH", b"merged", b"1", b"2"]).await?;
+        let fields: Vec<_> = (0..LARGE_HASH_FIELDS).map(|it| it.to_string()).collect();
+        let pairs = fields.iter().flat_map(|field| [field.as_bytes(), b""]);
+        let argv: Vec<_> = [&b"HSET"[..], b"register:large"].into_iter().chain(pairs).collect();
+        write(&mut client, &argv).await?;
         let before_flush = self.state().await;
-        write(&mut client, [b"FLUSHALL"]).await?;
-        write(&mut client, [b"SET", b"register:1", b"new"]).await?;
+        write(&mut client, &[b"FLUSHALL"]).await?;
+        write(&mut client, &[b"SET", b"register:1", b"new"]).await?;
+        // The tool skips a key that SET has written. The node must protect this one.
+        write(&mut client, &[b"SETRANGE", b"register:2", b"0", b"new"]).await?;
+        write(&mut client, &[b"RPUSH", b"merged", b"3"]).await?;
         let value = vec![b'x'; (before_flush.settings().maxmemory() / 4 / NEW_KEYS) as usize];
         for key in (0..NEW_KEYS).map(|number| format!("new:{number}")) {
-            write(&mut client, [b"SET", key.as_bytes(), &value, b"EX", b"30"]).await?;
+            write(&mut client, &[b"SET", key.as_bytes(), &value, b"EX", b"30"]).await?;
         }
         let before_undo = self.state().await;
 
         let disk = self.image.copy().mount();
         let history = History::open(&disk, &|_| Ok(()))?;
-        let past = history.state_at(Point::BeforeFlush, None)?.machine;
-        let undo = PastRestore {
-            pattern: b"*",
-            db: None,
-            existing: ExistingKeys::Keep,
-            restores_locks: false,
-            is_dry_run: false,
-            clock: &self.clock,
-        };
-        undo.run(&past, &mut connect().await?, &mut RestoreCounts::default(), &|_| ()).await?;
+        let past = history.state_at(Point::BeforeFlush, None)?;
+        let selection = PastSelection::new(
+            KeyFilter::default(),
+            LaterWrites::read(&history, &past),
+            connect().await?.status().await?,
+            (past.machine.last_stamp().wall_ms(), self.clock.wall_ms()),
+        );
+        let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
+        let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
+        load(&past.machine, Box::new(selection), options).await?;
         Ok(restore::check_undo(&before_flush, &before_undo, &self.state().await))
     }
 
@@ -157,14 +162,44 @@ impl Operator {
     }
 }
 
+/// Writes a state to an RDB file, and loads the selected items as the tools do.
+async fn load(
+    state: &StateMachine,
+    selection: Box<dyn Selection>,
+    options: CopyOptions,
+) -> StepResult<()> {
+    let (mut file, mut steps, mut copier) = (Vec::new(), Vec::new(), connect().await?);
+    write_state(state, &mut file)?;
+    let files = &RedisFiles::rdb("backup.rdb".as_ref());
+    let reader = FileReader { files, open: &|_| Ok(Box::new(&file[..])) };
+    let (mut plan, target) = (reader.plan(selection, true)?, copier.status().await?.clone());
+    match options.when_full {
+        WhenFull::SkipKeys => plan.limit_to_free_memory(LoadMode::Merge, &target),
+        _ => plan.check_memory(&plan.apply_settings(target), false)?,
+    }
+    reader.steps(Some(&plan), &mut |step| {
+        steps.push(step);
+        Ok(())
+    })?;
+    copier.begin(options).await?;
+    for step in steps {
+        copier.apply_step(step).await?;
+    }
+    Ok(copier.finish().await?)
+}
+
 async fn connect() -> StepResult<Copier> {
     let stream = Box::new(ClientStream::connect(1).await?);
-    let mut copier = Copier::new(stream, Arc::new(SimClock::new(0, 0)), false);
+    let mut copier = Copier::new(stream);
     copier.wait_until_serving().await?;
     Ok(copier)
 }
 
-async fn write<const N: usize>(client: &mut Client, args: [&[u8]; N]) -> StepResult<()> {
-    let outcome = client.call(Request::command(args)).await;
-    if outcome.reply() == Some(&Value::ok()) { Ok(()) } else { Err(outcome.readable().into()) }
+async fn write(client: &mut Client, args: &[&[u8]]) -> StepResult<()> {
+    let outcome = client.call(Request::Command(args.iter().map(|it| it.to_vec()).collect())).await;
+    if outcome.reply().is_some_and(|it| *it == Value::ok() || matches!(it, Value::Int(_))) {
+        Ok(())
+    } else {
+        Err(outcome.readable().into())
+    }
 }

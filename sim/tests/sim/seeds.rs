@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::machine::StateMachine;
 use steadfast_server::replica::sandbox::LuaSandbox;
-use steadfast_sim::base::known_problems;
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
@@ -44,20 +43,10 @@ fn failovers_are_fast_safe_and_necessary() {
     }
 }
 
-/// The list of known problems can only shrink.
 #[test]
-fn known_problems_still_occur() {
-    let mut found = BTreeMap::new();
-    for problem in known_problems::all() {
-        let mut seeds = 0..20;
-        while !found.contains_key(&problem.to_string()) {
-            let Some(seed) = seeds.next() else {
-                panic!("{problem} no longer occurs. Remove it from docs/known-problems.md");
-            };
-            let report = run_scenario(problem.scenario, seed, None);
-            assert_eq!(report.violations, [], "{} {seed}", problem.scenario);
-            found.extend(report.known_problems);
-        }
+fn full_cache_is_restored_and_its_flush_is_undone() {
+    for seed in 0..2 {
+        assert_eq!(run_scenario("full-restore", seed, None).violations, [], "{seed}");
     }
 }
 

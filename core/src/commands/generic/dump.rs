@@ -9,7 +9,7 @@ use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
-use crate::state::local::lru::RestoredUsage;
+use crate::state::local::lru::KeyUsage;
 use crate::txn::{Handler, Txn, View};
 use crate::types::value::Content;
 
@@ -88,7 +88,7 @@ fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 /// Parses the options of RESTORE. Returns `(replace, absolute_ttl, usage)`, where `usage` is the
 /// IDLETIME or FREQ value.
-fn parse_restore_options(args: &mut Args<'_>) -> Result<(bool, bool, Option<RestoredUsage>)> {
+fn parse_restore_options(args: &mut Args<'_>) -> Result<(bool, bool, Option<KeyUsage>)> {
     const INVALID_IDLE_TIME: ReplyError =
         ReplyError::from_static("ERR Invalid IDLETIME value, must be >= 0");
     const INVALID_FREQUENCY: ReplyError =
@@ -99,13 +99,11 @@ fn parse_restore_options(args: &mut Args<'_>) -> Result<(bool, bool, Option<Rest
             replace = true;
         } else if args.consume("ABSTTL") {
             absolute = true;
-        } else if !matches!(usage, Some(RestoredUsage::Frequency(_))) && args.consume("IDLETIME") {
+        } else if !matches!(usage, Some(KeyUsage::Frequency(_))) && args.consume("IDLETIME") {
+            usage = Some(KeyUsage::Idle(args.int()?.try_into().map_err(|_| INVALID_IDLE_TIME)?));
+        } else if !matches!(usage, Some(KeyUsage::Idle(_))) && args.consume("FREQ") {
             usage =
-                Some(RestoredUsage::Idle(args.int()?.try_into().map_err(|_| INVALID_IDLE_TIME)?));
-        } else if !matches!(usage, Some(RestoredUsage::Idle(_))) && args.consume("FREQ") {
-            usage = Some(RestoredUsage::Frequency(
-                args.int()?.try_into().map_err(|_| INVALID_FREQUENCY)?,
-            ));
+                Some(KeyUsage::Frequency(args.int()?.try_into().map_err(|_| INVALID_FREQUENCY)?));
         } else {
             return Err(ReplyError::SYNTAX);
         }

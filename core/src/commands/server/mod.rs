@@ -4,6 +4,7 @@
 pub(crate) mod acl;
 pub(crate) mod config;
 pub(super) mod in_script;
+pub(super) mod load;
 pub(super) mod memory;
 
 use alloc::string::ToString;

@@ -17,9 +17,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::Replicated;
+use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
 use super::tables::feeds::find_feed;
+use super::{Replicated, State};
+use crate::base::budget::NAME_COPIES;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
@@ -27,7 +29,7 @@ use crate::base::rng::Rng;
 use crate::base::stamp::NEVER;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::locks::{self, LockLike};
-use crate::keyspace::{Database, ItemClass, Location};
+use crate::keyspace::{Database, ItemClass, Location, STAGING_DB};
 use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
 
 /// When the policy allows eviction, writes are still accepted while eviction catches up. The data
@@ -168,6 +170,13 @@ impl Replicated {
     pub fn memory_limit(&self) -> Option<u64> {
         let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
         maxmemory.into_iter().chain(self.capacity_for_keys()).min()
+    }
+
+    /// Returns the lower of `maxmemory` and the capacity of the smallest node, in bytes. Unlike
+    /// [`Self::memory_limit`], it does not depend on what is stored.
+    pub fn configured_limit(&self) -> Option<u64> {
+        let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
+        maxmemory.into_iter().chain(self.gateways.min_capacity()).min()
     }
 
     fn capacity_for_keys(&self) -> Option<u64> {
@@ -332,6 +341,7 @@ fn protection(state: &Replicated, location: Location) -> Protection {
     }
     if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK) && !is_injected(Canary::FairLockEvicted)
         || find_feed(state, location.db, item.key).is_some()
+        || location.db == STAGING_DB
     {
         return Protection::Protected;
     }
@@ -353,6 +363,19 @@ fn protection(state: &Replicated, location: Location) -> Protection {
     } else {
         Protection::Evictable
     }
+}
+
+/// Removes a key and counts it as evicted.
+pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
+    let is_lock_like = state.keyspace.item(location).record.lock_ttl.is_some();
+    if is_lock_like && state.settings().protects_locks_and_queues() {
+        coverage::reached(Mark::LockLikeEvicted);
+        state.local.counters.evicted_lock_like_keys += 1;
+    }
+    state.local.counters.evicted_keys += 1;
+    state.charge_due_item(NAME_COPIES * key.len());
+    state.remove(location);
+    notify(state, location.db, EventClass::Evicted, "evicted", key);
 }
 
 /// Returns the location of the key at `rank` across all databases.

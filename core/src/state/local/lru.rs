@@ -43,13 +43,15 @@ pub(crate) enum LruMode {
     },
 }
 
-/// The usage data passed to RESTORE.
+/// How recently or how often a restored key was used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RestoredUsage {
+pub enum KeyUsage {
     /// The idle time in seconds.
     Idle(u64),
     /// The LFU counter.
     Frequency(u8),
+    /// The key has not been used for this many seconds, and has the lowest LFU counter.
+    Unused(u64),
 }
 
 /// Computes the LRU or LFU word that the keyspace stores for each key.
@@ -141,9 +143,9 @@ impl Lru {
 
     /// Converts the usage data of RESTORE to a word. Returns `None` if it does not match the
     /// current mode.
-    pub(in crate::state) fn word_from_restore(&self, usage: RestoredUsage) -> Option<u32> {
+    pub(in crate::state) fn word_from_restore(&self, usage: KeyUsage) -> Option<u32> {
         match (self.mode, usage) {
-            (LruMode::Time, RestoredUsage::Idle(seconds)) => {
+            (LruMode::Time, KeyUsage::Idle(seconds) | KeyUsage::Unused(seconds)) => {
                 let ticks = seconds.saturating_mul(1000).div_ceil(TICK_MS);
                 // Cap at half the representable idle time, so that the key can keep aging.
                 Some(
@@ -151,9 +153,10 @@ impl Lru {
                         .wrapping_sub((ticks.min(u64::from(u32::MAX / 8)) as u32) << 1),
                 )
             }
-            (LruMode::Frequency { .. }, RestoredUsage::Frequency(frequency)) => {
+            (LruMode::Frequency { .. }, KeyUsage::Frequency(frequency)) => {
                 Some(self.minutes() << 8 | u32::from(frequency))
             }
+            (LruMode::Frequency { .. }, KeyUsage::Unused(_)) => Some(self.minutes() << 8),
             _ => None,
         }
     }

@@ -14,7 +14,7 @@ use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::DATABASE_FREE_COST;
 use crate::state::Replicated;
 use crate::state::local::lazy_free;
-use crate::state::local::lru::RestoredUsage;
+use crate::state::local::lru::KeyUsage;
 use crate::state::ready::{signal, signal_all, signal_deleted};
 use crate::state::undo::{OldValueKind, Undo};
 use crate::types::value::{
@@ -304,7 +304,7 @@ impl State {
     }
 
     /// Sets the word of a key from the IDLETIME or FREQ argument of RESTORE.
-    pub(crate) fn set_restored_usage(&mut self, db: usize, key: &[u8], usage: RestoredUsage) {
+    pub(crate) fn set_restored_usage(&mut self, db: usize, key: &[u8], usage: KeyUsage) {
         if let (Some(word), Some(location)) =
             (self.local.lru.word_from_restore(usage), self.keyspace.find(db, key))
         {

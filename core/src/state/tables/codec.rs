@@ -20,21 +20,21 @@ pub(super) fn split_db(key: &[u8]) -> Option<(usize, &[u8])> {
 }
 
 /// Builds the value of a row.
-#[derive(Default)]
-pub(super) struct FieldWriter(Vec<u8>);
+#[derive(Debug, Default)]
+pub(in crate::state) struct FieldWriter(Vec<u8>);
 
 impl FieldWriter {
     /// Takes the bytes that were written.
-    pub(super) fn finish(&mut self) -> Vec<u8> {
+    pub(in crate::state) fn finish(&mut self) -> Vec<u8> {
         core::mem::take(&mut self.0)
     }
 
-    pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(in crate::state) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         put_entry(&mut self.0, bytes);
         self
     }
 
-    pub(super) fn number(&mut self, number: u64) -> &mut Self {
+    pub(in crate::state) fn number(&mut self, number: u64) -> &mut Self {
         let length = (u64::BITS - number.leading_zeros()).div_ceil(8);
         self.bytes(&number.to_le_bytes()[..length as usize])
     }
@@ -77,18 +77,22 @@ impl FieldWriter {
 }
 
 /// Reads the value of a row. Each method returns `None` if the field is missing or invalid.
-pub(super) struct FieldReader<'a>(PackedIter<'a>);
+pub(in crate::state) struct FieldReader<'a>(PackedIter<'a>);
 
 impl<'a> FieldReader<'a> {
-    pub(super) fn new(value: &'a [u8]) -> Self {
+    pub(in crate::state) fn new(value: &'a [u8]) -> Self {
         Self(PackedIter::from_rank(value, 0))
     }
 
-    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+    pub(in crate::state) fn is_empty(&self) -> bool {
+        self.0.bytes_left() == 0
+    }
+
+    pub(in crate::state) fn bytes(&mut self) -> Option<&'a [u8]> {
         self.0.next()
     }
 
-    pub(super) fn number(&mut self) -> Option<u64> {
+    pub(in crate::state) fn number(&mut self) -> Option<u64> {
         let bytes = self.bytes().filter(|bytes| bytes.len() <= size_of::<u64>())?;
         Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }

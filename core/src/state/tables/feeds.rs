@@ -318,6 +318,13 @@ pub(in crate::state) fn feed_marker(state: &mut State, db: Option<usize>, event:
     );
 }
 
+/// Records in the feeds of events that a load has stored keys. An entry for each key would push the
+/// unread entries out of the feed.
+pub(in crate::state) fn feed_load_marker(state: &mut State) {
+    let marker = || Content::Marker { db: None, event: "load" };
+    buffer_entries(state, |_, feed| feed.classes.is_some(), 0, marker);
+}
+
 /// Buffers an entry with `length` bytes of data for each feed that `is_selected` accepts.
 fn buffer_entries(
     state: &mut State,

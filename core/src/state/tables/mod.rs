@@ -1,15 +1,16 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
-//! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, and the connections
-//! whose scripts are suspended.
+//! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, the connections
+//! whose scripts are suspended, and the running load.
 //!
 //! A row is a key, a value and an optional deadline. This module gives all tables their digest,
 //! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
 //! rows mean.
 
-mod codec;
+pub(super) mod codec;
 pub(crate) mod feeds;
 pub(crate) mod indexes;
 pub(crate) mod jobs;
+pub(crate) mod load;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
 pub(crate) mod suspended_clients;
@@ -46,10 +47,12 @@ pub(crate) enum TableId {
     Indexes,
     /// The connections whose scripts are rejected.
     SuspendedClients,
+    /// The restore or import that is running, or was interrupted.
+    Load,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -58,6 +61,7 @@ impl TableId {
         Self::Feeds,
         Self::Indexes,
         Self::SuspendedClients,
+        Self::Load,
     ];
 }
 
@@ -86,6 +90,9 @@ impl RowUndo {
 }
 
 fn row_bytes(table: TableId, key: &[u8], row: &Row) -> usize {
+    if table == TableId::Load {
+        return 1; // so that an undo can fill the memory exactly as it was
+    }
     let copied = if table == TableId::PendingJobs { jobs::bytes_to_return(row) } else { 0 };
     ROW_BYTES + key.len() + row.value.len() + reserved_in_advance(copied)
 }

@@ -658,8 +658,19 @@ impl StreamMetadata {
 
     /// Marks an entry as pending with no owner, and places it at the end of the release order.
     pub(crate) fn release(&mut self, group: &ConsumerGroup, id: StreamId, deliveries: u64) {
+        self.add_unowned(group, id, 0, deliveries);
+    }
+
+    /// Like [`Self::release`], but keeps the time of the delivery until the owner is known.
+    pub(crate) fn add_unowned(
+        &mut self,
+        group: &ConsumerGroup,
+        id: StreamId,
+        delivered_at: u64,
+        deliveries: u64,
+    ) {
         let pending =
-            PendingEntry { id, consumer: NO_CONSUMER, delivered_at: 0, deliveries, round: 0 };
+            PendingEntry { id, consumer: NO_CONSUMER, delivered_at, deliveries, round: 0 };
         self.set_pending(group.number, pending);
     }
 

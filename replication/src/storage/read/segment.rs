@@ -25,6 +25,7 @@ pub(crate) struct Region {
 }
 
 /// What a [`Region`] holds. A long run of zeroes or unreadable bytes may span several regions.
+#[allow(clippy::large_enum_variant)] // nearly every region is a group
 pub(crate) enum Content {
     /// An intact record of this segment, with any group number.
     Group(Group),

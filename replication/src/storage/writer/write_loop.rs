@@ -261,7 +261,7 @@ impl LogWriter {
                 }
                 LogRequest::RecordState(state) => self.store.wal_mut().record_state(state.into()),
                 LogRequest::RecordFlush(flush, databases) => {
-                    self.store.record_flush(flush.into(), databases)
+                    self.store.record_flush(flush.into(), databases);
                 }
                 other => {
                     // A trim arrives every second. If each one ended the batch, a disk with slower

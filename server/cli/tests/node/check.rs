@@ -91,7 +91,7 @@ fn incomplete_copies_and_damaged_small_files_are_rejected() {
         }
         node.signal(signal);
         node.exit_code();
-        for file in files(dir.path(), "") {
+        for file in files(dir.path(), "").into_iter().filter(|it| it.is_file()) {
             let to = copy.path().join(file.file_name().expect("a file has a name"));
             fs::copy(file, to).expect("the directory is writable");
         }

@@ -60,7 +60,7 @@ fn select_in_a_transaction_agrees_with_its_writes() {
     expect(&mut client, &[("GET k", "v"), ("SELECT 8", "OK"), ("GET k", "Nil")]);
 }
 
-/// Restoring a backup raises the number of databases to that of the backup.
+/// With `--with-settings`, a restore raises the number of databases to that of the backup.
 #[test]
 fn a_backup_restores_high_databases() {
     let (from, to, files) = (TempDir::new(), TempDir::new(), TempDir::new());
@@ -69,10 +69,17 @@ fn a_backup_restores_high_databases() {
     expect(&mut source.client(), &[("SELECT 1000", "OK"), ("SET k v", "OK")]);
     drop(target.client());
     let file = files.path().join("backup.rdb").display().to_string();
-    for (action, node) in [("backup", &source), ("restore", &target)] {
-        let output = steadfast(&[action, &file, "--port", &node.port.to_string()]).output();
+    for (action, node, succeeds) in [
+        ("backup", &source, true),
+        ("restore", &target, false),
+        ("restore --with-settings", &target, true),
+    ] {
+        let output = steadfast(&[])
+            .args(action.split(' '))
+            .args([&file, "--port", &node.port.to_string()])
+            .output();
         let output = output.expect("run steadfast");
-        assert!(output.status.success(), "{output:?}");
+        assert_eq!(output.status.success(), succeeds, "{output:?}");
     }
     expect(&mut target.client(), &[("SELECT 1000", "OK"), ("GET k", "v")]);
 }

@@ -47,6 +47,11 @@ const NOTES: &[(&str, &str)] = &[
     ("FENCED", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("FENCEFLOOR", "Steadfast extension; see [Locks](guides/locks.md)."),
     ("INSPECT|EVENTS", "Steadfast extension; see [Web console](console.md#the-inspect-command)."),
+    (
+        "LOAD|ABORT",
+        "Steadfast extension; see [Backup and restore](backup.md#if-a-restore-is-interrupted).",
+    ),
+    ("LOAD|BEGIN", "Steadfast extension, for `steadfast restore` and `steadfast import`."),
     ("ONCE", "Steadfast extension; see [Safe retries](guides/retries.md)."),
     ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/reliable-queues.md)."),
     ("RAFT|ADD", MEMBERSHIP_NOTE),

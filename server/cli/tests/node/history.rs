@@ -101,7 +101,6 @@ impl Setup {
         };
         let history = History::open(&disk, &count).expect("the history is readable");
         let past = history.state_at(Point::BeforeFlush, db).expect("there is a flush");
-        assert_eq!(Some(past.cluster_id), self.node.info("master_replid"));
         let databases = past.flushed_databases.expect("the point is a flush");
         (databases, past.machine.memory_stats().keys, replays.get())
     }
@@ -136,14 +135,14 @@ fn flush_is_undone_after_saves_and_a_restart() {
     assert!(list.starts_with("recoverable: entries 0 to ") && list.lines().count() == 2, "{list}");
     assert!(list.contains(" 6 keys removed by FLUSHALL (user default, node 1, client "), "{list}");
     let planned = setup.restore("before-flush --missing-only --dry-run");
-    assert_eq!(planned, "would restore 4 keys, keep 1 existing key, skip 1 lock");
+    assert_eq!(planned, "would restore 4 keys, keep 1 newer key, skip 1 lock");
     assert_eq!(setup.send("DBSIZE"), "1");
 
     // As with `docker exec`, the working directory is the data directory.
     let port = setup.node.port.to_string();
     let mut tool = steadfast(&["restore", "--to", "before-flush", "--missing-only", "-p", &port]);
     let output = tool.current_dir(setup.dir.path()).output().expect("the tool runs");
-    assert_eq!(output.stdout, b"restored 4 keys, kept 1 existing key, skipped 1 lock\n");
+    assert_eq!(output.stdout, b"restored 4 keys, kept 1 newer key, skipped 1 lock\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("matches the node's digests"));
     let found = setup.send("GET kept, LRANGE list 0 -1, GET late, EXISTS lock, PERSIST session");
     assert_eq!(found, "new, [a b], 1, 0, 1");
@@ -248,7 +247,7 @@ fn flush_in_a_gap_is_not_mistaken_for_an_earlier_one() {
     run(&format!("history purge -p {}", setup.node.port));
     setup.save(1);
     setup.send("SET later 1");
-    run(&update);
+    assert!(run_with_exit_code(&update, 1).1.contains("has a gap"));
     let line = format!("restore --dir {} -p {} --to", text(archive.path()), setup.node.port);
     let error = error_of(&format!("{line} before-flush"));
     assert!(error.contains("a later flush may be in a part"), "{error}");
@@ -297,10 +296,10 @@ fn restore_selects_keys_and_overwrites_or_empties() {
     assert_eq!(setup.restore(&flags), "restored 3 keys, first deleted 4 keys");
     assert_eq!(state(&mut setup), "[old old Nil new], OK, old, OK");
 
-    setup.send("CONFIG SET maxmemory 1");
-    let error = error_of(&setup.restore_line(&index.to_string()));
+    setup.send("DEL a:1 a:2, CONFIG SET maxmemory 1");
+    let error = run_with_exit_code(&setup.restore_line(&index.to_string()), 3).1;
     assert!(
-        error.contains("OOM") && error.contains(&format!("again with --to {index}")),
+        error.contains("Left out 2 keys") && error.contains(&format!("again with --to {index}")),
         "{error}"
     );
 }
@@ -581,7 +580,10 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
     drop(setup);
 
     let mut other = Setup::new(&[]);
-    run(&format!("restore --dir {target} --to before-flush -p {}", other.node.port));
+    run(&format!(
+        "restore --dir {target} --to before-flush --other-cluster -p {}",
+        other.node.port
+    ));
     assert_eq!(other.send("MGET first second"), "[1 2]");
     // The archive cannot tell what happened after its last entry.
     let now = format_time(SystemClock.wall_ms());

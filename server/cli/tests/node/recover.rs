@@ -178,7 +178,7 @@ fn a_killed_cluster_loses_no_acknowledged_write() {
     assert!(stdout.contains("other members may have later writes"), "{stdout}");
     let node = Node::start(target.path(), &[]);
     drop(node.client());
-    run(&["restore", path_str(&dump), "--port", &node.port.to_string()]);
+    run(&["restore", path_str(&dump), "--port", &node.port.to_string(), "--with-settings"]);
     check(&node);
 }
 

@@ -58,7 +58,7 @@ fn flags_are_parsed_as_by_redis() {
         (&["--save", "--timeout", "1"], "save", ""),
         (&["--timeout", "1", "--save"], "save", ""),
         (&["--protected-mode", "--timeout", "1"], "timeout", "1"),
-        (&["--databases", "1000000"], "databases", "65536"),
+        (&["--databases", "1000000"], "databases", "65535"),
         (&["--bind-source-addr", "127.0.0.1"], "bind-source-addr", "127.0.0.1"),
     ] {
         assert_eq!(value(arguments, name), expected, "{arguments:?}");

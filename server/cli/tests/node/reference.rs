@@ -21,8 +21,11 @@ impl Server {
         let dir = TempDir::new();
         let test_at = |port| {
             wait_for("the server replies to PING", || {
-                let reply = show(&Client::connect(port).ok()?.call(&["PING"]).ok()?);
-                (reply == "+PONG" || reply.starts_with("-NOAUTH")).then_some(())
+                let mut client = Client::connect(port).ok()?;
+                if !password.is_empty() {
+                    client.call(&["AUTH", password]).ok()?; // NOAUTH would hide LOADING
+                }
+                (show(&client.call(&["PING"]).ok()?) == "+PONG").then_some(())
             });
             test(&|| Client::connect(port).expect("the server is listening"))
         };

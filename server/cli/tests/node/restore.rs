@@ -72,15 +72,15 @@ fn assert_restored(node: &Node) {
     assert_eq!(query(&mut client, "DEL b"), "1");
 }
 
-/// Keys, users and settings are restored into a running node, even if its memory limit is too low,
-/// or into a new node at its first startup. Unknown settings are reported.
+/// Keys, users and settings are restored into a running node, even if its memory limit is too low.
+/// Unknown settings are reported. At its first start, a node keeps its own settings.
 #[test]
 fn backup_is_restored_completely() {
     let dir = TempDir::new();
     let file = write(&dir, "monday", &backup());
     let node = Node::start(&dir.path().join("data"), &LOW_MEMORY);
     let (port, _) = (node.port.to_string(), node.client());
-    let (succeeded, text) = run(&["restore", &file, "--port", &port]);
+    let (succeeded, text) = run(&["restore", &file, "--port", &port, "--with-settings"]);
     assert!(!succeeded && text.contains("of-a-later-release"), "{text}");
     assert_restored(&node);
     let (succeeded_again, text) = run(&["restore", &file, "--port", &port, "-a", PASSWORD]);
@@ -89,13 +89,19 @@ fn backup_is_restored_completely() {
 
     let volume = TempDir::new();
     write(&volume, "dump.rdb", &backup());
-    assert_restored(&Node::start(volume.path(), &["--import-redis", "supported"]));
+    let started = Node::start(volume.path(), &[]);
+    let mut client = log_in(&started, PASSWORD);
+    wait_for("the keys are loaded", || {
+        (query(&mut client, "DBSIZE") == KEYS.to_string()).then_some(())
+    });
+    assert_eq!(query(&mut client, "ACL USERS"), "[bob default]");
+    assert_eq!(query(&mut client, "CONFIG GET maxmemory"), "[maxmemory 0]");
 
     let other = Node::start(&dir.path().join("other"), &[]);
     let mut client = other.client();
     let file = write(&dir, "monday.rdb", &backup());
     let (succeeded, text) = run(&["import", &file, "--port", &other.port.to_string()]);
-    assert!(succeeded && text.contains("6 users and settings"), "{text}");
+    assert!(succeeded && text.contains("2 users"), "{text}");
     assert_eq!(query(&mut client, "DBSIZE"), KEYS.to_string());
     assert_eq!(query(&mut client, "ACL USERS"), "[default]");
 }
@@ -111,10 +117,10 @@ fn a_backup_does_not_bring_back_an_old_password() {
     let file = write(&volume, "dump.rdb", &backup());
     run(&["restore", &file, "--port", &running.port.to_string(), "-a", "new"]);
     let started = Node::start(volume.path(), &flags);
-    for (node, maxmemory) in [(&running, "104857600"), (&started, "50000000")] {
+    for node in [&running, &started] {
         let mut client = log_in(node, "new");
         assert_eq!(query(&mut client, "ACL USERS"), "[bob default]");
-        assert_eq!(query(&mut client, "CONFIG GET maxmemory"), format!("[maxmemory {maxmemory}]"));
+        assert_eq!(query(&mut client, "CONFIG GET maxmemory"), "[maxmemory 50000000]");
         assert!(!accepts_login(node, PASSWORD));
     }
 }
@@ -148,7 +154,7 @@ fn interrupted_restore_can_be_repeated() {
         query(&mut node.client(), "DBSIZE").parse().expect("DBSIZE returns a number");
     assert!((1..KEYS).contains(&restored_keys), "{restored_keys}");
     let file = write(&dir, "monday", &bytes);
-    let (_, text) = run(&["restore", &file, "--port", &port, "--empty-first"]);
+    let (_, text) = run(&["restore", &file, "--port", &port, "--empty-first", "--with-settings"]);
     assert!(text.contains(&format!("restored {KEYS} keys")), "{text}");
     assert_restored(&node);
 }

@@ -94,7 +94,8 @@ def _undo(run, command):
     later = [key for batch in range(10) for key in write_batch(client, f"later-{batch}")]
     run.data.expect_eviction(0.7)  # the later writes take the place of older entries
     run.check_afterwards("later-writes", lambda: check_entries(client, later, share=0.9))
-    on_host(re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast"))
+    command = re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast")
+    on_host(f"{command.strip()} || [ $? = 3 ]")  # the old entries that no longer fit are left out
 
 
 def undo(run):

@@ -107,7 +107,9 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
     };
     let keys = write(&machine, args, &part).map_err(write_error)?;
     rename_durably(&part, &args.file).map_err(write_error)?;
-    Ok(summary(&machine, args, keys, &note))
+    let summary = summary(&machine, args, keys, &note);
+    past::discard(machine);
+    Ok(summary)
 }
 
 /// Describes what the file has, what it lacks, and what Redis needs to load it.

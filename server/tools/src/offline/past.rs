@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use steadfast_core::machine::StateMachine;
 use steadfast_replication::ports::{Clock, Disk};
 use steadfast_replication::storage::{
     ArchiveFile, HistoryReader, LogConfig, LogRecord, StoreError,
 };
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point};
-use steadfast_server::import::copier::PROGRESS_INTERVAL;
 use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir_on_disk,
 };
@@ -29,6 +29,7 @@ use crate::signals::StopSignals;
 /// How long to wait for a running node to record that its newest entries are committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CACHE_DROP_INTERVAL: Duration = Duration::from_millis(250);
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The temporary file may grow by this much between two checks of the free space.
 const SPACE_MARGIN_BYTES: u64 = 16 << 20;
@@ -115,7 +116,7 @@ pub(crate) fn is_data_directory(path: &Path) -> bool {
 }
 
 /// Allows one action per interval, starting after the first interval.
-pub(crate) struct Throttle {
+struct Throttle {
     interval: Duration,
     last: Cell<Instant>,
 }
@@ -125,12 +126,7 @@ impl Throttle {
         Self { interval, last: Cell::new(Instant::now()) }
     }
 
-    /// Creates a throttle for progress messages.
-    pub(crate) fn for_progress() -> Self {
-        Self::new(PROGRESS_INTERVAL)
-    }
-
-    pub(crate) fn is_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         let is_due = self.last.get().elapsed() >= self.interval;
         if is_due {
             self.last.set(Instant::now());
@@ -158,9 +154,13 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
         }
         _ => Ok(()),
     };
+    let cache_drops = Throttle::new(CACHE_DROP_INTERVAL);
     let on_progress = |progress| {
         display.show(progress);
         check_signals()?;
+        if spilled_bytes() > 0 && cache_drops.is_due() {
+            drop_cached_files(&*disk);
+        }
         if checks.is_due() { check_space(&temporary_dir, reserved_bytes) } else { Ok(()) }
     };
     let mut history = History::open(&*disk, &on_progress)?;
@@ -173,6 +173,21 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     let result = work(&history, &display)?;
     check_signals().map_err(HistoryError::Stopped)?;
     Ok(result)
+}
+
+/// Returns how much of the tool's heap is in its temporary file.
+fn spilled_bytes() -> u64 {
+    SystemProcess::default().spilled_bytes().0
+}
+
+/// Removes a node's snapshots and older segments from the page cache, where they would displace the
+/// tool's temporary file. The node may be writing to the last two segments.
+fn drop_cached_files(disk: &dyn Disk) {
+    let mut names = disk.list().unwrap_or_default();
+    names.sort_unstable();
+    let named = |prefix: &'static str| names.iter().filter(move |name| name.starts_with(prefix));
+    let older = named("log-").rev().skip(2).chain(named("snapshot-")).chain(named("history-"));
+    older.filter_map(|name| disk.open(name).ok()).for_each(|file| file.drop_cache());
 }
 
 /// Estimates the space that must stay free in `temporary_dir` for the node of `data_dir`. With
@@ -200,8 +215,7 @@ fn bytes_for_node(data_dir: &Path, temporary_dir: &Path) -> u64 {
 fn check_space(dir: &Path, reserved_bytes: u64) -> Result<(), String> {
     let free =
         rustix::fs::statvfs(dir).map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize));
-    let (spilled, needed) =
-        (SystemProcess::default().spilled_bytes().0, reserved_bytes + SPACE_MARGIN_BYTES);
+    let (spilled, needed) = (spilled_bytes(), reserved_bytes + SPACE_MARGIN_BYTES);
     if spilled == 0 || free >= needed {
         return Ok(());
     }
@@ -222,9 +236,21 @@ pub(crate) fn load(
     point: Point,
     db: Option<usize>,
 ) -> Result<PastState, HistoryError> {
+    load_with(dir, point, db, |_, _| ()).map(|(state, ())| state)
+}
+
+/// Like [`load`], but also calls `read` while the history is open.
+pub(crate) fn load_with<T>(
+    dir: &DirArgs,
+    point: Point,
+    db: Option<usize>,
+    read: impl FnOnce(&History<'_>, &PastState) -> T,
+) -> Result<(PastState, T), HistoryError> {
     let dir = &DirArgs { point: Some(point), ..dir.clone() };
-    let (earlier, state) = with_history(dir, |history, _| {
-        history.state_at(point, db).map(|state| (history.earlier_flush(state.position, db), state))
+    let (earlier, result, state) = with_history(dir, |history, _| {
+        history
+            .state_at(point, db)
+            .map(|state| (history.earlier_flush(state.position, db), read(history, &state), state))
     })?;
     if let Some(index) = earlier.filter(|_| point == Point::BeforeFlush) {
         print_notice(format!(
@@ -238,7 +264,16 @@ pub(crate) fn load(
         ));
     }
     print_notice(state.describe());
-    Ok(state)
+    Ok((state, result))
+}
+
+/// Gives up the memory of the tool's last state. A state that is mostly in the temporary file is
+/// left there: the kernel reclaims those pages by itself, and freeing the values would read and
+/// write each page several times.
+pub(crate) fn discard(machine: StateMachine) {
+    if spilled_bytes() > machine.stored_bytes() / 2 {
+        std::mem::forget(machine);
+    }
 }
 
 /// Waits until the entries that the log has now are known to be committed. A member records that a

@@ -14,7 +14,8 @@ use crate::paths::PathKind;
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools)] // command-line flags
 pub(crate) struct ImportArgs {
-    /// A dump.rdb, an append-only file or its manifest, or a Redis data directory.
+    /// A dump.rdb, an append-only file or its manifest, or a Redis data directory. `-` reads an RDB
+    /// file from standard input.
     #[arg(required_unless_present = "from", conflicts_with = "from", value_parser = PathKind::Local)]
     pub(crate) path: Option<PathBuf>,
     /// Copy a running Redis server or Redis Cluster, then replicate its writes until you press
@@ -45,7 +46,7 @@ pub(crate) struct ImportArgs {
     /// Keep the existing data. Imported keys overwrite keys of the same name. Only for RDB files.
     #[arg(long, conflicts_with_all = ["empty_first", "from"])]
     pub(crate) keep: bool,
-    /// Skip unsupported data, such as functions and module values, instead of failing. Unsupported
+    /// Skip unsupported data, such as module values, instead of failing. Unsupported
     /// data is always reported.
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
@@ -55,8 +56,9 @@ pub(crate) struct ImportArgs {
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct RestoreArgs {
-    /// A file written by `steadfast backup`, which may be `s3://BUCKET/FILE`.
-    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "dry_run"], value_parser = PathKind::LocalOrBucket)]
+    /// A file written by `steadfast backup`, which may be `s3://BUCKET/FILE`, or `-` for standard
+    /// input.
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
     pub(crate) file: Option<PathBuf>,
     /// Bring back the keys as they were at this point of the history in --dir: `latest`,
     /// `before-flush`, the index of an entry, or an RFC 3339 time. Locks and keys that
@@ -72,12 +74,19 @@ pub(crate) struct RestoreArgs {
     /// With --to: restore only this database.
     #[arg(long)]
     pub(crate) db: Option<u16>,
-    /// With --to: leave the keys that exist now unchanged, instead of overwriting them.
+    /// With --to: keep the keys that exist now, instead of overwriting them. After a flush, a queue
+    /// gets its old jobs back in front of the new ones.
     #[arg(long, conflicts_with = "empty_first")]
     pub(crate) missing_only: bool,
     /// With --to: also restore the keys that were created with SET NX and a TTL, or with BSETNX.
     #[arg(long)]
     pub(crate) with_locks: bool,
+    /// With --to: accept the history of another cluster than the target's.
+    #[arg(long)]
+    pub(crate) other_cluster: bool,
+    /// Also apply the replicated settings of the backup, such as `maxmemory`.
+    #[arg(long)]
+    pub(crate) with_settings: bool,
     /// With --to: count the keys, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,

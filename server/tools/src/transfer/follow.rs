@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use steadfast_server::config::parse_address;
 use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::Copier;
+use steadfast_server::import::copier::{Copier, CopyOptions};
 use steadfast_server::import::feed::ImportStep;
 use steadfast_server::os::spawn_feed;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -67,7 +67,7 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
         ending = writer.run(&source) => ending,
     };
     let stats = &copier.stats;
-    let ending = result.map_err(|error| error.with_progress(stats))?;
+    let ending = result.map_err(|error| error.with_progress(stats, existing_data_policy(args)))?;
     let done = match shards.count() {
         1 => format!("copied {}", summary(stats)),
         count => {
@@ -94,8 +94,9 @@ async fn prepare(
     });
     let shards = discovered.await.map_err(|_| TransferError::ReaderEnded)?;
     let shards = shards.map_err(|error| TransferError::NothingWritten(Box::new(error.into())))?;
-    let mut copier = connect(&args.target, shards.refusal().is_none()).await?;
-    copier.begin(existing_data_policy(args)).await?;
+    let mut copier = connect(&args.target).await?;
+    let (existing, has_commands) = (existing_data_policy(args), shards.refusal().is_none());
+    copier.begin(CopyOptions { existing, has_commands, ..CopyOptions::default() }).await?;
     Ok((Arc::new(shards), copier))
 }
 
@@ -196,10 +197,10 @@ impl Writer<'_> {
         self.progress.notice(format!("{refusal}; copying the data once, without later writes"));
         let (shards, (sender, report)) = (Arc::clone(self.shards), oneshot::channel());
         let mut batches =
-            spawn_feed(0, move |feed| shards.copy(feed).map(|it| drop(sender.send(it))))?;
+            spawn_feed(move |feed| shards.copy(feed).map(|it| drop(sender.send(it))))?;
         while let Some(batch) = batches.recv().await {
             self.apply_batch(batch?).await?;
-            self.copier.check_evictions().await?;
+            self.copier.check_target().await?;
             self.check_stats()?;
         }
         report.await.map(Ending::CopiedOnce).map_err(|_| TransferError::ReaderEnded)
@@ -207,7 +208,7 @@ impl Writer<'_> {
 
     async fn replicate(&mut self) -> Result<Ending, TransferError> {
         let shards = Arc::clone(self.shards);
-        let mut batches = spawn_feed(0, move |feed| shards.replicate(feed))?;
+        let mut batches = spawn_feed(move |feed| shards.replicate(feed))?;
         let mut polls = Polls::start(self.shards)?;
         let mut ticker = interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -216,7 +217,7 @@ impl Writer<'_> {
             tokio::select! {
                 biased; // a busy source must not delay the checks
                 polled = polls.changed() => polled?,
-                _ = ticker.tick() => copier.check_evictions().await?,
+                _ = ticker.tick() => copier.check_target().await?,
                 batch = batches.recv() => {
                     self.apply_batch(batch.ok_or(TransferError::ReaderEnded)??).await?;
                 }

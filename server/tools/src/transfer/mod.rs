@@ -1,9 +1,8 @@
-//! The tools that move data into and out of a node: `steadfast import` and `restore` (here), and
-//! `steadfast backup`.
-#![allow(clippy::print_stdout)] // command-line tool
+//! The tools that move data into and out of a node: `steadfast import`, `restore` and `backup`.
 
 pub(crate) mod args;
 pub(crate) mod backup;
+mod files;
 mod follow;
 mod merge;
 mod psync;
@@ -14,23 +13,18 @@ mod shards;
 mod slots;
 mod source;
 
-use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
 use steadfast_server::import::copier::{Copier, ExistingData};
-use steadfast_server::import::metadata::BackupMetadata;
 use steadfast_server::import::report::ImportStats;
-use steadfast_server::os::{SystemClock, read_redis_files, verify_redis_files};
-use steadfast_server::redis_format::RedisFiles;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
-use report::{TransferError, notes, summary};
+use report::{TransferError, notes};
 
 use crate::client::args::{NodeArgs, password};
 use crate::client::tls::explain_certificate_error;
@@ -41,7 +35,7 @@ pub(crate) fn import(args: &ImportArgs) -> ExitCode {
     run(async {
         match &args.from {
             Some(from) => follow(args, from).await,
-            None => import_files(args).await,
+            None => files::import(args, args.path.as_ref().expect("clap requires a path")).await,
         }
     })
 }
@@ -50,7 +44,10 @@ pub(crate) fn import(args: &ImportArgs) -> ExitCode {
 pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     match (args.to, &args.file) {
         (Some(point), _) => run(restore_past::run(args, point)),
-        (None, file) => run(restore_backup(args, file.as_ref().expect("clap requires a file"))),
+        (None, file) => run(async {
+            files::restore(args, files::open_rdb(file.as_ref().expect("clap requires a file"))?)
+                .await
+        }),
     }
 }
 
@@ -66,54 +63,11 @@ fn run(work: impl Future<Output = Result<String, TransferError>>) -> ExitCode {
             print_result(text);
             ExitCode::SUCCESS
         }
-        Err(text) => {
-            print_notice(format_args!("steadfast: {text}."));
-            ExitCode::FAILURE
+        Err(error) => {
+            print_notice(format_args!("steadfast: {error}."));
+            error.exit_code()
         }
     }
-}
-
-async fn import_files(args: &ImportArgs) -> Result<String, TransferError> {
-    let files = RedisFiles::from_path(args.path.as_deref().unwrap_or_else(|| Path::new(".")))?;
-    if args.keep && files.has_commands {
-        return Err(TransferError::KeepWithCommands);
-    }
-    let copier = connect(&args.target, files.has_commands).await?;
-    let stats = copy_files(copier, files, existing_data_policy(args)).await?;
-    import_result(args, &stats, format!("imported {}", summary(&stats)))
-}
-
-async fn restore_backup(args: &RestoreArgs, file: &Path) -> Result<String, TransferError> {
-    let files = RedisFiles::rdb(file);
-    let mut copier = connect(&args.target, false).await?;
-    let metadata = BackupMetadata::new(args.target.user.as_deref().unwrap_or_default());
-    copier.metadata = Some(metadata.keeping_passwords(copier.has_default_password().await?));
-    let existing_data_policy =
-        if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty };
-    let stats = copy_files(copier, files, existing_data_policy).await?;
-    let message = format!("restored {}{}", summary(&stats), notes(&stats));
-    if stats.is_complete() {
-        return Ok(message);
-    }
-    Err(TransferError::IncompleteRestore { done: message, missing: stats.describe_omitted() })
-}
-
-/// Copies the contents of `files` to the target node.
-async fn copy_files(
-    mut copier: Copier,
-    files: RedisFiles,
-    existing_data_policy: ExistingData,
-) -> Result<ImportStats, TransferError> {
-    copier.begin(existing_data_policy).await?;
-    if existing_data_policy == ExistingData::Flush {
-        verify_redis_files(&files).await?;
-    }
-    for path in &files.paths {
-        eprintln!("reading {}", path.display());
-    }
-    let copied = copier.copy(read_redis_files(files)?, &|text| eprintln!("{text}")).await;
-    copied.map_err(|error| TransferError::from(error).with_progress(&copier.stats))?;
-    Ok(copier.stats)
 }
 
 fn existing_data_policy(args: &ImportArgs) -> ExistingData {
@@ -141,7 +95,7 @@ fn import_result(
     Err(TransferError::IncompleteImport { done, missing })
 }
 
-async fn connect(args: &NodeArgs, postpones_expiry: bool) -> Result<Copier, TransferError> {
+async fn connect(args: &NodeArgs) -> Result<Copier, TransferError> {
     let connect_error =
         |source| TransferError::Connect { address: address(&args.host, args.port), source };
     let stream =
@@ -154,7 +108,7 @@ async fn connect(args: &NodeArgs, postpones_expiry: bool) -> Result<Copier, Tran
     } else {
         Box::new(stream)
     };
-    let mut copier = Copier::new(stream, Arc::new(SystemClock), postpones_expiry);
+    let mut copier = Copier::new(stream);
     if let Some(password) = password(args.password.as_ref()) {
         copier.authenticate(args.user.as_deref().unwrap_or_default(), &password).await?;
     }

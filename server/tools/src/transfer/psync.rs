@@ -212,10 +212,7 @@ fn read_transfer(
         )));
     }
     let start_offset = input.offset();
-    let mut rdb = RdbReader::new(input)?;
-    while let Some(item) = rdb.next_item()? {
-        feed.push_item(item)?;
-    }
+    RdbReader::new(input)?.read_all(&mut |item| feed.push_item(item))?;
     let is_at_end = match mark {
         Some(mark) => input.array::<END_MARK_BYTES>()? == *mark.as_bytes(),
         None => Some(input.offset() - start_offset) == length,

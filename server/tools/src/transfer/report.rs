@@ -1,9 +1,12 @@
 //! Result and error messages for `steadfast import` and `restore`.
 
 use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
 
 use steadfast_server::history::HistoryError;
 use steadfast_server::import::ImportError;
+use steadfast_server::import::copier::ExistingData;
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::redis_format::FilesError;
 use thiserror::Error;
@@ -36,7 +39,41 @@ pub(super) enum TransferError {
         "{source}. The restore is incomplete ({done}), and other keys may have been written. Run \
          the command again with --to {point}, and keep its other options"
     )]
-    PartlyRestored { done: String, point: String, source: ImportError },
+    PartlyRestored { done: String, point: String, source: Box<Self> },
+    #[error(
+        "{done}. Left out {missing}, for which the node has no room next to its newer data. To get \
+         them too, delete keys or raise `maxmemory`, and run the command again with --to {point}. \
+         Add --match, or the restored jobs that have finished by then are queued again"
+    )]
+    LeftOut { done: String, missing: String, point: String },
+    #[error(
+        "the history in --dir belongs to another cluster than the target node. Nothing was changed. \
+         Check --dir, -h and -p. To copy its keys into this cluster anyway, add --other-cluster. \
+         To replace all data of the target, including users and functions, add --empty-first too"
+    )]
+    OtherCluster,
+    #[error(
+        "{} is a directory. Nothing was changed. Name one backup in it, or pass an archive with \
+         --dir and --to",
+        .0.display()
+    )]
+    Directory(PathBuf),
+    #[error(
+        "--with-settings works with --to only if a whole state is restored into a new cluster. \
+         Nothing was changed"
+    )]
+    SettingsWithKeys,
+    #[error(
+        "cannot store the data in a temporary file in {}: {source}. Nothing was changed. Set TMPDIR \
+         to a directory with enough space",
+        .dir.display()
+    )]
+    TemporaryFile { dir: PathBuf, source: io::Error },
+    #[error(
+        "the file has unsupported data: {0}. Nothing was changed. To load the rest, use `steadfast \
+         import --skip-unsupported`"
+    )]
+    Unloadable(String),
     #[error("interrupted before the copy was complete")]
     Interrupted,
     #[error("the reader thread exited unexpectedly")]
@@ -46,11 +83,11 @@ pub(super) enum TransferError {
     #[error("{0}. Nothing was written")]
     NothingWritten(#[source] Box<Self>),
     #[error(
-        "{source}. The copy is incomplete: the target node holds partial data ({done}). Its keys \
-         may not expire on time, and its settings may have changed. Run the command again with \
-         --empty-first"
+        "{source}. The copy is incomplete: the target node holds partial data (at least {done}). Run the \
+         command again{}",
+        if *.keeps_data { "" } else { " with --empty-first" }
     )]
-    PartlyWritten { done: String, source: Box<Self> },
+    PartlyWritten { done: String, keeps_data: bool, source: Box<Self> },
     #[error(
         "{done}. Unsupported data was not imported: {missing}. If you do not need it, use \
          --skip-unsupported"
@@ -68,20 +105,32 @@ pub(super) enum TransferError {
 
 impl TransferError {
     /// Wraps this error with a description of the data that was already written to the target node.
-    pub(super) fn with_progress(self, stats: &ImportStats) -> Self {
-        if stats.keys + stats.libraries + stats.commands == 0 && !stats.has_flushed {
+    pub(super) fn with_progress(self, stats: &ImportStats, existing: ExistingData) -> Self {
+        if !stats.has_started {
             return Self::NothingWritten(self.into());
         }
-        Self::PartlyWritten { done: stats.to_string(), source: self.into() }
+        let keeps_data = existing == ExistingData::Keep;
+        Self::PartlyWritten { done: stats.to_string(), keeps_data, source: self.into() }
+    }
+
+    /// Returns 3 if everything that fits was restored, and otherwise 1.
+    pub(super) fn exit_code(&self) -> ExitCode {
+        if matches!(self, Self::LeftOut { .. }) { ExitCode::from(3) } else { ExitCode::FAILURE }
     }
 }
 
 /// Describes how much was imported and whether it is on disk.
 pub(super) fn summary(stats: &ImportStats) -> String {
+    let expired = match stats.expired_keys {
+        0 => String::new(),
+        count => format!(", and skipped {count} expired keys"),
+    };
     if stats.is_in_memory_only {
-        format!("{stats}; the node runs without persistence, so the data is only in memory")
+        format!(
+            "{stats}{expired}; the node runs without persistence, so the data is only in memory"
+        )
     } else {
-        format!("{stats}; all data is on the node's disk")
+        format!("{stats}{expired}; all data is on the node's disk")
     }
 }
 
@@ -90,14 +139,13 @@ pub(super) fn summary(stats: &ImportStats) -> String {
 pub(super) fn notes(stats: &ImportStats) -> String {
     let mut notes = String::new();
     if stats.evicted > 0 {
-        let text = "keys were evicted immediately under `maxmemory-policy` because the node's memory is \
-             full";
+        let text = "keys were evicted meanwhile, because the node's memory is full";
         notes = format!(". {} {text}", stats.evicted);
     }
-    if stats.ignored_metadata > 0 {
-        let text = "users and settings in the file were not imported; use `steadfast restore` to load \
+    if stats.ignored_users > 0 {
+        let text = "users in the file were not imported; use `steadfast restore` to load \
              them too";
-        notes = format!("{notes}. {} {text}", stats.ignored_metadata);
+        notes = format!("{notes}. {} {text}", stats.ignored_users);
     }
     if !stats.skipped.is_empty() {
         let skipped: Vec<&str> = stats.skipped.iter().map(String::as_str).collect();

@@ -89,7 +89,10 @@ pub(super) fn scan(source: &Source, feed: &mut MergedFeed<'_>) -> Result<Vec<Str
     let mut client = source.connect()?; // search works only in database 0
     for (command, name) in DEFINITIONS {
         if client.call_if_allowed(command)?.is_some_and(|reply| !reply.list().is_empty()) {
-            feed.push_item(RdbItem::Skipped(name.to_owned()))?;
+            match command[0] {
+                "QUEUE" => unread.push(name.to_owned()), // jobs are data
+                _ => feed.push_item(RdbItem::Skipped(name.to_owned()))?,
+            }
         }
     }
     Ok(unread)

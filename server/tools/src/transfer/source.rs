@@ -102,7 +102,7 @@ impl From<ReadError> for SourceError {
         match error {
             ReadError::Truncated { .. } => Self::Closed,
             ReadError::Io(error) => error.into(),
-            ReadError::Unsupported(_) => Self::Fatal(error.to_string()),
+            ReadError::Unsupported(_) | ReadError::Stopped => Self::Fatal(error.to_string()),
             ReadError::Damaged { .. } => Self::Fatal(format!("received corrupted data: {error}")),
         }
     }

@@ -59,8 +59,9 @@ impl Contents {
     /// Reads some files of the archive. They must be newer than the earlier ones of their kind.
     fn read(&mut self, disk: &dyn Disk, on_entry: &dyn Fn(u64)) -> Result<(), Box<dyn Error>> {
         let reader = HistoryReader::open(disk).map_err(HistoryError::from)?;
-        let reader =
-            reader.filter(|it| *self.storage_id.get_or_insert(it.storage_id()) == it.storage_id());
+        let reader = reader.filter(|it| {
+            *self.storage_id.get_or_insert_with(|| it.storage_id()) == it.storage_id()
+        });
         let Some(reader) = reader else {
             let names = disk.list()?.join(", ");
             self.damage.push(format!("these files have no header of this archive: {names}"));
@@ -73,7 +74,7 @@ impl Contents {
                     on_entry(entry.index);
                     match self.runs.last_mut() {
                         Some((_, last)) if entry.index <= *last + 1 => {
-                            *last = entry.index.max(*last)
+                            *last = entry.index.max(*last);
                         }
                         _ => self.runs.push((entry.index - 1, entry.index)),
                     }

@@ -1,0 +1,237 @@
+//! The LOAD commands, with which `steadfast restore`, `steadfast import` and the first start write
+//! their data. See `state/load`. Tests: tests/scripts/server/load.golden.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::base::error::{ReplyError, Result};
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
+use crate::base::reply::Reply;
+use crate::commands::options::definition::{fields, non_negative};
+use crate::spec::args::Args;
+use crate::spec::{
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
+};
+use crate::state::load::{LoadMode, LoadPhase, PartKind, decode_records};
+use crate::state::settings::unknown_setting_error;
+use crate::txn::load::{self, RunningLoad};
+use crate::txn::{Handler, Txn, View};
+
+const FLAGS: Flags = flags!(ADMIN | NO_SCRIPT | NO_MULTI | NO_EVICT);
+
+const INVALID_RECORDS: ReplyError = ReplyError::from_static(
+    "ERR the records are malformed; nothing was stored. Use the tool of the node's release",
+);
+
+pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
+    group: CommandGroup::Server,
+    commands: &[
+        CommandSpec {
+            name: "LOAD|ABORT",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(),
+            handler: Handler::Write(abort),
+            summary: "Ends the load of any connection, and clears the warning about an interrupted one.",
+            syntax: "",
+            since: "0.1.0",
+            complexity: "O(1)",
+        },
+        CommandSpec {
+            name: "LOAD|BEGIN",
+            arity: Arity::AtLeast(2),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(WRITE),
+            handler: Handler::Write(begin),
+            summary: "Starts a restore or an import on this connection.",
+            syntax: "[POSTPONE]",
+            since: "0.1.0",
+            complexity: "O(1)",
+        },
+        CommandSpec {
+            name: "LOAD|CONFIG",
+            arity: Arity::AtLeast(4),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(),
+            handler: Handler::Write(configure),
+            summary: "Applies the replicated settings of a backup.",
+            syntax: "parameter value [parameter value ...]",
+            since: "0.1.0",
+            complexity: "O(N) for N settings",
+        },
+        CommandSpec {
+            name: "LOAD|END",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(),
+            handler: Handler::Write(end),
+            summary: "Marks the load of this connection as complete.",
+            syntax: "",
+            since: "0.1.0",
+            complexity: "O(1)",
+        },
+        CommandSpec {
+            name: "LOAD|EVICT",
+            arity: Arity::Exactly(3),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(WRITE),
+            handler: Handler::Write(evict),
+            summary: "Evicts keys until a load has room for count bytes, and returns them.",
+            syntax: "count",
+            since: "0.1.0",
+            complexity: "O(N) for N evicted keys",
+        },
+        CommandSpec {
+            name: "LOAD|FLUSH",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(WRITE),
+            handler: Handler::Write(flush),
+            summary: "Deletes all keys, indexes and function libraries before a load.",
+            syntax: "",
+            since: "0.1.0",
+            complexity: "O(N) for N keys",
+        },
+        CommandSpec {
+            name: "LOAD|KEYS",
+            arity: Arity::Exactly(5),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(WRITE),
+            handler: Handler::Write(keys),
+            summary: "Stores those keys of a batch that fit into memory.",
+            syntax: "<REPLACE | KEEP | MERGE> excess records",
+            since: "0.1.0",
+            complexity: "O(N*log(N)) in the size of the values",
+        },
+        CommandSpec {
+            name: "LOAD|PART",
+            arity: Arity::Exactly(7),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(WRITE),
+            handler: Handler::Write(part),
+            summary: "Stores a part of a large value. The key appears with the last part.",
+            syntax: "<REPLACE | KEEP | MERGE> excess index <CHUNK | MORE | LAST> record",
+            since: "0.1.0",
+            complexity: "O(N*log(N)) in the size of the part",
+        },
+        CommandSpec {
+            name: "LOAD|STATUS",
+            arity: Arity::Exactly(2),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(),
+            handler: Handler::Read(status),
+            summary: "Returns the state of the load, the memory limits and the replicated settings.",
+            syntax: "",
+            since: "0.1.0",
+            complexity: "O(1)",
+        },
+    ],
+};
+
+fn abort(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
+    load::end(tx).map(|()| Reply::Ok)
+}
+
+fn begin(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    let (_subcommand, postpones_expiry) = (args.bytes()?, args.consume("POSTPONE"));
+    args.end()?;
+    load::begin(tx, postpones_expiry).map(|()| Reply::Ok)
+}
+
+fn configure(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    load::for_administrator(&tx.view())?;
+    let (_subcommand, mut settings) = (args.bytes()?, tx.settings().clone());
+    while let Some(name) = args.next_arg() {
+        let set = settings.set(name, args.bytes()?);
+        set.unwrap_or_else(|| Err(unknown_setting_error(&String::from_utf8_lossy(name))))?;
+    }
+    tx.configure(settings);
+    Ok(Reply::Ok)
+}
+
+fn end(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
+    RunningLoad::of(tx)?;
+    abort(tx, args)
+}
+
+/// Replies with the database, the name and the size in bytes of each key.
+fn evict(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    let (_subcommand, needed) = (args.bytes()?, non_negative("count", args.int()?)?);
+    let keys = RunningLoad::of(tx)?.evict(needed).into_iter().flat_map(|(db, key, bytes)| {
+        [Reply::Int(db as i64), Reply::bulk_owned(key), Reply::Int(bytes as i64)]
+    });
+    Ok(Reply::Array(keys.collect()))
+}
+
+/// With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is
+/// being restored. The databases are therefore flushed one by one.
+fn flush(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
+    RunningLoad::of(tx)?;
+    let databases = load::for_administrator(&tx.view())?.databases_with_data();
+    databases.into_iter().for_each(|db| tx.flush_db(db));
+    tx.flush_libraries();
+    Ok(Reply::Ok)
+}
+
+/// Parses the subcommand, the mode and the excess.
+fn options(args: &mut Args<'_>) -> Result<(LoadMode, i64)> {
+    let modes = [LoadMode::Replace, LoadMode::Keep, LoadMode::Merge].map(|it| (it.name(), it));
+    args.bytes()?;
+    Ok((args.consume_one_of(&modes).ok_or(ReplyError::SYNTAX)?, args.int()?))
+}
+
+fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    let (options, budget) = (options(&mut args)?, tx.budget());
+    let mut loader = RunningLoad::of(tx)?.keys(options);
+    let records = decode_records(args.bytes()?, &budget).ok_or(INVALID_RECORDS)?;
+    let mut outcomes = Vec::with_capacity(records.len());
+    for next in records.chunks(PREFETCHED_KEYS_MAX) {
+        loader.prefetch(next.iter().map(|(header, _)| header.key));
+        let next = next.iter().take_while(|_| !budget.is_exceeded());
+        outcomes.extend(next.map(|(header, value)| loader.store(header, value) as u8));
+    }
+    Ok(Reply::bulk_owned(outcomes))
+}
+
+fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    let kinds = [PartKind::Chunk, PartKind::More, PartKind::Last].map(|it| (it.name(), it));
+    let (options, number) = (options(&mut args)?, non_negative("index", args.int()?)?);
+    let (kind, budget) = (args.consume_one_of(&kinds).ok_or(ReplyError::SYNTAX)?, tx.budget());
+    let mut loader = RunningLoad::of(tx)?.keys(options);
+    let records = decode_records(args.bytes()?, &budget);
+    let Some([(header, bytes)]) = records.as_deref() else { return Err(INVALID_RECORDS) };
+    Ok(Reply::bulk_owned([loader.store_part(header, (number, kind), bytes) as u8]))
+}
+
+/// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
+fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
+    let state = load::for_administrator(view)?;
+    let phase = match state.load_phase() {
+        None => "none",
+        Some(LoadPhase::Running(_)) => "running",
+        Some(LoadPhase::Ending) => "ending",
+        Some(LoadPhase::Interrupted) => "interrupted",
+    };
+    let keys: usize = state.databases_in_use().map(|db| state.key_count(db)).sum();
+    let size = |bytes: Option<u64>| bytes.map_or_else(String::new, |bytes| bytes.to_string());
+    let own = [
+        ("phase", phase.to_string()),
+        ("cluster-id", format!("{:032x}", state.cluster_id())),
+        ("keys", keys.to_string()),
+        ("used", state.used_bytes().to_string()),
+        ("limit", size(state.memory_limit())),
+        ("capacity", size(state.gateways.min_capacity())),
+    ];
+    let all = own.into_iter().chain(state.settings().all());
+    Ok(fields(all.map(|(name, value)| (name, Reply::bulk_owned(value))).collect()))
+}

@@ -1,0 +1,326 @@
+//! Stores loaded keys. A key that does not fit is left out, and nothing is evicted for it.
+
+use alloc::borrow::Cow;
+use alloc::rc::Rc;
+
+use super::deadlines::POSTPONE_MS;
+use super::{KeyHeader, LoadMode, LoadOutcome, PartKind, merge};
+use crate::base::budget::{EDIT_BYTES, spare_bytes};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::Work;
+use crate::base::stamp::NEVER;
+use crate::keyspace::prefetch::PrefetchIntent;
+use crate::keyspace::{Location, STAGING_DB};
+use crate::rdb::RdbDecoder;
+use crate::spec::Categories;
+use crate::state::State;
+use crate::state::notify::notify_loaded;
+use crate::state::tables::load::{Load, put_load};
+use crate::types::value::{ItemRef, Record, STRING_BYTES_MAX, TtlClass, TypeName, Value};
+
+/// The keys of [`STAGING_DB`]: the decoded parts of a value, and the chunks of its next part.
+const VALUE: &[u8] = b"{}v";
+const CHUNKS: &[u8] = b"{}c";
+/// A string up to this length is copied once it is whole, which frees its spare capacity. The spare
+/// pages of a longer one are never touched.
+const COPIED_STRING_BYTES_MAX: usize = 2 << 20;
+
+/// The result of a step. The error is the reason why the key is left out.
+type Step<T> = Result<T, LoadOutcome>;
+
+/// Deletes what has arrived of a large value.
+pub(super) fn discard_parts(state: &mut State) {
+    for name in [VALUE, CHUNKS] {
+        state.keyspace.find(STAGING_DB, name).into_iter().for_each(|it| state.remove(it));
+    }
+}
+
+/// Stores the records of one command. If the request's budget is exceeded, the outcomes mean
+/// nothing, because the request is rolled back.
+pub(crate) struct KeyLoader<'a> {
+    state: &'a mut State,
+    load: Load,
+    db: usize,
+    mode: LoadMode,
+    /// The bytes by which the data may exceed its limit. If negative, that much must stay free.
+    excess: i64,
+}
+
+impl<'a> KeyLoader<'a> {
+    pub(crate) fn new(
+        state: &'a mut State,
+        load: Load,
+        db: usize,
+        (mode, excess): (LoadMode, i64),
+    ) -> Self {
+        let mode = if is_injected(Canary::UndoOverwrites) { LoadMode::Replace } else { mode };
+        let excess = if is_injected(Canary::LoadIgnoresLimit) { i64::MAX } else { excess };
+        Self { state, load, db, mode, excess }
+    }
+
+    /// Hints that these keys are stored next.
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.state.keyspace.prefetch(PrefetchIntent::Write, keys.map(|key| (self.db, key)));
+    }
+
+    /// Stores a key whose value is whole.
+    pub(crate) fn store(&mut self, header: &KeyHeader<'_>, encoded: &[u8]) -> LoadOutcome {
+        let stored = self.admit(header).and_then(|later| {
+            let value = self.decode(encoded, false)?;
+            self.store_value(header, value, later.as_ref())
+        });
+        stored.unwrap_or_else(|outcome| outcome)
+    }
+
+    /// Stores the bytes of a large value that have the position `number`, counted from 0.
+    pub(crate) fn store_part(
+        &mut self,
+        header: &KeyHeader<'_>,
+        (number, kind): (u64, PartKind),
+        encoded: &[u8],
+    ) -> LoadOutcome {
+        if number == 0 {
+            self.load.later_rank = 0;
+            discard_parts(self.state);
+        }
+        // Commands are pipelined, so the parts after a refused one still arrive.
+        let is_next = number == 0 || number == self.load.next_part;
+        let stored =
+            if is_next { self.add_part(header, kind, encoded) } else { Err(LoadOutcome::Invalid) };
+        self.load.next_part = if stored.is_ok() && kind != PartKind::Last { number + 1 } else { 0 };
+        if self.load.next_part == 0 {
+            discard_parts(self.state);
+        }
+        put_load(self.state, &self.load);
+        stored.unwrap_or_else(|outcome| outcome)
+    }
+
+    fn delay_ms(&self) -> u64 {
+        self.load.postponed_from.map_or(0, |_| POSTPONE_MS)
+    }
+
+    fn deadline(&self, header: &KeyHeader<'_>) -> u64 {
+        let expires_at = header.expires_at.filter(|_| !is_injected(Canary::RestoreDropsExpiry));
+        expires_at.map_or(NEVER, |at| {
+            let at = at.saturating_add(self.delay_ms()).min(i64::MAX as u64);
+            self.state.stamp.wall_offset.to_log(at).0.min(NEVER - 1)
+        })
+    }
+
+    fn existing(&self, key: &[u8]) -> Option<(Location, ItemRef<'_>)> {
+        self.state.keyspace.live(self.db, key, self.state.stamp.time.0)
+    }
+
+    /// Checks the expiry time and the existing key. Returns the queue to merge with, if any.
+    fn admit(&self, header: &KeyHeader<'_>) -> Step<Option<Value>> {
+        if self.deadline(header) <= self.state.stamp.time.0 {
+            return Err(LoadOutcome::Expired);
+        }
+        if self.mode == LoadMode::Replace {
+            return Ok(None);
+        }
+        let Some((_, ItemRef { record, .. })) = self.existing(header.key) else { return Ok(None) };
+        let is_merged = self.mode == LoadMode::Merge
+            && record.value.type_name().is_queue()
+            && record.expires_at == NEVER
+            && header.expires_at.is_none();
+        is_merged.then(|| Some(record.value.to_value())).ok_or(LoadOutcome::Kept)
+    }
+
+    /// Checks that the data can grow by `bytes`, apart from those that replacing `key` frees.
+    fn check_room(&self, bytes: u64, key: Option<&[u8]>) -> Step<()> {
+        let Some(limit) = self.state.memory_limit() else { return Ok(()) };
+        let limit = limit.saturating_add_signed(self.excess);
+        let shortfall = (self.state.used_bytes() + bytes).saturating_sub(limit);
+        let freed = || key.and_then(|key| self.existing(key)).map_or(0, |(_, it)| it.used_bytes());
+        (shortfall == 0 || shortfall <= freed()).then_some(()).ok_or(LoadOutcome::NoRoom)
+    }
+
+    fn decode(&self, encoded: &[u8], is_part: bool) -> Step<Value> {
+        RdbDecoder::new(encoded, self.state.budget(), self.state.work())
+            .for_load(is_part, self.delay_ms())
+            .value(self.state.stamp.wall_offset)
+            .ok_or(LoadOutcome::Invalid)
+    }
+
+    fn store_value(
+        &mut self,
+        header: &KeyHeader<'_>,
+        mut value: Value,
+        later: Option<&Value>,
+    ) -> Step<LoadOutcome> {
+        if let Some(later) = later {
+            merge::check(&value, later, self.state)?;
+            merge::add_later(&mut value, later, header.grows_right);
+        }
+        let (key, record) = (header.key, Record::new(value, self.deadline(header), 0));
+        let bytes = ItemRef { key, record: record.as_ref() }.used_bytes();
+        if self.check_room(bytes, Some(key)).is_err()
+            && self.existing(key).is_none_or(|(_, it)| it.used_bytes() < bytes)
+        {
+            return Err(LoadOutcome::NoRoom);
+        }
+        let keys = self.state.key_count(self.db);
+        match (TtlClass::from_byte(header.lock_class), record.value.as_string()) {
+            (class @ Some(_), Some(text)) => {
+                self.state.set_string(self.db, key, text, (record.expires_at, class));
+            }
+            _ => self.state.set(self.db, key, record.value, record.expires_at),
+        }
+        self.finish_key(header, keys, later.is_some())
+    }
+
+    /// Indexes and announces a key that was just stored in a database that had `keys` keys.
+    fn finish_key(
+        &mut self,
+        header: &KeyHeader<'_>,
+        keys: usize,
+        merged: bool,
+    ) -> Step<LoadOutcome> {
+        // The size of a document in the indexes is known only once it has been added.
+        let before = self.state.used_bytes();
+        self.state.update_indexes_for_command(Categories::empty(), &[]);
+        if self.state.used_bytes() > before
+            && self.state.key_count(self.db) > keys
+            && self.check_room(0, None).is_err()
+            && !self.state.budget().is_exceeded()
+        {
+            self.state.remove(self.locate(self.db, header.key));
+            return Err(LoadOutcome::NoRoom);
+        }
+        if let Some(usage) = header.usage.filter(|_| !merged) {
+            self.state.set_restored_usage(self.db, header.key, usage);
+        }
+        notify_loaded(self.state, self.db, header.key);
+        Ok(if merged { LoadOutcome::Merged } else { LoadOutcome::Stored })
+    }
+
+    fn locate(&self, db: usize, key: &[u8]) -> Location {
+        self.state.keyspace.find(db, key).expect("the key was just stored")
+    }
+
+    fn add_part(
+        &mut self,
+        header: &KeyHeader<'_>,
+        kind: PartKind,
+        bytes: &[u8],
+    ) -> Step<LoadOutcome> {
+        let later = self.admit(header)?;
+        if kind == PartKind::Chunk {
+            self.append(CHUNKS, bytes)?;
+            return self.check_room(0, None).map(|()| LoadOutcome::Stored);
+        }
+        let encoded = self.take_chunks(bytes)?;
+        if let Some(location) = self.state.keyspace.find(STAGING_DB, VALUE) {
+            if !is_injected(Canary::LoadDropsLastPart) || kind != PartKind::Last {
+                self.extend(location, &encoded)?;
+            }
+        } else {
+            let value = self.decode(&encoded, kind == PartKind::More)?;
+            if kind == PartKind::Last {
+                return self.store_value(header, value, later.as_ref());
+            }
+            if let Some(later) = &later
+                && self.skips_part(&value, later)?
+            {
+                return Ok(LoadOutcome::Stored);
+            }
+            self.state.set(STAGING_DB, VALUE, value, NEVER);
+        }
+        self.check_room(0, None)?;
+        if kind == PartKind::Last {
+            return self.publish(header, later.as_ref());
+        }
+        Ok(LoadOutcome::Stored)
+    }
+
+    /// Returns whether the later queue already has a leading part of the old one. A repeated undo
+    /// then needs no room for a second copy.
+    fn skips_part(&mut self, part: &Value, later: &Value) -> Step<bool> {
+        if part.type_name() != later.type_name() || part.type_name() == TypeName::Stream {
+            merge::check(part, later, self.state)?;
+        }
+        let next = merge::find_part(part, later, self.load.later_rank as usize, self.state);
+        self.load.later_rank = next.unwrap_or(0) as u64;
+        Ok(next.is_some())
+    }
+
+    fn reserve(&self, bytes: usize) -> Step<()> {
+        self.state.budget().try_reserve(bytes).then_some(()).ok_or(LoadOutcome::NoRoom)
+    }
+
+    /// Appends to a string in the staging database.
+    fn append(&mut self, name: &[u8], bytes: &[u8]) -> Step<()> {
+        self.reserve(bytes.len())?;
+        let Some((location, item)) = self.state.keyspace.find_item(STAGING_DB, name) else {
+            self.state.set(STAGING_DB, name, Value::string(bytes), NEVER);
+            return Ok(());
+        };
+        let length = item.record.value.flat_bytes().len();
+        if length + bytes.len() > STRING_BYTES_MAX {
+            return Err(LoadOutcome::Invalid);
+        }
+        self.state.budget().temporarily(|| self.reserve(spare_bytes(length)))?;
+        self.state.overwrite(location, length, bytes);
+        Ok(())
+    }
+
+    /// Returns the part that consists of the stored chunks and `last`.
+    fn take_chunks<'b>(&mut self, last: &'b [u8]) -> Step<Cow<'b, [u8]>> {
+        let Some((location, item)) = self.state.keyspace.find_item(STAGING_DB, CHUNKS) else {
+            return Ok(Cow::Borrowed(last));
+        };
+        let chunks = item.record.value.flat_bytes();
+        self.reserve(chunks.len() + last.len())?;
+        let part = [chunks, last].concat();
+        self.state.remove(location);
+        Ok(Cow::Owned(part))
+    }
+
+    /// Adds the elements of a part to the partial value.
+    fn extend(&mut self, location: Location, encoded: &[u8]) -> Step<()> {
+        if self.state.keyspace.item(location).record.value.as_string().is_some() {
+            let part = self.decode(encoded, true)?;
+            return self.append(VALUE, part.as_string().ok_or(LoadOutcome::Invalid)?);
+        }
+        let (budget, work) = (Rc::clone(self.state.budget()), Work::default());
+        let mut decoder = RdbDecoder::new(encoded, &budget, &work).for_load(true, self.delay_ms());
+        let wall_offset = self.state.stamp.wall_offset;
+        let copied = self.state.change(location, |value| {
+            // Fields that expire during the load must still count as present.
+            value.set_now(0);
+            let (entries, bytes) = (value.entries(), value.used_bytes());
+            let is_valid = decoder.extend(value, wall_offset).is_some();
+            let edits = match value.type_name() {
+                TypeName::List | TypeName::Stream => 0,
+                _ => 2 * value.entries().saturating_sub(entries),
+            };
+            (is_valid.then_some((edits * EDIT_BYTES).min(bytes)), is_valid)
+        });
+        self.state.work().add_instructions(work.total_instructions());
+        self.reserve(copied.ok_or(LoadOutcome::Invalid)?)
+    }
+
+    /// Moves the whole value from the staging database to its key.
+    fn publish(&mut self, header: &KeyHeader<'_>, later: Option<&Value>) -> Step<LoadOutcome> {
+        let location = self.locate(STAGING_DB, VALUE);
+        let value = self.state.keyspace.item(location).record.value;
+        if let Some(text) = value.as_string().filter(|it| it.len() <= COPIED_STRING_BYTES_MAX) {
+            self.reserve(text.len())?;
+            let copy = Value::string(text);
+            self.state.remove(location);
+            return self.store_value(header, copy, later);
+        }
+        if let Some(later) = later {
+            value.with_value(|value| merge::check(value, later, self.state))?;
+            let merge = |value: &mut Value| merge::add_later(value, later, header.grows_right);
+            self.state.change(location, |value| (merge(value), true));
+        }
+        let keys = self.state.key_count(self.db);
+        self.state.set_deadline(location, self.deadline(header));
+        let name_bytes = header.key.len().saturating_sub(VALUE.len());
+        self.check_room(name_bytes as u64, Some(header.key))?;
+        self.state.rename(location, self.db, header.key);
+        self.finish_key(header, keys, later.is_some())
+    }
+}

@@ -1,0 +1,156 @@
+//! The arguments and the replies of `LOAD KEYS` and `LOAD PART`.
+//!
+//! A record is a [`KeyHeader`] and a value, in the field format of rows. The value is an RDB type
+//! and the bytes that follow a key's name in an RDB file.
+
+use alloc::vec::Vec;
+
+use super::KeyUsage;
+use crate::base::budget::Budget;
+use crate::state::tables::codec::{FieldReader, FieldWriter};
+
+/// What a load does with a key that the target already has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoadMode {
+    /// The loaded value replaces it.
+    Replace,
+    /// It is left unchanged.
+    Keep,
+    /// As `Keep`, but a list, sorted set or stream also gets the loaded elements if neither value
+    /// has a TTL.
+    Merge,
+}
+
+impl LoadMode {
+    /// Returns the keyword in the command.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Replace => "REPLACE",
+            Self::Keep => "KEEP",
+            Self::Merge => "MERGE",
+        }
+    }
+}
+
+/// What follows the bytes of one `LOAD PART` command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PartKind {
+    /// More bytes of the same part, which is too large for one command.
+    Chunk,
+    /// Another part of the same value.
+    More,
+    /// Nothing. The value is whole.
+    Last,
+}
+
+impl PartKind {
+    /// Returns the keyword in the command.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Chunk => "CHUNK",
+            Self::More => "MORE",
+            Self::Last => "LAST",
+        }
+    }
+}
+
+/// What has happened to a key or to a part of its value. A reply has one byte for each record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum LoadOutcome {
+    /// It was stored.
+    Stored = b's',
+    /// Its elements were added to an existing queue.
+    Merged = b'm',
+    /// The target keeps its own value.
+    Kept = b'k',
+    /// Its expiry time has passed.
+    Expired = b'x',
+    /// It does not fit into memory.
+    NoRoom = b'f',
+    /// The value is malformed, or an earlier part of it was not stored.
+    Invalid = b'i',
+}
+
+impl LoadOutcome {
+    /// Decodes one byte of a reply.
+    pub fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Stored, Self::Merged, Self::Kept, Self::Expired, Self::NoRoom, Self::Invalid]
+            .into_iter()
+            .find(|outcome| *outcome as u8 == byte)
+    }
+}
+
+/// Everything about a loaded key except its database and its value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct KeyHeader<'a> {
+    /// The name.
+    pub key: &'a [u8],
+    /// The expiry time, in Unix milliseconds.
+    pub expires_at: Option<u64>,
+    /// When or how often the key was used. Without this, it counts as just written.
+    pub usage: Option<KeyUsage>,
+    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
+    pub lock_class: u8,
+    /// For [`LoadMode::Merge`], whether new elements are pushed to the right end of this list.
+    pub grows_right: bool,
+}
+
+/// Encodes records.
+#[derive(Debug, Default)]
+pub struct RecordBatch(FieldWriter);
+
+impl RecordBatch {
+    /// Appends a record.
+    pub fn push(&mut self, header: &KeyHeader<'_>, value: &[u8]) {
+        let (usage_kind, usage) = match header.usage {
+            None => (0, 0),
+            Some(KeyUsage::Idle(seconds)) => (1, seconds),
+            Some(KeyUsage::Frequency(counter)) => (2, counter.into()),
+            Some(KeyUsage::Unused(seconds)) => (3, seconds),
+        };
+        let flags = [usage_kind, header.lock_class, header.grows_right.into(), 0, 0, 0, 0, 0];
+        self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
+        self.0.number(u64::from_le_bytes(flags)).number(usage).bytes(value);
+    }
+
+    /// Takes the encoded records.
+    pub fn take(&mut self) -> Vec<u8> {
+        self.0.finish()
+    }
+
+    /// Returns the name of the key at `position` in encoded records.
+    pub fn key_at(records: &[u8], position: usize) -> Option<&[u8]> {
+        let mut fields = FieldReader::new(records);
+        core::iter::from_fn(|| decode_record(&mut fields)).nth(position).map(|(it, _)| it.key)
+    }
+}
+
+fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a [u8])> {
+    let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
+    let [usage_kind, lock_class, grows_right, ..] = fields.number()?.to_le_bytes();
+    let usage = match (usage_kind, fields.number()?) {
+        (0, _) => None,
+        (1, seconds) => Some(KeyUsage::Idle(seconds)),
+        (2, counter) => Some(KeyUsage::Frequency(counter.try_into().ok()?)),
+        (3, seconds) => Some(KeyUsage::Unused(seconds)),
+        _ => return None,
+    };
+    let header = KeyHeader { key, expires_at, usage, lock_class, grows_right: grows_right > 0 };
+    Some((header, fields.bytes()?))
+}
+
+/// Decodes the output of [`RecordBatch`]. Returns `None` if it is malformed or exceeds `budget`.
+pub(crate) fn decode_records<'a>(
+    bytes: &'a [u8],
+    budget: &Budget,
+) -> Option<Vec<(KeyHeader<'a>, &'a [u8])>> {
+    /// The decoded record, and the slot entry and the undo record of its key.
+    const RECORD_BYTES: usize = 352;
+    let (mut fields, mut records) = (FieldReader::new(bytes), Vec::new());
+    while !fields.is_empty() {
+        let record = decode_record(&mut fields)?;
+        budget.try_reserve(RECORD_BYTES + record.0.key.len()).then(|| records.push(record))?;
+    }
+    Some(records)
+}

@@ -1,0 +1,86 @@
+//! The row of the load that is running or has not ended cleanly (`state/load`).
+
+use alloc::vec::Vec;
+
+use super::codec::{FieldReader, FieldWriter};
+use super::{TableId, delete_row, put_row};
+use crate::base::stamp::NEVER;
+use crate::state::pubsub::Subscriber;
+use crate::state::{Replicated, State};
+
+/// How far a restore, an undo or an import has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoadPhase {
+    /// This connection is sending data.
+    Running(Subscriber),
+    /// All data has arrived, and the keys are getting their true expiry times.
+    Ending,
+    /// The connection was lost, so data may be missing.
+    Interrupted,
+}
+
+/// The state of a load.
+#[derive(Clone, Debug)]
+pub(crate) struct Load {
+    pub(crate) phase: LoadPhase,
+    /// Whether a feed existed when the load began.
+    pub(in crate::state) had_feeds: bool,
+    /// The number of the part that continues the partial value, or 0 if there is no such value.
+    pub(in crate::state) next_part: u64,
+    /// In a merge, the rank in the later list up to which the skipped parts were found.
+    pub(in crate::state) later_rank: u64,
+    /// Set while deadlines are postponed. Those below this log time have been restored.
+    pub(crate) postponed_from: Option<u64>,
+    pub(in crate::state) unfinished_hash: Option<UnfinishedHash>,
+}
+
+/// A hash in which only the field deadlines below `postponed_from` have been restored.
+#[derive(Clone, Debug)]
+pub(in crate::state) struct UnfinishedHash {
+    pub(in crate::state) db: usize,
+    pub(in crate::state) key: Vec<u8>,
+    pub(in crate::state) postponed_from: u64,
+}
+
+/// Returns the load, if there is one.
+pub(crate) fn current_load(state: &Replicated) -> Option<Load> {
+    let mut fields = FieldReader::new(&state.tables.get(TableId::Load).get(b"")?.value);
+    let phase = match fields.number()? {
+        0 => LoadPhase::Running(Subscriber { node: fields.number()?, client: fields.number()? }),
+        1 => LoadPhase::Ending,
+        _ => LoadPhase::Interrupted,
+    };
+    Some(Load {
+        phase,
+        had_feeds: fields.number()? == 1,
+        next_part: fields.number()?,
+        later_rank: fields.number()?,
+        postponed_from: fields.number().filter(|from| *from != NEVER),
+        unfinished_hash: fields.number().and_then(|db| {
+            let (key, postponed_from) = (fields.bytes()?.to_vec(), fields.number()?);
+            Some(UnfinishedHash { db: db as usize, key, postponed_from })
+        }),
+    })
+}
+
+/// Writes the row, or deletes it if the load has ended. The row is due while the deadlines of keys
+/// remain to be restored.
+pub(in crate::state) fn put_load(state: &mut State, load: &Load) {
+    let deadline = match (load.phase, load.postponed_from) {
+        (LoadPhase::Ending, None) => return drop(delete_row(state, TableId::Load, b"")),
+        (LoadPhase::Running(_), _) | (_, None) => NEVER,
+        (_, Some(_)) => state.stamp.time.0,
+    };
+    let mut fields = FieldWriter::default();
+    match load.phase {
+        LoadPhase::Running(owner) => fields.number(0).number(owner.node).number(owner.client),
+        LoadPhase::Ending => fields.number(1),
+        LoadPhase::Interrupted => fields.number(2),
+    };
+    fields.number(load.had_feeds.into()).number(load.next_part).number(load.later_rank);
+    fields.number(load.postponed_from.unwrap_or(NEVER));
+    if let Some(hash) = &load.unfinished_hash {
+        fields.number(hash.db as u64).bytes(&hash.key).number(hash.postponed_from);
+    }
+    put_row(state, TableId::Load, b"", deadline, fields.finish());
+}

@@ -1,0 +1,96 @@
+//! Operations on the running load, for the handlers of the `LOAD` commands.
+
+use alloc::vec::Vec;
+
+use super::{Txn, View};
+use crate::acl::AclRequest;
+use crate::base::error::{ReplyError, Result};
+use crate::entry::Principal;
+use crate::spec::local_commands::ACL_SETUSER;
+use crate::state::load::keys::KeyLoader;
+use crate::state::load::{self, LoadMode, LoadPhase};
+use crate::state::tables::load::{Load, current_load};
+use crate::state::users::{check_permission, needs_acl_check};
+use crate::state::{Replicated, State};
+
+const NOT_AN_ADMINISTRATOR: ReplyError = ReplyError::from_static(
+    "NOPERM only an administrator may load data; nothing was changed. Connect as a user who may \
+     run ACL SETUSER",
+);
+const OTHER_LOAD: ReplyError = ReplyError::from_static(
+    "TRYAGAIN another restore or import has not ended; nothing was changed. Wait for it, or end it \
+     with LOAD ABORT",
+);
+const NOT_LOADING: ReplyError = ReplyError::from_static(
+    "NOLOAD this connection is not running a load, or another client has ended it with LOAD ABORT \
+     or FLUSHALL; the command was not applied. Start again",
+);
+
+/// Returns the state if the client is an administrator. A load can replace every key and setting,
+/// so it is only for users who could give themselves those permissions anyway.
+///
+/// # Errors
+/// The user may not run ACL SETUSER.
+pub(crate) fn for_administrator<'a>(view: &View<'a>) -> Result<&'a Replicated> {
+    let principal = Some(Principal { user: view.user, ..Principal::INTERNAL });
+    let request = AclRequest::new(&ACL_SETUSER, &[b"ACL", b"SETUSER"]);
+    if needs_acl_check(view.state, principal) {
+        check_permission(view.state, principal, &request).map_err(|_| NOT_AN_ADMINISTRATOR)?;
+    }
+    Ok(view.state)
+}
+
+/// Starts a load on the calling connection.
+///
+/// # Errors
+/// The user is not an administrator, or an earlier load has not ended.
+pub(crate) fn begin(tx: &mut Txn<'_>, postpones_expiry: bool) -> Result<()> {
+    let earlier = current_load(for_administrator(&tx.view())?);
+    if earlier.is_some_and(|it| it.phase != LoadPhase::Interrupted || it.postponed_from.is_some()) {
+        return Err(OTHER_LOAD);
+    }
+    load::begin(tx.state, tx.caller, postpones_expiry);
+    Ok(())
+}
+
+/// Ends the load of any connection, and forgets that one was interrupted.
+///
+/// # Errors
+/// The user is not an administrator.
+pub(crate) fn end(tx: &mut Txn<'_>) -> Result<()> {
+    for_administrator(&tx.view())?;
+    load::end(tx.state, LoadPhase::Ending);
+    Ok(())
+}
+
+/// The load of the calling connection.
+pub(crate) struct RunningLoad<'a> {
+    state: &'a mut State,
+    load: Load,
+    db: usize,
+    seed: u64,
+}
+
+impl<'a> RunningLoad<'a> {
+    /// Returns the load that the calling connection has begun.
+    ///
+    /// # Errors
+    /// There is no such load, or the user is not an administrator.
+    pub(crate) fn of(tx: &'a mut Txn<'_>) -> Result<Self> {
+        let load = current_load(for_administrator(&tx.view())?);
+        let load =
+            load.filter(|it| it.phase == LoadPhase::Running(tx.caller)).ok_or(NOT_LOADING)?;
+        Ok(Self { state: tx.state, load, db: tx.db, seed: tx.seed })
+    }
+
+    /// Returns a loader for the selected database. The number is the bytes by which the data may
+    /// exceed its limit.
+    pub(crate) fn keys(self, options: (LoadMode, i64)) -> KeyLoader<'a> {
+        KeyLoader::new(self.state, self.load, self.db, options)
+    }
+
+    /// Calls [`load::evict`].
+    pub(crate) fn evict(self, needed: u64) -> Vec<(usize, Vec<u8>, u64)> {
+        load::evict(self.state, needed, self.seed)
+    }
+}

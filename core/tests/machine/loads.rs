@@ -1,0 +1,117 @@
+//! The state of a load across snapshots, lost connections and restarts.
+
+use steadfast_core::entry::encode_register;
+use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
+use steadfast_core::state::load::{KeyHeader, LoadPhase, POSTPONE_MS, RecordBatch};
+
+use crate::two_gateways::{OTHER_NODE, TwoGateways, code, local, remote};
+use crate::world::START;
+
+/// Returns the record of a key without a TTL. `value` must have no space.
+fn record(key: &str, value: &str) -> String {
+    let mut batch = RecordBatch::default();
+    batch.push(&KeyHeader { key: key.as_bytes(), ..KeyHeader::default() }, value.as_bytes());
+    String::from_utf8(batch.take()).expect("short fields are ASCII")
+}
+
+/// The parts of the list `a b c`.
+const PARTS: [&str; 3] = ["\x01\x03\x01a", "\x01\x02\x01b", "\x01\x01\x01c"];
+
+fn part(number: usize, kind: &str) -> String {
+    format!("LOAD PART REPLACE 0 {number} {kind} {}", record("list", PARTS[number]))
+}
+
+#[test]
+fn key_appears_only_with_all_of_its_parts() {
+    let mut cluster = TwoGateways::new();
+    cluster.send(local(1), "LOAD BEGIN");
+    for line in [part(0, "MORE"), part(2, "LAST"), part(0, "MORE"), part(1, "MORE")] {
+        cluster.send(local(1), &line);
+        assert_eq!(cluster.world.machine.databases_in_use().count(), 0);
+    }
+    assert_eq!(code(&cluster.ask(local(2), &part(2, "LAST"))), "-NOLOAD");
+    assert_eq!(code(&cluster.ask(local(2), "LOAD BEGIN")), "-TRYAGAIN");
+    cluster.send(local(1), &part(2, "LAST"));
+    cluster.send(local(1), "LOAD END");
+    cluster.query("RPUSH expected a b c");
+    assert_eq!(cluster.query("DUMP list"), cluster.query("DUMP expected"));
+    assert_eq!(cluster.world.machine.load_phase(), None);
+}
+
+#[test]
+fn merge_skips_only_the_parts_that_the_later_queue_has() {
+    for (later, merged) in [("z a", "z a b c"), ("z a b c", "z a b c"), ("b z", "b z a c")] {
+        let mut cluster = TwoGateways::new();
+        cluster.query(&format!("RPUSH list {later}"));
+        cluster.query(&format!("RPUSH expected {merged}"));
+        cluster.send(local(1), "LOAD BEGIN");
+        for line in [part(0, "MORE"), part(1, "MORE"), part(2, "LAST")] {
+            cluster.send(local(1), &line.replace("REPLACE", "MERGE"));
+        }
+        assert_eq!(cluster.query("LRANGE list 0 -1"), cluster.query("LRANGE expected 0 -1"));
+    }
+}
+
+#[test]
+fn full_node_accepts_a_value_that_needs_no_more_memory() {
+    let mut cluster = TwoGateways::new();
+    let load = format!("LOAD KEYS REPLACE 0 {}", record("key", "\0\x03old"));
+    for line in ["SET key new", "LOAD BEGIN", "LOAD CONFIG maxmemory 1", &load] {
+        cluster.send(local(1), line);
+    }
+    assert!(cluster.query("GET key").contains("old"));
+}
+
+/// Returns the deadline of each string in a backup, and the first deadline of each hash, sorted.
+fn dumped_deadlines(cluster: &mut TwoGateways) -> Vec<u64> {
+    let mut decoder = SnapshotDecoder::for_dump();
+    decoder.feed(&cluster.world.snapshot()).expect("the snapshot is valid");
+    let mut deadlines = Vec::new();
+    for mut key in decoder.dumped().into_iter().filter(|it| !it.key.is_empty()) {
+        if let DumpedPart::Deferred(value) = &key.part {
+            value.put_header(&mut key.payload);
+        }
+        let of_field = key.payload[1..].first_chunk().copied().map(u64::from_le_bytes);
+        deadlines.extend(key.expires_at.or(of_field));
+    }
+    deadlines.sort_unstable();
+    deadlines
+}
+
+#[test]
+fn lost_connection_frees_the_parts_and_restores_each_deadline_once() {
+    let ends: [fn(&mut TwoGateways); 2] = [
+        |cluster| drop(cluster.disconnect(remote(1))),
+        |cluster| drop(cluster.entry(encode_register(OTHER_NODE, 2, ""))),
+    ];
+    let (soon, far) = (START + 1_000_000, POSTPONE_MS + 5);
+    let fields: Vec<String> = (0..30_000).map(|field| format!("{field} v")).collect();
+    for end in ends {
+        let mut cluster = TwoGateways::new();
+        cluster.send(remote(1), "LOAD BEGIN POSTPONE");
+        for (key, at) in [("soon", soon), ("far", far), ("past", 1)] {
+            cluster.send(remote(1), &format!("SET {key} v PXAT {}", at + POSTPONE_MS));
+        }
+        let line =
+            format!("HSETEX hash PXAT {} FIELDS 30000 {}", soon + POSTPONE_MS, fields.join(" "));
+        cluster.send(remote(1), &line);
+        cluster.send(remote(1), &part(0, "MORE"));
+        cluster.send(remote(1), &format!("HSETEX small PXAT {} FIELDS 1 f v", soon + POSTPONE_MS));
+        assert_eq!(dumped_deadlines(&mut cluster), [1, soon, soon, soon, far]);
+        end(&mut cluster);
+        let mut entries = 0;
+        while cluster.world.machine.next_deadline().is_some_and(|at| at.0 < soon) {
+            cluster.advance(1);
+            entries += 1;
+        }
+        assert!(entries > 1, "the work is spread over entries");
+        assert_eq!(cluster.world.machine.load_phase(), Some(LoadPhase::Interrupted));
+        assert!(cluster.query("PEXPIRETIME soon").ends_with(&soon.to_string()));
+        assert!(cluster.query("PEXPIRETIME far").ends_with(&far.to_string()));
+        assert_eq!(cluster.world.machine.key_count(0), 4);
+        assert_eq!(dumped_deadlines(&mut cluster), [soon, soon, soon, far]);
+        cluster.query("DEL far small");
+        cluster.advance(1_000_000);
+        assert_eq!(cluster.world.machine.used_bytes(), 0);
+    }
+}

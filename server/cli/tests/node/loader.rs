@@ -1,0 +1,353 @@
+//! Restores, undo and the first start on nodes that have little memory.
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+
+use steadfast_server::resp::encode_command;
+
+use crate::harness::{Node, TempDir, query, steadfast, wait_for};
+
+const CACHE: [&str; 4] = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
+const UNDO: &str = "restore --to before-flush --missing-only --dir";
+/// The exit code of an undo that has left out keys for lack of memory.
+const LEFT_OUT: i32 = 3;
+
+pub(crate) fn connect(node: &Node) -> redis::Connection {
+    drop(node.client());
+    let client = redis::Client::open(("127.0.0.1", node.port)).expect("the address is valid");
+    client.get_connection().expect("the node is serving")
+}
+
+fn spawn(node: &Node, line: &str, path: &Path) -> Child {
+    drop(node.client());
+    let mut tool = steadfast(&line.split(' ').collect::<Vec<_>>());
+    tool.arg(path).args(["-p", &node.port.to_string()]);
+    tool.stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the tool starts")
+}
+
+#[track_caller]
+fn output(tool: Child, exit_code: i32) -> String {
+    let output = tool.wait_with_output().expect("the tool ends");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(exit_code), "{text}");
+    text
+}
+
+/// Runs a tool whose last argument is `path`, checks its exit code, and returns its output.
+#[track_caller]
+pub(crate) fn tool(node: &Node, line: &str, path: &Path, exit_code: i32) -> String {
+    output(spawn(node, line, path), exit_code)
+}
+
+fn pipe(node: &Node, line: &str, path: &str, bytes: &[u8]) -> Child {
+    let mut tool = spawn(node, line, Path::new(path));
+    let _ = tool.stdin.as_mut().expect("the input is a pipe").write_all(bytes); // it may stop early
+    tool
+}
+
+struct Site {
+    node: Node,
+    dir: TempDir,
+}
+
+impl Site {
+    fn new(flags: &[&str]) -> Self {
+        Self::on(TempDir::new(), flags)
+    }
+
+    fn on(dir: TempDir, flags: &[&str]) -> Self {
+        Self { node: Node::start(dir.path(), flags), dir }
+    }
+
+    /// Runs commands that are separated by semicolons, and returns the last reply.
+    fn run(&self, lines: &str) -> String {
+        let mut client = self.node.client();
+        lines.split("; ").fold(String::new(), |_, line| query(&mut client, line))
+    }
+
+    /// Runs a command with a value of 2,000 bytes `count` times. `#` stands for a number.
+    fn fill(&self, line: &str, count: usize) {
+        let mut pipe = redis::pipe();
+        for number in 0..count {
+            let line = line.replace('#', &number.to_string());
+            pipe.add_command(redis::Cmd::new())
+                .arg(line.split(' ').collect::<Vec<_>>())
+                .arg(format!("{number:2000}"));
+        }
+        pipe.exec(&mut connect(&self.node)).expect("the writes fit");
+    }
+
+    fn count(&self, pattern: &str) -> usize {
+        self.run(&format!("EVAL return(#redis.call('KEYS','{pattern}')) 0"))
+            .parse()
+            .expect("a number")
+    }
+
+    fn backup(&self) -> PathBuf {
+        let file = self.dir.path().join("backup.rdb");
+        tool(&self.node, "backup", &file, 0);
+        file
+    }
+
+    #[track_caller]
+    fn undo(&self, exit_code: i32) -> String {
+        tool(&self.node, UNDO, self.dir.path(), exit_code)
+    }
+
+    fn is_marked(&self) -> bool {
+        self.run("INFO health").contains("was interrupted")
+    }
+}
+
+#[test]
+fn file_that_does_not_fit_changes_nothing_and_pipe_stops() {
+    let (source, target) = (Site::new(&[]), Site::new(&CACHE));
+    source.fill("SET key:#", 2500);
+    let file = source.backup();
+    let bytes = fs::read(&file).expect("the backup exists");
+    target.run("SET own 1");
+    for text in [
+        tool(&target.node, "restore --empty-first", &file, 1),
+        output(pipe(&target.node, "restore --empty-first", "-", &bytes), 1),
+    ] {
+        assert!(
+            text.contains("room for 4.0 MiB") && text.contains("Nothing was changed"),
+            "{text}"
+        );
+    }
+    assert_eq!((&*target.run("DEL own"), target.is_marked()), ("1", false));
+
+    let text = output(pipe(&target.node, "restore", "-", &bytes), 1);
+    assert!(text.contains("out of memory") && text.contains("incomplete"), "{text}");
+    wait_for("the node reports the interruption", || target.is_marked().then_some(()));
+    assert_eq!(target.node.info("evicted_keys").as_deref(), Some("0"));
+    assert!(target.run("LOAD HELP").contains("ABORT"));
+
+    tool(&target.node, "restore --empty-first --with-settings", &file, 0);
+    assert_eq!((target.count("*"), target.is_marked()), (2500, false));
+}
+
+#[test]
+fn memory_of_an_index_counts_in_the_check() {
+    let (source, target) = (Site::new(&[]), Site::new(&["--maxmemory", "200kb"]));
+    source.run(
+        "EVAL for\ti=1,1000\tdo\tredis.call('HSET',i,'text',i..',a1,b2,c3,d4,e5,f6,g7,h8')end 0",
+    );
+    tool(&target.node, "restore", &source.backup(), 0);
+    source.run("FT.CREATE all SCHEMA text TEXT");
+    assert!(
+        tool(&target.node, "restore --empty-first", &source.backup(), 1)
+            .contains("Nothing was changed")
+    );
+}
+
+#[test]
+fn restore_needs_an_administrator_but_no_dangerous_command() {
+    let disabled = ["FLUSHALL", "FLUSHDB", "CONFIG"].map(|name| ["--rename-command", name, ""]);
+    let site = Site::new(disabled.as_flattened());
+    site.run("ACL SETUSER app on >secret ~* +@all -acl; SET key good");
+    let file = site.backup();
+    site.run("MSET key bad other bad");
+    assert!(
+        tool(&site.node, "restore --user app -a secret --empty-first", &file, 1).contains("NOPERM")
+    );
+    tool(&site.node, "restore --empty-first --with-settings", &file, 0);
+    assert_eq!((&*site.run("GET key"), site.count("*")), ("good", 1));
+}
+
+#[test]
+fn killed_import_leaves_true_ttls_and_no_partial_key() {
+    let (source, target) = (Site::new(&[]), Site::new(&[]));
+    source.run("SET session x PXAT 4102444800000; SELECT 1; RPUSH long x; SWAPDB 0 1");
+    source.fill("RPUSH long", 1500);
+    source.run("SWAPDB 0 1");
+    let bytes = fs::read(source.backup()).expect("the backup exists");
+    // A file of this name may have commands, so its expiry times are postponed.
+    let mut tool = pipe(&target.node, "import", "/dev/stdin", &bytes[..2_900_000]);
+    let used = || target.node.info("used_memory_dataset").and_then(|it| it.parse::<u64>().ok());
+    wait_for("parts have arrived", || used().filter(|bytes| *bytes > 1_000_000));
+    assert_eq!(target.run("PEXPIRETIME session"), "64102444800000");
+    assert_eq!(target.run("SELECT 1; DBSIZE"), "0");
+    assert!(fs::metadata(target.backup()).expect("the backup exists").len() < 10_000);
+
+    tool.kill().and_then(|()| tool.wait()).expect("the tool is running");
+    wait_for("the TTL is true", || {
+        (target.run("PEXPIRETIME session") == "4102444800000").then_some(())
+    });
+    assert!(target.is_marked() && used() < Some(100_000));
+    target.run("LOAD ABORT");
+    assert!(!target.is_marked());
+}
+
+#[test]
+fn dump_carries_definitions_and_the_protection_of_locks() {
+    let (source, dir) = (Site::new(&[]), TempDir::new());
+    source.run("FT.CREATE i SCHEMA t TAG; QUEUE SET q; FEED SET f EVENTS A; HSET h t x; SET lock me NX EX 999; SAVE");
+    fs::copy(source.dir.path().join("dump.rdb"), dir.path().join("dump.rdb"))
+        .expect("the dump exists");
+    let target = Site::on(dir, &CACHE);
+    for line in ["FT.SEARCH i @t:{x}", "QUEUE LIST", "FEED LIST", "XRANGE f - +"] {
+        assert_eq!(target.run(line), source.run(line));
+    }
+    (0..12).for_each(|round| target.fill(&format!("SET {round}:#"), 500));
+    assert_eq!(target.run("GET lock"), "me");
+}
+
+#[test]
+fn first_start_evicts_whole_keys_of_a_larger_volume() {
+    let (dir, mut file, value) = (TempDir::new(), Vec::new(), "v".repeat(10_000));
+    encode_command(&["SET", "lock", "me", "PXAT", "4102444800000"], &mut file);
+    for (field, value) in [("first", &*value), ("second", "v")] {
+        (0..4000)
+            .for_each(|key| encode_command(&["HSET", &format!("h{key}"), field, value], &mut file));
+    }
+    // This command needs far more memory than its size suggests.
+    encode_command(&["SETRANGE", "bitmap", "9000000", "x"], &mut file);
+    fs::write(dir.path().join("appendonly.aof"), file).expect("the directory is writable");
+    let log = dir.path().join("node.txt");
+    let flags = [
+        "--memory-limit",
+        "64mb",
+        "--maxmemory-policy",
+        "allkeys-lru",
+        "--logfile",
+        &log.to_string_lossy(),
+    ];
+    let site = Site::on(dir, &flags);
+    let (keys, mut client) = (site.count("h*"), site.node.client());
+    assert!(keys > 500, "{keys}"); // the second attempt keeps half of the memory free
+    assert!((0..4000).all(|key| query(&mut client, &format!("HLEN h{key}")) != "1"));
+    assert_eq!([site.run("GET lock"), site.run("STRLEN bitmap")], ["me", "9000001"]);
+    let log = fs::read_to_string(&log).expect("the node logs");
+    assert!(log.contains(&format!("evicted {} keys", 4000 - keys)), "{log}");
+}
+
+#[test]
+fn undo_on_a_full_cache_keeps_later_writes_and_queues() {
+    for policy in ["allkeys-lru", "allkeys-random", "noeviction"] {
+        let site = Site::new(&["--maxmemory", "4mb", "--maxmemory-policy", policy]);
+        site.fill("RPUSH jobs", 500);
+        site.fill("SET old:#", 1400);
+        site.run("FLUSHALL");
+        site.fill("SET new:#", 600);
+        let (text, old) = (site.undo(LEFT_OUT), site.count("old:*"));
+        assert!(
+            old > 850 && text.contains(&format!("{} keys (such as `old:", 1400 - old)),
+            "{text}"
+        );
+        assert_eq!((site.count("new:*"), &*site.run("LLEN jobs")), (600, "500"), "{policy}");
+
+        site.run("CONFIG SET maxmemory 8mb");
+        site.undo(0);
+        assert_eq!((site.count("*"), &*site.run("LLEN jobs")), (2001, "500"), "{policy}");
+    }
+}
+
+#[test]
+fn undo_merges_queues_in_order_and_can_be_repeated() {
+    let site = Site::new(&[]);
+    site.fill("LPUSH long", 200);
+    site.run("RPUSH rq 1 2; LPUSH celery 1 2; ZADD due 1 a 2 b; RPUSH rebuilt 1 2; RPUSH cached 1; SET price old");
+    site.run("XADD s 1 n 1; XADD s 2 n 2; XGROUP CREATE s g 0; XREADGROUP GROUP g ann COUNT 1 STREAMS s >; FLUSHALL");
+    site.run("RPUSH rq 3; LPUSH celery 3; ZADD due 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2; EXPIRE cached 999");
+    site.run("LPUSH long new; XADD s 3 n 3; XGROUP CREATE s g 0; XREADGROUP GROUP g bob STREAMS s >; SET price new; DEL price");
+    let expected = Site::new(&[]);
+    expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2");
+    expected.run("XADD s 1 n 1; XADD s 2 n 2; XADD s 3 n 3; XGROUP CREATE s g 1; XCLAIM s g ann 0 1 FORCE; XCLAIM s g bob 0 3 FORCE");
+    for summary in ["merged 5 queues, kept 3 newer keys", "0 keys, kept 8 newer keys"] {
+        let text = site.undo(0);
+        assert!(text.contains(summary), "{text}");
+        let lists = ["rq", "celery", "rebuilt", "cached"].map(|key| format!("LRANGE {key} 0 -1"));
+        let others = ["ZRANGE due 0 -1 WITHSCORES", "XRANGE s - +", "XPENDING s g", "EXISTS price"];
+        for line in lists.iter().map(String::as_str).chain(others) {
+            assert_eq!(site.run(line), expected.run(line), "{line}");
+        }
+        assert_eq!([site.run("LLEN long"), site.run("LINDEX long 0")], ["201", "new"]);
+    }
+    assert!(site.run("XREADGROUP GROUP g ann COUNT 1 STREAMS s >").contains("2-0"));
+}
+
+#[test]
+fn undo_restores_jobs_after_their_data_and_keeps_unread_feed_entries() {
+    let site = Site::new(&[]);
+    site.fill("SET job:#", 1500);
+    let mut worker = site.node.client();
+    site.run(
+        "QUEUE SET q RETRIES 0; FEED SET f MAXLEN 10 EVENTS A; XGROUP CREATE f g 0; LPUSH q job:7",
+    );
+    query(&mut worker, "BRPOP q 0");
+    site.run("FLUSHALL");
+    worker.send_raw(b"BRPOP q 0\r\nDBSIZE\r\n").expect("the node is serving");
+    site.undo(0);
+    let [job, keys] = [(); 2].map(|()| crate::harness::next_reply(&mut worker));
+    assert!(job.contains("job:7") && keys == "1501", "{job} {keys}");
+    let unread = site.run("XREADGROUP GROUP g me STREAMS f >");
+    assert!(["lpush", "flush", "load"].iter().all(|event| unread.contains(event)), "{unread}");
+}
+
+#[test]
+fn undo_stays_in_its_database_and_its_cluster() {
+    let (site, other) = (Site::new(&[]), Site::new(&[]));
+    site.run("LPUSH done a; SELECT 1; SET page text; FLUSHDB; SELECT 0; RPOP done");
+    site.undo(0);
+    assert_eq!([site.run("DBSIZE"), site.run("SELECT 1; GET page")], ["0", "text"]);
+    assert!(tool(&other.node, UNDO, site.dir.path(), 1).contains("--other-cluster"));
+    assert_eq!(other.run("SELECT 1; DBSIZE"), "0");
+    tool(&other.node, "restore --other-cluster --to before-flush --dir", site.dir.path(), 0);
+    assert_eq!(other.run("SELECT 1; GET page"), "text");
+}
+
+#[test]
+fn restored_keys_are_evicted_before_later_writes() {
+    let site = Site::new(&CACHE);
+    site.fill("SET old:#", 1900);
+    site.run("FLUSHALL");
+    site.fill("SET new:#", 600);
+    site.undo(LEFT_OUT);
+    site.fill("SET newest:#", 500);
+    assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
+}
+
+#[test]
+fn undo_keeps_later_deletions_but_not_refused_writes() {
+    let site = Site::new(&CACHE);
+    site.run("SADD s a; HSET h f v; JSON.SET j $ 1; SET token 1; FLUSHALL");
+    site.run("SADD s a; SREM s a; HSET h f v; HDEL h f; JSON.SET j $ 2; JSON.DEL j; SETNX token 2; GETDEL token");
+    assert!(site.undo(0).contains("restored 0 keys"));
+
+    site.run("CONFIG SET maxmemory-policy noeviction; SET key old; FLUSHALL; SET other 1");
+    assert!(site.run("CONFIG SET maxmemory 1; SET key new").contains("OOM"));
+    site.run("CONFIG SET maxmemory 0");
+    site.undo(0);
+    assert_eq!(site.run("GET key"), "old");
+}
+
+#[test]
+fn full_node_backs_up_a_large_element() {
+    let flags = ["--memory-limit", "64mb", "--maxmemory-policy", "volatile-lru"];
+    let (source, target) = (Site::new(&flags), Site::new(&flags));
+    let set = redis::cmd("HSET")
+        .arg(&["hash", "field", &"x".repeat(7_000_000)])
+        .exec(&mut connect(&source.node));
+    set.expect("an empty node has room");
+    (0..30).for_each(|round| source.fill(&format!("SETEX {round}:# 9999"), 500));
+    tool(&target.node, "restore", &source.backup(), 0);
+    assert_eq!(target.run("HSTRLEN hash field"), "7000000");
+}
+
+#[test]
+fn first_start_evicts_expired_keys_first() {
+    let (dir, mut file, value) = (TempDir::new(), Vec::new(), "v".repeat(10_000));
+    for key in 0..2000 {
+        let deadline = if key < 50 { "4102444800000" } else { "1000" };
+        encode_command(&["SET", &key.to_string(), &value, "PXAT", deadline], &mut file);
+    }
+    fs::write(dir.path().join("appendonly.aof"), file).expect("the directory is writable");
+    assert!(Site::on(dir, &CACHE).count("*") >= 45);
+}

@@ -1,0 +1,302 @@
+//! The result of reading a file once before it is loaded: whether it is intact, how much memory it
+//! needs, and in which order its keys are sent.
+//!
+//! The keys are sent in several passes over the file, so that none has to be kept in memory.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use steadfast_core::base::xxh3::xxh3_64;
+use steadfast_core::state::load::{LoadMode, SizeEstimator};
+
+use super::ImportError;
+use super::metadata::{Definition, split_setting};
+use super::report::{ImportStats, describe_key};
+use super::status::TargetStatus;
+use crate::redis_format::{RdbEntry, RdbItem};
+
+/// Storing a larger element can need more memory than a full node has for one request.
+const ELEMENT_BYTES_MAX: usize = 2 << 20;
+/// Storing an element needs at least this many copies of it.
+const ELEMENT_COPIES_MIN: u64 = 2;
+
+/// A group of keys, in the order in which the groups are sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pass {
+    /// The keys with a very large element, by the class of its size. They are sent while the target
+    /// has the most room.
+    LargeElements(Reverse<u32>),
+    /// The keys that match `evict-protect-keys`.
+    Protected,
+    /// The other keys, if they are not in a later pass.
+    Data,
+    /// The keys of `Data` that are not expected to fit.
+    RemainingData,
+    /// The keys with a TTL. If memory is short, these are left out first.
+    Expiring,
+    /// The keys of `Expiring` that are not expected to fit.
+    RemainingExpiring,
+    /// The lists, sorted sets and streams with a TTL.
+    ExpiringQueues,
+    /// The other lists, sorted sets and streams. Their jobs may refer to all earlier keys.
+    Queues,
+}
+
+/// Decides which items of a file are loaded.
+pub trait Selection: Send + Sync {
+    /// Returns the pass of a key, or `None` if it is left out. Can count the reason in `stats`, and
+    /// change everything about the key except its name and its value.
+    fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass>;
+    /// Returns whether an item that is not a key is loaded.
+    fn selects(&self, item: &RdbItem) -> bool;
+}
+
+/// Selects the whole file.
+pub struct Everything;
+
+impl Selection for Everything {
+    fn select_key(&self, entry: &mut RdbEntry, _: &mut ImportStats) -> Option<Pass> {
+        Some(if entry.is_queue { Pass::Queues } else { Pass::Data })
+    }
+
+    fn selects(&self, _: &RdbItem) -> bool {
+        true
+    }
+}
+
+/// The keys of one pass.
+#[derive(Debug, Clone, Copy, Default)]
+struct PassPlan {
+    bytes: u64,
+    /// The bytes by which the target may exceed its limit. If negative, that much must stay free.
+    excess: i64,
+    /// The keys whose hash is above this number are moved to this later pass.
+    remaining: Option<(u64, Pass)>,
+}
+
+/// What a file holds, and how it is loaded.
+pub struct LoadPlan {
+    selection: Box<dyn Selection>,
+    mode: LoadMode,
+    passes: BTreeMap<Pass, PassPlan>,
+    /// The pass and the bytes of each key that has several parts or a large element, by offset.
+    large_keys: BTreeMap<u64, (Pass, u64)>,
+    table_bytes: u64,
+    largest_element: u64,
+    databases: u64,
+    source_limit: Option<u64>,
+    settings: BTreeMap<String, String>,
+    /// The keys that were left out or cannot be loaded.
+    found: ImportStats,
+}
+
+/// Builds a [`LoadPlan`] from the items of a file.
+pub(super) struct Planner {
+    plan: LoadPlan,
+    /// `None` if only the order of the keys is needed.
+    estimator: Option<SizeEstimator>,
+    /// The pass of the current key, and its bytes so far.
+    current: (Pass, u64),
+}
+
+impl Planner {
+    pub(super) fn new(selection: Box<dyn Selection>, checks_values: bool) -> Self {
+        let plan = LoadPlan {
+            selection,
+            mode: LoadMode::Replace,
+            passes: BTreeMap::new(),
+            large_keys: BTreeMap::new(),
+            table_bytes: 0,
+            largest_element: 0,
+            databases: 0,
+            source_limit: None,
+            settings: BTreeMap::new(),
+            found: ImportStats::default(),
+        };
+        let estimator = checks_values.then(SizeEstimator::default);
+        Self { plan, estimator, current: (Pass::Data, 0) }
+    }
+
+    /// Returns whether the value of the next key is needed.
+    pub(super) fn select_key(&mut self, entry: &mut RdbEntry) -> bool {
+        let pass = self.plan.selection.select_key(entry, &mut self.plan.found);
+        pass.map(|pass| self.current = (pass, 0)).is_some()
+    }
+
+    pub(super) fn add(&mut self, item: &RdbItem) {
+        let plan = &mut self.plan;
+        match item {
+            RdbItem::Key(entry) => self.add_part(entry),
+            RdbItem::DataLimit(bytes) => plan.source_limit = Some(*bytes),
+            _ if !plan.selection.selects(item) => {}
+            RdbItem::Unsupported { db, key, kind } => {
+                plan.passes.entry(self.current.0).or_default();
+                plan.found.record_unsupported(*db, key, kind);
+            }
+            RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
+            RdbItem::Definition(line) => {
+                if let (Some(Definition::Index(args)), Some(estimator)) =
+                    (Definition::parse(line), &mut self.estimator)
+                {
+                    // The target reports an invalid definition.
+                    estimator.add_index(&args[1..].iter().map(Vec::as_slice).collect::<Vec<_>>());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn add_part(&mut self, entry: &RdbEntry) {
+        let (plan, (pass, bytes)) = (&mut self.plan, &mut self.current);
+        let is_large = entry.decoded_bytes > ELEMENT_BYTES_MAX;
+        if is_large {
+            // Four classes per power of two.
+            let class = (entry.decoded_bytes as u128 >> 10).saturating_pow(4).ilog2();
+            *pass = Pass::LargeElements(Reverse(class)).min(*pass);
+            plan.largest_element = plan.largest_element.max(entry.decoded_bytes as u64);
+        }
+        if let Some(estimator) = &mut self.estimator {
+            let value = (&entry.payload[..], entry.part);
+            match estimator.key_bytes(entry.db as usize, &entry.header(), value) {
+                Some(part_bytes) => *bytes += part_bytes,
+                None => plan.found.record_invalid(|| describe_key(&entry.key, entry.db)),
+            }
+        }
+        if entry.part.is_last() {
+            plan.passes.entry(*pass).or_default().bytes += *bytes;
+            plan.databases = plan.databases.max(entry.db.saturating_add(1));
+            if is_large || !entry.part.is_first() {
+                plan.large_keys.insert(entry.offset, self.current);
+            }
+        }
+    }
+
+    pub(super) fn finish(mut self) -> LoadPlan {
+        self.plan.table_bytes = self.estimator.map_or(0, |it| it.table_bytes());
+        if self.plan.passes.is_empty() {
+            self.plan.passes.entry(Pass::Data).or_default();
+        }
+        self.plan.passes.values_mut().for_each(|pass| pass.excess = i64::MAX);
+        self.plan
+    }
+}
+
+impl LoadPlan {
+    /// Returns the keys that the selection has left out, and those that no node can load.
+    pub const fn found(&self) -> &ImportStats {
+        &self.found
+    }
+
+    /// Returns the bytes that the selected keys count against the target's memory limit.
+    pub fn bytes(&self) -> u64 {
+        self.passes.values().map(|pass| pass.bytes).sum()
+    }
+
+    /// Returns the status that the target will have with the settings in the file.
+    pub fn apply_settings(&self, target: TargetStatus) -> TargetStatus {
+        target.with_settings(&self.settings)
+    }
+
+    /// Checks that the target has the databases of all selected keys.
+    ///
+    /// # Errors
+    /// It has too few.
+    pub fn check_databases(&self, target: &TargetStatus) -> Result<(), ImportError> {
+        let (needed, available) = (self.databases, target.databases());
+        (needed <= available)
+            .then_some(())
+            .ok_or(ImportError::TooFewDatabases { needed, available })
+    }
+
+    /// Returns whether the node that wrote the file had no more memory than the target. That node
+    /// may have been above its limit, by its last write or by its pending jobs.
+    fn is_from_equal_node(&self, target: &TargetStatus) -> bool {
+        self.source_limit.is_some_and(|limit| limit <= target.data_limit())
+    }
+
+    /// Checks that all selected keys fit into the target, next to its data if `keeps_data` is set.
+    ///
+    /// # Errors
+    /// They do not.
+    pub fn check_memory(&self, target: &TargetStatus, keeps_data: bool) -> Result<(), ImportError> {
+        let stored_max = target.stored_bytes_max();
+        let available = match (keeps_data, self.is_from_equal_node(target)) {
+            (true, _) => target.free_bytes(),
+            (false, true) => stored_max,
+            (false, false) => target.data_limit(),
+        };
+        let peak = (self.bytes() + self.table_bytes).max(ELEMENT_COPIES_MIN * self.largest_element);
+        let checks = [(self.bytes(), available), (peak, stored_max)];
+        match checks.into_iter().find(|(needed, available)| needed > available) {
+            Some((needed, available)) => Err(ImportError::TooLarge { needed, available }),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the load use only the memory that the target has free. The queues are sent last, but
+    /// matter more than cache entries, so the earlier passes leave room for them.
+    ///
+    /// Clients may write into that room meanwhile. The queues then still get it, and the target
+    /// evicts as much as it would have if the load had taken no time.
+    pub fn limit_to_free_memory(&mut self, mode: LoadMode, target: &TargetStatus) {
+        let may_exceed = !target.evicts() && self.is_from_equal_node(target);
+        // The estimate of a large value can be slightly too low.
+        let excess = (self.bytes() + self.bytes() / 256).saturating_sub(target.current_limit());
+        let excess = if may_exceed { excess } else { 0 };
+        let first: u64 = self.passes.range(..Pass::Data).map(|(_, pass)| pass.bytes).sum();
+        let room = target.free_bytes().saturating_add(excess).saturating_sub(first);
+
+        let queues = self.passes.get(&Pass::Queues).map_or(0, |pass| pass.bytes);
+        let long = self.large_keys.values().filter(|(pass, _)| *pass == Pass::Queues);
+        let short = queues - long.clone().map(|(_, bytes)| bytes).sum::<u64>();
+        let reserved =
+            long.fold(short, |sum, (_, bytes)| if sum + bytes <= room { sum + bytes } else { sum });
+        self.mode = mode;
+        self.split_pass_that_exceeds(room.saturating_sub(reserved));
+        for (pass, plan) in &mut self.passes {
+            plan.excess = match pass {
+                Pass::Queues if queues <= room => i64::MAX,
+                Pass::LargeElements(_) | Pass::Protected | Pass::Queues => excess as i64,
+                _ => excess as i64 - reserved as i64,
+            };
+        }
+    }
+
+    /// Spreads the keys that fit into `room` over all slots. A file is ordered by slot, and eviction
+    /// samples adjacent keys, so it would find only later writes in the last slots.
+    fn split_pass_that_exceeds(&mut self, mut room: u64) {
+        for (pass, later) in
+            [(Pass::Data, Pass::RemainingData), (Pass::Expiring, Pass::RemainingExpiring)]
+        {
+            let Some(plan) = self.passes.get_mut(&pass) else { continue };
+            // Clients may take a part of the room meanwhile.
+            let expected = room - room / 8;
+            room = room.saturating_sub(plan.bytes);
+            if plan.bytes > expected {
+                plan.remaining = Some((u64::MAX / plan.bytes * expected, later));
+                self.passes.entry(later).or_default();
+            }
+        }
+    }
+
+    /// Returns each pass, with the mode and the excess of its `LOAD KEYS` commands.
+    pub(crate) fn passes(&self) -> impl ExactSizeIterator<Item = (Pass, LoadMode, i64)> {
+        self.passes.iter().map(|(pass, plan)| (*pass, self.mode, plan.excess))
+    }
+
+    /// Returns the pass in which a key is sent. See [`Selection::select_key`].
+    pub(super) fn pass_of(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
+        let pass = self.selection.select_key(entry, stats)?;
+        let pass = self.large_keys.get(&entry.offset).map_or(pass, |(pass, _)| *pass);
+        let remaining = self.passes.get(&pass).and_then(|it| it.remaining);
+        Some(
+            remaining
+                .filter(|(max, _)| xxh3_64(&entry.key) > *max)
+                .map_or(pass, |(_, later)| later),
+        )
+    }
+
+    pub(super) fn selects(&self, item: &RdbItem) -> bool {
+        self.selection.selects(item)
+    }
+}

@@ -1,0 +1,86 @@
+//! What the target reports about itself in `LOAD STATUS`.
+
+use std::collections::BTreeMap;
+
+use steadfast_core::base::reply::Reply;
+use steadfast_core::state::memory::headroom;
+
+use super::ImportError;
+
+/// The state of the target. Sizes are in bytes, and `u64::MAX` means that there is no limit.
+#[derive(Debug, Clone, Default)]
+pub struct TargetStatus(BTreeMap<String, String>);
+
+impl TargetStatus {
+    pub(super) fn parse(reply: &Reply<'_>) -> Result<Self, ImportError> {
+        let Reply::Array(fields) = reply else { return Err(ImportError::Protocol) };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let fields = fields.as_chunks().0.iter().map(|pair| match pair {
+            [Reply::Bulk(name), Reply::Bulk(value)] => Ok((text(name), text(value))),
+            _ => Err(ImportError::Protocol),
+        });
+        fields.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns a field or a replicated setting.
+    pub(super) fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or(u64::MAX)
+    }
+
+    /// Returns the status that the target will have with these settings.
+    pub(super) fn with_settings(mut self, settings: &BTreeMap<String, String>) -> Self {
+        self.0.extend(settings.clone());
+        self
+    }
+
+    /// Returns the ID of the target's cluster.
+    pub fn cluster_id(&self) -> u128 {
+        u128::from_str_radix(self.text("cluster-id"), 16).unwrap_or(0)
+    }
+
+    /// Returns the number of keys in all databases.
+    pub fn keys(&self) -> u64 {
+        self.number("keys")
+    }
+
+    pub(super) fn databases(&self) -> u64 {
+        self.number("databases")
+    }
+
+    pub(super) fn evicts(&self) -> bool {
+        self.text("maxmemory-policy") != "noeviction"
+    }
+
+    /// Returns [`Self::data_limit`] without the memory that scripts, users and the like take.
+    pub(super) fn current_limit(&self) -> u64 {
+        self.number("limit")
+    }
+
+    /// Returns how much the data can grow now.
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.current_limit().saturating_sub(self.number("used"))
+    }
+
+    /// Returns the lower of `maxmemory` and the capacity of the smallest node.
+    pub(super) fn data_limit(&self) -> u64 {
+        let maxmemory = Some(self.number("maxmemory")).filter(|bytes| *bytes > 0);
+        maxmemory.unwrap_or(u64::MAX).min(self.number("capacity"))
+    }
+
+    /// Returns how much memory to keep free in each further attempt of an import that has run out
+    /// of it. There is none if the target cannot evict.
+    pub(crate) fn eviction_margins(&self) -> impl Iterator<Item = u64> + use<> {
+        let capacity = Some(self.number("capacity")).filter(|it| *it < u64::MAX && self.evicts());
+        capacity.into_iter().flat_map(|capacity| [capacity / 2, capacity])
+    }
+
+    /// Returns the most that the smallest node stores, even for a moment.
+    pub(super) fn stored_bytes_max(&self) -> u64 {
+        let capacity = self.number("capacity");
+        capacity.saturating_add(headroom(capacity) / 2)
+    }
+}

@@ -1,0 +1,171 @@
+//! `steadfast import PATH` and `steadfast restore FILE`: checks the files, and loads them.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use steadfast_server::import::ImportError;
+use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData};
+use steadfast_server::import::metadata::BackupUsers;
+use steadfast_server::import::plan::{Everything, LoadPlan, Selection};
+use steadfast_server::import::report::ImportStats;
+use steadfast_server::os::{OpenFiles, temporary_dir_on_disk};
+use steadfast_server::redis_format::RedisFiles;
+
+use super::args::{ImportArgs, RestoreArgs};
+use super::report::{TransferError, notes, summary};
+use super::{connect, existing_data_policy, import_result};
+use crate::client::args::NodeArgs;
+use crate::progress::{Progress, Unit, print_notice};
+use crate::signals::StopSignals;
+
+/// The path that stands for standard input.
+const STANDARD_INPUT: &str = "-";
+
+/// Opens an RDB file, or standard input.
+pub(super) fn open_rdb(path: &Path) -> Result<OpenFiles, TransferError> {
+    if path.is_dir() {
+        return Err(TransferError::Directory(path.to_owned()));
+    }
+    if path != Path::new(STANDARD_INPUT) {
+        return open(RedisFiles::rdb(path));
+    }
+    let input = io::stdin().as_fd().try_clone_to_owned().map_err(TransferError::Runtime)?;
+    Ok(OpenFiles::rdb("standard input", File::from(input)))
+}
+
+fn open(files: RedisFiles) -> Result<OpenFiles, TransferError> {
+    files.paths.iter().for_each(|path| print_notice(format!("reading {}", path.display())));
+    OpenFiles::open(files).map_err(unchanged)
+}
+
+/// Adds to an error that the target is unchanged.
+pub(super) fn unchanged(error: ImportError) -> TransferError {
+    ImportError::Verification(error.into()).into()
+}
+
+pub(super) async fn import(args: &ImportArgs, path: &Path) -> Result<String, TransferError> {
+    let files = if path == Path::new(STANDARD_INPUT) {
+        open_rdb(path)?
+    } else {
+        open(RedisFiles::from_path(path)?)?
+    };
+    let has_commands = files.has_commands();
+    if args.keep && has_commands {
+        return Err(TransferError::KeepWithCommands);
+    }
+    let options = CopyOptions {
+        existing: existing_data_policy(args),
+        has_commands,
+        ..CopyOptions::default()
+    };
+    let needs_all = args.empty_first && !args.skip_unsupported;
+    let stats = load(&args.target, files, options, needs_all).await?;
+    import_result(args, &stats, format!("imported {}", summary(&stats)))
+}
+
+/// Restores everything in a backup.
+pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<String, TransferError> {
+    let has_password = connect(&args.target).await?.has_default_password().await?;
+    let users = BackupUsers::new(args.target.user.as_deref().unwrap_or_default());
+    let options = CopyOptions {
+        existing: if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty },
+        users: Some(users.keeping_passwords(has_password)),
+        applies_settings: args.with_settings,
+        ..CopyOptions::default()
+    };
+    let stats = load(&args.target, files, options, true).await?;
+    let done = format!("restored {}{}", summary(&stats), notes(&stats));
+    let done = match stats.other_settings.join(", ") {
+        settings if settings.is_empty() => done,
+        settings if args.with_settings => {
+            format!("{done}. The settings from the backup are: {settings}")
+        }
+        settings => format!(
+            "{done}. The target keeps its settings. With --with-settings, it would get: {settings}"
+        ),
+    };
+    if stats.is_complete() {
+        return Ok(done);
+    }
+    Err(TransferError::IncompleteRestore { done, missing: stats.describe_omitted() })
+}
+
+/// Loads all of `files`. Changes nothing if they are damaged or too large, or if `needs_all` is set
+/// and they have unsupported keys. A pipe is checked first only if the target's data is deleted.
+async fn load(
+    target: &NodeArgs,
+    mut files: OpenFiles,
+    options: CopyOptions,
+    needs_all: bool,
+) -> Result<ImportStats, TransferError> {
+    // Report a wrong address or password before the files are read. Connect again afterwards,
+    // because the node may close an idle connection.
+    let existing = options.existing;
+    connect(target).await?.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
+    if existing == ExistingData::Flush && files.bytes(None).is_none() {
+        let dir = temporary_dir_on_disk(Path::new("."));
+        with_progress("receiving", None, |on_read| files.store_pipes(&dir, on_read))
+            .map_err(|source| TransferError::TemporaryFile { dir, source })?;
+    }
+    let plan = files.bytes(None).map(|_| plan(&files, Box::new(Everything))).transpose()?;
+    let mut copier = connect(target).await?;
+    if let Some(plan) = &plan {
+        let status = copier.status().await?.clone();
+        let status = if options.applies_settings { plan.apply_settings(status) } else { status };
+        plan.check_memory(&status, existing == ExistingData::Keep).map_err(unchanged)?;
+        if needs_all {
+            plan.check_databases(&status).map_err(unchanged)?;
+        }
+        if needs_all && !plan.found().is_complete() {
+            return Err(TransferError::Unloadable(plan.found().describe_omitted()));
+        }
+    }
+    copier.begin(options).await?;
+    copy(&mut copier, files, plan)
+        .await
+        .map_err(|error| error.with_progress(&copier.stats, existing))?;
+    Ok(copier.stats)
+}
+
+/// Runs `work`, which reports the number of bytes of each read.
+fn with_progress<T>(label: &str, total: Option<u64>, work: impl FnOnce(&dyn Fn(u64)) -> T) -> T {
+    let (progress, done) = (Progress::start(label, Unit::Bytes, total), Cell::new(0));
+    work(&|bytes| {
+        done.update(|done| done + bytes);
+        progress.set_done(done.get());
+    })
+}
+
+/// Verifies the files, and plans the load of the selected items.
+pub(super) fn plan(
+    files: &OpenFiles,
+    selection: Box<dyn Selection>,
+) -> Result<LoadPlan, TransferError> {
+    with_progress("verifying", files.bytes(None), |on_read| files.plan(selection, true, on_read))
+        .map_err(unchanged)
+}
+
+/// Sends the files to the target, until a signal arrives.
+pub(super) async fn copy(
+    copier: &mut Copier,
+    files: OpenFiles,
+    plan: Option<LoadPlan>,
+) -> Result<(), TransferError> {
+    let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
+    let (size, all_passes) = (files.bytes(None), files.bytes(plan.as_ref()));
+    let progress = Progress::start("loading", Unit::Bytes, size);
+    let scale = size.zip(all_passes).map_or(1.0, |(size, all)| size as f64 / all as f64);
+    let on_notice = |text: &str| progress.notice(text);
+    let on_batch = |bytes: u64, stats: &ImportStats| {
+        progress.set_done((bytes as f64 * scale) as u64);
+        progress.set_detail(stats);
+    };
+    tokio::select! {
+        biased; // handle Ctrl-C first
+        () = signals.recv() => Err(TransferError::Interrupted),
+        copied = copier.copy(files.read(plan)?, &on_notice, &on_batch) => Ok(copied?),
+    }
+}
