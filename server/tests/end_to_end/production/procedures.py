@@ -39,7 +39,14 @@ def _prepare_release(deployment):
         deployment.change(service, labels={"release": "next"})
 
 
+def _expect_downtime(run):
+    """As guides/queues.md says, a busy RQ worker exits if no node serves for several seconds. It does the same while Redis is down."""
+    causes = ("redis.exceptions.ConnectionError", "redis.exceptions.BusyLoadingError")
+    run.accept_errors(lambda event: event["name"] == "rq" and event["error"].startswith(causes))
+
+
 def restart(run):
+    _expect_downtime(run)
     _prepare_release(run.deployment)
     with run.deployment.expecting_new_containers():
         on_host(*commands("upgrades.md", "Upgrade a single node"))
@@ -140,6 +147,7 @@ def _change_membership(run, heading, voters):
 
 
 def grow(run):
+    _expect_downtime(run)  # the first step restarts the only node
     # The page asks for this flag, because all nodes get the host name `redis`.
     run.deployment.change("redis", command=f"{run.deployment.definition()['command'].strip()} --refuse-when-unavailable yes")
     _change_membership(run, "Grow from one node to three", voters=(1, 2, 3))
@@ -213,8 +221,7 @@ def node_faults(run):
 
 def no_quorum(run):
     """Kills the two nodes to which the application is not connected."""
-    # guides/queues.md announces this. A busy RQ worker exits when redis-py has used up its retries, as it does while Redis is down.
-    run.accept_errors(lambda event: event["name"] == "rq" and event["error"].startswith("redis.exceptions.ConnectionError"))
+    _expect_downtime(run)
     run.deployment.compose("kill redis-2 redis-3")
     time.sleep(NO_QUORUM_SECONDS)
     run.deployment.up()
