@@ -123,12 +123,12 @@ impl LaterWrites {
             b"HSET" | b"HMSET" | b"HINCRBY" | b"SADD" | b"INCR" | b"INCRBY" | b"GETSET"
                 if self.evicts_any_key =>
             {
-                self.replaced.extend(arguments.take(1))
+                self.replaced.extend(arguments.take(1));
             }
             b"JSON.SET"
                 if self.evicts_any_key && is_root && !call.arguments().skip(4).any(needs_key) =>
             {
-                self.replaced.extend(arguments.take(1))
+                self.replaced.extend(arguments.take(1));
             }
             b"JSON.DEL" if is_root => self.replaced.extend(arguments.take(1)),
             b"DEL" | b"UNLINK" | b"GETDEL" => self.replaced.extend(arguments),

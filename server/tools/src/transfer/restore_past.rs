@@ -65,7 +65,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         true => return files::restore(args, file).await,
         false if args.with_settings => return Err(TransferError::SettingsWithKeys),
         false if is_foreign => {
-            print_notice("note: users, functions, queue rules and feeds are not restored")
+            print_notice("note: users, functions, queue rules and feeds are not restored");
         }
         false => {}
     }
