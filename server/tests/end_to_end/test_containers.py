@@ -136,7 +136,7 @@ def test_image_is_small():
     assert int(shell("docker image inspect --format '{{.Size}}' steadfast")) <= IMAGE_BYTES_MAX
 
 
-def test_release_build_packs_the_binary_and_the_image(binary):
+def test_release_build_packs_the_binary_and_the_image():
     version = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert "the tag is v0.0.0" in shell("! .ci/release build v0.0.0 files")
     assert not Path("files").exists()
@@ -146,7 +146,7 @@ def test_release_build_packs_the_binary_and_the_image(binary):
     name = f"steadfast-{version}-linux-{architecture}"
     assert sorted(os.listdir("files")) == [f"image-{architecture}.tar", f"{name}.tar.gz"]
     shell(f"tar xzf files/{name}.tar.gz")
-    assert Path(name, "steadfast").read_bytes() == Path(binary).read_bytes()
+    shell(f"docker run --rm steadfast cat /usr/local/bin/steadfast | cmp - {name}/steadfast")
     assert shell(f"{name}/steadfast --version") == f"steadfast {version}"
     shell(f"docker image rm steadfast:{version} && docker load --input files/image-{architecture}.tar")
     assert shell(f"docker run --rm steadfast:{version} steadfast --version") == f"steadfast {version}"
