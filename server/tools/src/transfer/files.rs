@@ -11,12 +11,13 @@ use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData};
 use steadfast_server::import::metadata::BackupUsers;
 use steadfast_server::import::plan::{Everything, LoadPlan, Selection};
 use steadfast_server::import::report::ImportStats;
-use steadfast_server::os::{OpenFiles, temporary_dir_on_disk};
+use steadfast_server::os::OpenFiles;
 use steadfast_server::redis_format::RedisFiles;
 
 use super::args::{ImportArgs, RestoreArgs};
 use super::report::{TransferError, notes, summary};
 use super::{connect, existing_data_policy, import_result};
+use crate::bucket::temporary_dir;
 use crate::client::args::NodeArgs;
 use crate::progress::{Progress, Unit, print_notice};
 use crate::signals::StopSignals;
@@ -106,7 +107,7 @@ async fn load(
     let existing = options.existing;
     connect(target).await?.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
     if existing == ExistingData::Flush && files.bytes(None).is_none() {
-        let dir = temporary_dir_on_disk(Path::new("."));
+        let dir = temporary_dir().to_owned();
         with_progress("receiving", None, |on_read| files.store_pipes(&dir, on_read))
             .map_err(|source| TransferError::TemporaryFile { dir, source })?;
     }
