@@ -54,7 +54,7 @@ impl PartKind {
     }
 }
 
-/// What has happened to a key or to a part of its value. A reply has one byte for each record.
+/// The result of loading a key or a part of its value. A reply has one byte for each record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LoadOutcome {

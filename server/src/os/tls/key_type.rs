@@ -8,7 +8,7 @@ use x509_parser::public_key::PublicKey;
 pub const SUPPORTED_KEY_TYPES: &str =
     "Use RSA with 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
 
-/// What is done with a key. More sizes of RSA keys can be verified than can sign.
+/// Whether a key signs or verifies. The TLS library accepts more RSA key sizes for verifying.
 #[derive(Clone, Copy)]
 pub(super) enum KeyUse {
     Signing,
