@@ -7,6 +7,7 @@ use crate::acl::AclRequest;
 use crate::base::error::{ReplyError, Result};
 use crate::entry::Principal;
 use crate::spec::local_commands::ACL_SETUSER;
+use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::load::keys::KeyLoader;
 use crate::state::load::{self, LoadMode, LoadPhase};
 use crate::state::tables::load::{Load, current_load};
@@ -18,12 +19,16 @@ const NOT_AN_ADMINISTRATOR: ReplyError = ReplyError::from_static(
      run ACL SETUSER",
 );
 const OTHER_LOAD: ReplyError = ReplyError::from_static(
-    "TRYAGAIN another restore or import has not ended; nothing was changed. Wait for it, or end it \
-     with LOAD ABORT",
+    "TRYAGAIN another restore or import has not ended; this one was not started. Wait for it, or \
+     end it with LOAD ABORT",
 );
 const NOT_LOADING: ReplyError = ReplyError::from_static(
-    "NOLOAD this connection is not running a load, or another client has ended it with LOAD ABORT \
-     or FLUSHALL; the command was not applied. Start again",
+    "NOLOAD this connection is not running a load, or another client has ended it with LOAD ABORT, \
+     a flush or SWAPDB; the command was not applied. Start again",
+);
+const POSTPONED_FIELDS: ReplyError = ReplyError::from_static(
+    "TRYAGAIN the field TTLs of this hash are still being imported; the command was not applied. \
+     Wait until the import has ended",
 );
 
 /// Returns the state if the client is an administrator. A load can replace every key and setting,
@@ -40,12 +45,19 @@ pub(crate) fn for_administrator<'a>(view: &View<'a>) -> Result<&'a Replicated> {
     Ok(view.state)
 }
 
-/// Starts a load on the calling connection.
+/// Starts a load on the calling connection. Interrupts the load of a node that is unreachable, even
+/// if the new one cannot start yet.
 ///
 /// # Errors
 /// The user is not an administrator, or an earlier load has not ended.
 pub(crate) fn begin(tx: &mut Txn<'_>, postpones_expiry: bool) -> Result<()> {
-    let earlier = current_load(for_administrator(&tx.view())?);
+    let state = for_administrator(&tx.view())?;
+    if let Some(LoadPhase::Running(owner)) = state.load_phase()
+        && state.gateways.get(owner.node).is_some_and(|it| it.unreachable_since.is_some())
+    {
+        load::end(tx.state, LoadPhase::Interrupted);
+    }
+    let earlier = current_load(tx.state);
     if earlier.is_some_and(|it| it.phase != LoadPhase::Interrupted || it.postponed_from.is_some()) {
         return Err(OTHER_LOAD);
     }
@@ -61,6 +73,32 @@ pub(crate) fn end(tx: &mut Txn<'_>) -> Result<()> {
     for_administrator(&tx.view())?;
     load::end(tx.state, LoadPhase::Ending);
     Ok(())
+}
+
+/// Interrupts the load of another connection if it has written to `db`, whose keys are about to be
+/// flushed or swapped.
+pub(super) fn interrupt_in(tx: &mut Txn<'_>, db: usize) {
+    let phase = current_load(tx.state).filter(|load| load.has_written(db)).map(|load| load.phase);
+    if matches!(phase, Some(LoadPhase::Running(owner)) if owner != tx.caller)
+        && tx.state.key_count(db) > 0
+    {
+        load::end(tx.state, LoadPhase::Interrupted);
+    }
+}
+
+/// Checks that the client may set the field deadline `at` in the hash at `key`. A load finds a hash
+/// by its earliest deadline, so a true deadline would hide the postponed ones.
+///
+/// # Errors
+/// The load of another connection has postponed deadlines in this hash.
+pub(crate) fn check_field_deadlines(tx: &Txn<'_>, key: &[u8], at: u64) -> Result<()> {
+    let is_postponed = PostponedDeadlines::of(tx.state).start().is_some_and(|from| {
+        let hash = tx.live(key).and_then(|(_, item)| item.record.value.as_ttl_hash());
+        hash.is_some_and(|hash| hash.first_deadline_from(from).is_some())
+            && at < tx.wall_offset.to_log(load::POSTPONE_MS).0
+            && tx.state.load_phase() != Some(LoadPhase::Running(tx.caller))
+    });
+    if is_postponed { Err(POSTPONED_FIELDS) } else { Ok(()) }
 }
 
 /// The load of the calling connection.

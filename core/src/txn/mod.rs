@@ -141,6 +141,11 @@ impl<'a> View<'a> {
         self.db
     }
 
+    /// Returns whether a flush has ever removed keys from the selected database.
+    pub(crate) fn was_flushed(&self) -> bool {
+        self.state.keyspace.db(self.db).flushed_at() > 0
+    }
+
     /// Returns the indexes of the non-empty databases, in ascending order.
     pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
         self.state.keyspace.databases().in_use()
@@ -727,6 +732,7 @@ impl<'a> Txn<'a> {
 
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
+        load::interrupt_in(self, db);
         flush_database(self.state, db);
     }
 
@@ -740,6 +746,8 @@ impl<'a> Txn<'a> {
 
     /// Swaps two databases.
     pub fn swap_dbs(&mut self, one: usize, other: usize) {
+        load::interrupt_in(self, one);
+        load::interrupt_in(self, other);
         swap_databases(self.state, one, other);
     }
 

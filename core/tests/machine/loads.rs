@@ -1,6 +1,6 @@
 //! The state of a load across snapshots, lost connections and restarts.
 
-use steadfast_core::entry::encode_register;
+use steadfast_core::entry::{encode_register, encode_unreachable};
 use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
 use steadfast_core::state::load::{KeyHeader, LoadPhase, POSTPONE_MS, RecordBatch};
 
@@ -114,4 +114,48 @@ fn lost_connection_frees_the_parts_and_restores_each_deadline_once() {
         cluster.advance(1_000_000);
         assert_eq!(cluster.world.machine.used_bytes(), 0);
     }
+}
+
+#[test]
+fn another_client_ends_a_load_by_removing_its_keys() {
+    for (line, is_ended) in [("FLUSHDB", true), ("SWAPDB 1 0", true), ("SWAPDB 1 2", false)] {
+        let mut cluster = TwoGateways::new();
+        cluster.send(local(1), "LOAD BEGIN");
+        cluster.send(local(2), line);
+        cluster.send(local(1), &format!("LOAD KEYS REPLACE 0 {}", record("key", "\0\x01v")));
+        assert_eq!(cluster.world.machine.key_count(0), 1, "{line} came before the first key");
+        cluster.send(local(2), line);
+        assert_eq!(cluster.ask(local(1), "LOAD END").starts_with("-NOLOAD"), is_ended, "{line}");
+    }
+}
+
+#[test]
+fn load_of_an_unreachable_node_does_not_block_the_next_one() {
+    for begin in ["LOAD BEGIN", "LOAD BEGIN POSTPONE"] {
+        let mut cluster = TwoGateways::new();
+        cluster.send(remote(1), begin);
+        cluster.entry(encode_unreachable(OTHER_NODE, 1, true));
+        cluster.send(local(1), "LOAD BEGIN");
+        cluster.advance(1);
+        cluster.send(local(1), "LOAD BEGIN");
+        assert_eq!(cluster.ask(local(1), "LOAD END"), "Ok", "{begin}");
+    }
+}
+
+#[test]
+fn another_client_cannot_hide_postponed_fields() {
+    let (mut cluster, at) = (TwoGateways::new(), START + 1_000_000);
+    cluster.send(remote(1), "LOAD BEGIN POSTPONE");
+    for field in ["a", "b"] {
+        cluster.send(remote(1), &format!("HSETEX h PXAT {} FIELDS 1 {field} v", at + POSTPONE_MS));
+    }
+    for line in ["HEXPIRE h 9 FIELDS 1 a", "HGETEX h EX 9 FIELDS 1 a", "HSETEX h EX 9 FIELDS 1 c v"]
+    {
+        assert_eq!(code(&cluster.query(line)), "-TRYAGAIN");
+    }
+    assert!(cluster.query("HSETEX other EX 9 FIELDS 1 c v").ends_with('1'));
+    cluster.send(remote(1), "LOAD END");
+    cluster.advance(1);
+    assert!(cluster.query("HLEN h").ends_with('2'));
+    assert!(cluster.query("HPEXPIRETIME h FIELDS 1 b").contains(&at.to_string()));
 }

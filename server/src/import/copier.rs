@@ -16,10 +16,11 @@ use super::eviction::EvictedKeys;
 use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
 use super::keys::KeyPacker;
+use super::later_writes::encode_note;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
 use super::report::{ImportStats, describe_key, display_key};
 use super::status::TargetStatus;
-use super::target::Target;
+use super::target::{Target, handle_error};
 use crate::commands::find;
 use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
@@ -34,6 +35,8 @@ const NO_PERSISTENCE: &str = "appendonly is disabled";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 /// Storing a part of a value needs at most this many copies of it.
 const PART_COPIES_MAX: u64 = 6;
+/// Keeps a `LOAD NOTE` within one proposal.
+const NOTED_QUEUES_MAX: usize = 4096;
 
 /// What to do with any data that is already on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -73,6 +76,9 @@ pub struct CopyOptions {
     pub users: Option<BackupUsers>,
     /// Whether the settings of a backup replace those of the target.
     pub applies_settings: bool,
+    /// For an undo, the index of the flush. The restored queues are then recorded in the log, so that
+    /// a repeated undo does not queue their finished jobs again.
+    pub undone_flush: Option<u64>,
 }
 
 /// Writes imported keys and commands to a node, and counts the data that it has to omit.
@@ -216,6 +222,7 @@ impl Copier {
             if let (WhenFull::Evict(margin), true) = (options.when_full, self.status.evicts()) {
                 self.evicted_keys = Some(EvictedKeys::new(options.has_commands, margin));
             }
+            self.stats.unrecorded_queues = options.undone_flush.map(|_| Vec::new());
             self.options = options;
             self.evicted_before = self.evicted_keys().await?;
             Ok(())
@@ -272,7 +279,7 @@ impl Copier {
         if self.in_multi {
             return Ok(()); // the query would become part of the transaction
         }
-        if self.stats.has_started && self.status().await?.text("phase") != "running" {
+        if self.stats.has_started && self.has_lost_load().await? {
             if self.options.has_commands {
                 // The commands since the abort have postponed deadlines too. The target restores
                 // them when this second load loses its connection.
@@ -289,6 +296,14 @@ impl Copier {
         match self.stats.evicted {
             evicted @ 1.. if self.options.has_commands => Err(ImportError::Evicted(evicted)),
             _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the load has ended. Another tool may have begun its own since.
+    async fn has_lost_load(&mut self) -> Result<bool, ImportError> {
+        match self.query_ok(&[b"LOAD", b"NOTE", b""]).await {
+            Err(ImportError::Refused { error, .. }) if error.starts_with("NOLOAD") => Ok(true),
+            result => result.map(|_| false),
         }
     }
 
@@ -378,7 +393,18 @@ impl Copier {
             }
             ImportStep::Notice(_) => {}
         }
+        self.record_queues().await?;
         self.check_memory()
+    }
+
+    /// Writes to the log which queues of an undo the target has confirmed since the last call.
+    async fn record_queues(&mut self) -> Result<(), ImportError> {
+        let Some(flush_index) = self.options.undone_flush else { return Ok(()) };
+        let queues = self.stats.unrecorded_queues.replace(Vec::new()).unwrap_or_default();
+        for queues in queues.chunks(NOTED_QUEUES_MAX) {
+            self.send(&[b"LOAD", b"NOTE", &encode_note(flush_index, queues)]).await?;
+        }
+        Ok(())
     }
 
     async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
@@ -388,8 +414,10 @@ impl Copier {
                 self.stats.record_unsupported(db, &key, &kind);
             }
             RdbItem::Library(text) => {
-                self.stats.libraries += 1;
-                self.send(&[b"FUNCTION", b"LOAD", b"REPLACE", &text]).await?;
+                match self.query(&[b"FUNCTION", b"LOAD", b"REPLACE", &text]).await? {
+                    Reply::Error(error) => handle_error("FUNCTION LOAD", &error, &mut self.stats)?,
+                    _ => self.stats.libraries += 1,
+                }
             }
             RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
@@ -398,6 +426,7 @@ impl Copier {
             RdbItem::DataLimit(bytes) => {
                 if self.options.existing != ExistingData::Keep
                     && bytes <= self.status().await?.data_limit()
+                    && self.status.indexes().is_empty()
                 {
                     self.packer = KeyPacker::new(LoadMode::Replace, i64::MAX);
                 }
@@ -568,6 +597,7 @@ impl Copier {
             }
             self.make_room(u64::MAX, 0).await?;
             self.check_target().await?;
+            self.record_queues().await?;
             let (own_user, users) = self.options.users.take().unwrap_or_default().into_commands();
             let users = users.into_iter().map(|command| (0, command));
             for (db, command) in users.chain(std::mem::take(&mut self.deferred).into_iter().rev()) {

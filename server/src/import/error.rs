@@ -72,7 +72,7 @@ pub enum ImportError {
          the smallest node more memory"
     )]
     Full(String),
-    #[error("another client has ended the load with LOAD ABORT or FLUSHALL")]
+    #[error("another client has ended the load with LOAD ABORT, a flush or SWAPDB")]
     Aborted,
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::ImportError;
 use super::feed::ImportStep;
-use super::plan::{LoadPlan, Planner, Selection};
+use super::plan::{LoadPlan, PlanDetail, Planner, Selection};
 use super::report::ImportStats;
 use crate::redis_format::{
     InputReader, RdbEntry, RdbItem, RdbReader, ReadError, RedisFiles, next_command,
@@ -24,17 +24,17 @@ pub struct FileReader<'a> {
 }
 
 impl FileReader<'_> {
-    /// Plans the load of the selected items. With `verifies`, also decodes all values and reads all
-    /// commands. Without it, the plan has no sizes.
+    /// Plans the load of the selected items.
     ///
     /// # Errors
     /// A file is damaged or cannot be read.
     pub fn plan(
         &self,
         selection: Box<dyn Selection>,
-        verifies: bool,
+        detail: PlanDetail<'_>,
     ) -> Result<LoadPlan, ImportError> {
-        let planner = RefCell::new(Planner::new(selection, verifies));
+        let planner = RefCell::new(Planner::new(selection, detail));
+        let verifies = matches!(detail, PlanDetail::Sizes(_));
         self.read(verifies, &mut |entry| planner.borrow_mut().select_key(entry), &mut |step| {
             if let ImportStep::Item(item) = &step {
                 planner.borrow_mut().add(item);

@@ -127,7 +127,7 @@ impl OutcomeCounter {
         stats: &mut ImportStats,
     ) -> Result<(), ImportError> {
         let name = |position| {
-            let key = RecordBatch::key_at(&command.records, position);
+            let key = RecordBatch::keys(&command.records).nth(position);
             describe_key(key.expect("there is one outcome per record"), command.db)
         };
         let outcomes = match reply {
@@ -140,11 +140,18 @@ impl OutcomeCounter {
             }
             _ => return Err(ImportError::Protocol),
         };
+        let is_undo = stats.unrecorded_queues.is_some();
+        let mut queues =
+            RecordBatch::keys(if is_undo && command.has_queues { &command.records } else { &[] });
         for (position, byte) in outcomes.iter().enumerate() {
+            let queue = queues.next();
             let outcome = LoadOutcome::from_byte(*byte).ok_or(ImportError::Protocol)?;
             let is_decided = !command.is_unfinished || outcome != LoadOutcome::Stored;
             if is_decided && !self.is_refused {
                 stats.record_outcome(outcome, command.has_queues, || name(position));
+                if let Some(key) = queue {
+                    stats.record_queue(outcome, command.db, key);
+                }
             }
             self.is_refused = command.is_unfinished && (self.is_refused || is_decided);
         }

@@ -14,6 +14,7 @@ mod expiry;
 pub mod feed;
 pub mod files;
 mod keys;
+pub mod later_writes;
 pub mod metadata;
 pub mod past;
 pub mod plan;

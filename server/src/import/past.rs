@@ -2,140 +2,22 @@
 //! an RDB file, and loaded like a backup. The node decides whether a key is missing, so a concurrent
 //! write is never overwritten.
 
-use std::collections::BTreeMap;
-
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::xxh3::xxh3_128_with_seed;
-use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
-use steadfast_core::state::load::{KeyUsage, LoadMode};
+use steadfast_core::state::load::{KeyUsage, LoadMode, LoadOutcome};
 
 use super::ImportError;
 use super::copier::Copier;
 use super::feed::{Batches, ImportStep};
+use super::later_writes::{KeyId, LaterWrites};
 use super::metadata::Definition;
 use super::plan::{Pass, Selection};
 use super::report::ImportStats;
 use super::status::TargetStatus;
-use crate::history::{History, PastState, ReplaySource};
 use crate::redis_format::{RdbEntry, RdbItem};
 
-/// What the log says about the keys that clients have written since a flush. The target cannot tell
-/// that a missing key was written and has expired since, or at which end a list grows.
-#[derive(Debug, Default)]
-pub struct LaterWrites {
-    /// The sorted hashes of the keys that were overwritten or deleted.
-    replaced: Vec<u64>,
-    /// The sorted hashes of the keys that RPUSH has added to.
-    growing_right: Vec<u64>,
-    /// Whether a key without a TTL may have been evicted. Otherwise the target has each such key,
-    /// unless it has refused the write for lack of memory.
-    evicts_any_key: bool,
-    first_missing: Option<u64>,
-}
-
-fn hash_of(db: u64, key: &[u8]) -> u64 {
-    xxh3_128_with_seed(key, db) as u64
-}
-
-impl LaterWrites {
-    /// Reads the entries after the flush that follows `past`, as far as the history has them.
-    pub fn read(history: &History<'_>, past: &PastState) -> Self {
-        let gateways = past.machine.gateways().states();
-        let mut applied: BTreeMap<_, _> =
-            gateways.map(|(node, it)| (node, (it.incarnation, it.last_applied))).collect();
-        let (mut writes, flush_index) = (Self::default(), past.position.index + 1);
-        writes.evicts_any_key = past
-            .machine
-            .settings()
-            .all()
-            .any(|(name, value)| name == "maxmemory-policy" && value.starts_with("allkeys"));
-        for (index, logged) in (flush_index..).zip(history.entries_after(past.position.index)) {
-            if !logged.as_ref().is_ok_and(|it| it.index == index) {
-                writes.first_missing.get_or_insert(index);
-            }
-            let Ok(logged) = logged else { break };
-            let Ok((stamp, ops)) = entry::decode_entry(logged.state_machine_payload()) else {
-                continue;
-            };
-            for op in ops {
-                let Ok(Op::Proposal(proposal)) = op else { continue };
-                // After a change of leader, a proposal from before the flush can be logged again.
-                let (last, this) = (
-                    applied.entry(proposal.node).or_default(),
-                    (proposal.incarnation, proposal.sequence),
-                );
-                let is_later =
-                    std::mem::replace(last, this.max(*last)) < this && logged.index > flush_index;
-                let batch = (proposal.part == BatchPart::Whole)
-                    .then(|| entry::decode_whole_batch(proposal.bytes));
-                for request in batch.into_iter().flatten().flatten() {
-                    writes.add_request(&request, is_later && stamp.time <= request.latest);
-                }
-            }
-        }
-        for hashes in [&mut writes.replaced, &mut writes.growing_right] {
-            hashes.sort_unstable();
-            hashes.dedup();
-            hashes.shrink_to_fit();
-        }
-        writes
-    }
-
-    /// Returns the index of the first later entry that could not be read, if there is one.
-    pub const fn first_missing(&self) -> Option<u64> {
-        self.first_missing
-    }
-
-    fn add_request(&mut self, request: &Request<'_>, is_later: bool) {
-        // A request with ONCE may be the retry of a write from before the flush.
-        let may_be_retry = |call: &Call<'_>| {
-            let name = call.arguments().next().unwrap_or_default().to_ascii_uppercase();
-            request.once.is_some() && !matches!(&*name, b"DEL" | b"UNLINK" | b"GETDEL")
-        };
-        match &request.body {
-            RequestBody::Command(call) => self.add_call(call, is_later && !may_be_retry(call)),
-            RequestBody::Transaction(transaction) => {
-                // A transaction with WATCH may not have run.
-                let has_run = is_later && transaction.watches().next().is_none();
-                transaction
-                    .calls()
-                    .for_each(|call| self.add_call(&call, has_run && !may_be_retry(&call)));
-            }
-            RequestBody::Unblock { .. } => {}
-        }
-    }
-
-    fn add_call(&mut self, call: &Call<'_>, has_run: bool) {
-        let name = call.arguments().next().unwrap_or_default().to_ascii_uppercase();
-        let arguments = call.arguments().skip(1).map(|key| hash_of(call.db.into(), key));
-        let needs_key = |option: &[u8]| {
-            [&b"XX"[..], b"IFEQ", b"IFDEQ"].iter().any(|it| option.eq_ignore_ascii_case(it))
-        };
-        let is_root = matches!(call.arguments().nth(2), None | Some(b"$" | b"."));
-        match &*name {
-            b"RPUSH" => self.growing_right.extend(arguments.take(1)),
-            _ if !has_run => {}
-            b"SET" if call.arguments().skip(3).any(needs_key) => {}
-            b"SET" if !self.evicts_any_key && call.arguments().count() < 5 => {} // it has no TTL
-            b"SET" | b"SETEX" | b"PSETEX" => self.replaced.extend(arguments.take(1)),
-            b"MSET" if self.evicts_any_key => self.replaced.extend(arguments.step_by(2)),
-            b"HSET" | b"HMSET" | b"HINCRBY" | b"SADD" | b"INCR" | b"INCRBY" | b"GETSET"
-                if self.evicts_any_key =>
-            {
-                self.replaced.extend(arguments.take(1));
-            }
-            b"JSON.SET"
-                if self.evicts_any_key && is_root && !call.arguments().skip(4).any(needs_key) =>
-            {
-                self.replaced.extend(arguments.take(1));
-            }
-            b"JSON.DEL" if is_root => self.replaced.extend(arguments.take(1)),
-            b"DEL" | b"UNLINK" | b"GETDEL" => self.replaced.extend(arguments),
-            _ => {}
-        }
-    }
-}
+/// Keeps a restored key older than every later write, however long the restore takes.
+const MARGIN_SECONDS: u64 = 3600;
 
 /// The keys that the operator has chosen.
 #[derive(Debug, Clone, Default)]
@@ -212,10 +94,8 @@ impl PastSelection {
         target: &TargetStatus,
         (past_ms, now_ms): (u64, u64),
     ) -> Self {
-        /// Keeps a restored key older than every later write, however long the restore takes.
-        const MARGIN_SECONDS: u64 = 3600;
         let protected_patterns = target.text("evict-protect-keys").to_owned();
-        let idle_seconds = now_ms.saturating_sub(past_ms) / 1000 + MARGIN_SECONDS;
+        let idle_seconds = now_ms.saturating_sub(past_ms) / 1000;
         Self { filter, later, protected_patterns, now_ms, idle_seconds }
     }
 }
@@ -228,25 +108,37 @@ impl Selection for PastSelection {
         {
             return None;
         }
-        let hash = hash_of(entry.db, &entry.key);
+        let id = KeyId::new(entry.db, &entry.key);
         let skipped = if entry.expires_at.is_some_and(|at| at <= self.now_ms) {
             &mut stats.expired_keys
         } else if entry.lock_class != 0 && !self.filter.restores_locks {
             &mut stats.skipped_locks
-        } else if self.later.replaced.binary_search(&hash).is_ok() {
+        } else if self.later.is_replaced(id) {
+            if entry.is_queue {
+                stats.record_queue(LoadOutcome::Kept, entry.db, &entry.key);
+            }
             &mut stats.kept
+        } else if self.later.is_restored(id) {
+            &mut stats.restored_earlier
         } else {
             let is_protected =
                 self.protected_patterns.split_whitespace().map(str::as_bytes).any(matches);
-            entry.grows_right = self.later.growing_right.binary_search(&hash).is_ok();
-            entry.usage = Some(KeyUsage::Unused(self.idle_seconds));
-            return Some(match (entry.is_queue, is_protected, entry.expires_at) {
-                (true, false, Some(_)) => Pass::ExpiringQueues,
-                (true, ..) => Pass::Queues,
-                (false, true, _) => Pass::Protected,
-                (false, false, None) => Pass::Data,
-                (false, false, Some(_)) => Pass::Expiring,
-            });
+            entry.grows_right = self.later.grows_right(id);
+            entry.has_consumers = self.later.has_consumers(id);
+            // Cache entries are evicted before the keys that jobs may refer to.
+            let is_cached = entry.expires_at.is_some() && !entry.has_consumers;
+            let margin = MARGIN_SECONDS * (1 + u64::from(is_cached));
+            entry.usage = Some(KeyUsage::Unused(self.idle_seconds + margin));
+            return Some(
+                match (entry.is_queue, is_protected || entry.has_consumers, entry.expires_at) {
+                    (true, ..) if entry.has_consumers => Pass::ConsumedQueues,
+                    (true, false, Some(_)) => Pass::ExpiringQueues,
+                    (true, ..) => Pass::Queues,
+                    (false, true, _) => Pass::Protected,
+                    (false, false, None) => Pass::Data,
+                    (false, false, Some(_)) => Pass::Expiring,
+                },
+            );
         };
         *skipped += 1;
         None
@@ -290,8 +182,9 @@ pub async fn dry_run(
                         return Err(ImportError::refused("PTTL".into(), &error));
                     }
                     (Reply::Int(-2), _) => stats.keys += 1,
-                    (Reply::Int(-1), LoadMode::Merge)
-                        if entry.is_queue && entry.expires_at.is_none() =>
+                    (Reply::Int(ttl), LoadMode::Merge)
+                        if entry.has_consumers
+                            || entry.is_queue && ttl == -1 && entry.expires_at.is_none() =>
                     {
                         stats.merged += 1;
                     }

@@ -10,7 +10,7 @@ use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::state::load::{LoadMode, SizeEstimator};
 
 use super::ImportError;
-use super::metadata::{Definition, split_setting};
+use super::metadata::{Argv, Definition, split_setting};
 use super::report::{ImportStats, describe_key};
 use super::status::TargetStatus;
 use crate::redis_format::{RdbEntry, RdbItem};
@@ -26,7 +26,7 @@ pub enum Pass {
     /// The keys with a very large element, by the class of its size. They are sent while the target
     /// has the most room.
     LargeElements(Reverse<u32>),
-    /// The keys that match `evict-protect-keys`.
+    /// The keys that match `evict-protect-keys`, and the hashes that hold jobs.
     Protected,
     /// The other keys, if they are not in a later pass.
     Data,
@@ -40,6 +40,8 @@ pub enum Pass {
     ExpiringQueues,
     /// The other lists, sorted sets and streams. Their jobs may refer to all earlier keys.
     Queues,
+    /// The queues from which workers are known to take jobs. A job may also refer to a list.
+    ConsumedQueues,
 }
 
 /// Decides which items of a file are loaded.
@@ -53,6 +55,16 @@ pub trait Selection: Send + Sync {
 
 /// Selects the whole file.
 pub struct Everything;
+
+/// How much work goes into a plan.
+#[derive(Clone, Copy)]
+pub enum PlanDetail<'a> {
+    /// Only the order of the keys is needed.
+    Order,
+    /// All values and commands are verified. The sizes include the search indexes of this target, if
+    /// it keeps them.
+    Sizes(Option<&'a TargetStatus>),
+}
 
 impl Selection for Everything {
     fn select_key(&self, entry: &mut RdbEntry, _: &mut ImportStats) -> Option<Pass> {
@@ -85,6 +97,8 @@ pub struct LoadPlan {
     largest_element: u64,
     databases: u64,
     source_limit: Option<u64>,
+    /// The search indexes that the target has and the file lacks.
+    other_indexes: Vec<Argv>,
     settings: BTreeMap<String, String>,
     /// The keys that were left out or cannot be loaded.
     found: ImportStats,
@@ -100,8 +114,8 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    pub(super) fn new(selection: Box<dyn Selection>, checks_values: bool) -> Self {
-        let plan = LoadPlan {
+    pub(super) fn new(selection: Box<dyn Selection>, detail: PlanDetail<'_>) -> Self {
+        let mut plan = LoadPlan {
             selection,
             mode: LoadMode::Replace,
             passes: BTreeMap::new(),
@@ -110,10 +124,19 @@ impl Planner {
             largest_element: 0,
             databases: 0,
             source_limit: None,
+            other_indexes: Vec::new(),
             settings: BTreeMap::new(),
             found: ImportStats::default(),
         };
-        let estimator = checks_values.then(SizeEstimator::default);
+        let estimator = match detail {
+            PlanDetail::Order => None,
+            PlanDetail::Sizes(target) => {
+                let mut estimator = SizeEstimator::default();
+                plan.other_indexes = target.map(TargetStatus::indexes).unwrap_or_default();
+                plan.other_indexes.iter().for_each(|args| add_index(&mut estimator, args));
+                Some(estimator)
+            }
+        };
         Self { plan, estimator, current: (Pass::Data, 0) }
     }
 
@@ -138,8 +161,8 @@ impl Planner {
                 if let (Some(Definition::Index(args)), Some(estimator)) =
                     (Definition::parse(line), &mut self.estimator)
                 {
-                    // The target reports an invalid definition.
-                    estimator.add_index(&args[1..].iter().map(Vec::as_slice).collect::<Vec<_>>());
+                    plan.other_indexes.retain(|other| *other != args[1..]);
+                    add_index(estimator, &args[1..]);
                 }
             }
             _ => {}
@@ -181,6 +204,11 @@ impl Planner {
     }
 }
 
+/// Ignores an invalid definition, which the target reports.
+fn add_index(estimator: &mut SizeEstimator, args: &[Vec<u8>]) {
+    estimator.add_index(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+}
+
 impl LoadPlan {
     /// Returns the keys that the selection has left out, and those that no node can load.
     pub const fn found(&self) -> &ImportStats {
@@ -208,10 +236,12 @@ impl LoadPlan {
             .ok_or(ImportError::TooFewDatabases { needed, available })
     }
 
-    /// Returns whether the node that wrote the file had no more memory than the target. That node
-    /// may have been above its limit, by its last write or by its pending jobs.
+    /// Returns whether the node that wrote the file had no more memory than the target, and had all
+    /// of the target's indexes. That node may have been above its limit, by its last write or by its
+    /// pending jobs.
     fn is_from_equal_node(&self, target: &TargetStatus) -> bool {
         self.source_limit.is_some_and(|limit| limit <= target.data_limit())
+            && self.other_indexes.is_empty()
     }
 
     /// Checks that all selected keys fit into the target, next to its data if `keeps_data` is set.
@@ -246,8 +276,9 @@ impl LoadPlan {
         let first: u64 = self.passes.range(..Pass::Data).map(|(_, pass)| pass.bytes).sum();
         let room = target.free_bytes().saturating_add(excess).saturating_sub(first);
 
-        let queues = self.passes.get(&Pass::Queues).map_or(0, |pass| pass.bytes);
-        let long = self.large_keys.values().filter(|(pass, _)| *pass == Pass::Queues);
+        let queues = self.passes.range(Pass::Queues..).map(|(_, pass)| pass.bytes).sum::<u64>();
+        let consumed = self.passes.get(&Pass::ConsumedQueues).map_or(0, |pass| pass.bytes);
+        let long = self.large_keys.values().filter(|(pass, _)| *pass >= Pass::Queues);
         let short = queues - long.clone().map(|(_, bytes)| bytes).sum::<u64>();
         let reserved =
             long.fold(short, |sum, (_, bytes)| if sum + bytes <= room { sum + bytes } else { sum });
@@ -255,8 +286,11 @@ impl LoadPlan {
         self.split_pass_that_exceeds(room.saturating_sub(reserved));
         for (pass, plan) in &mut self.passes {
             plan.excess = match pass {
-                Pass::Queues if queues <= room => i64::MAX,
-                Pass::LargeElements(_) | Pass::Protected | Pass::Queues => excess as i64,
+                Pass::Queues | Pass::ConsumedQueues if queues <= room => i64::MAX,
+                Pass::Queues if consumed <= room => excess as i64 - consumed as i64,
+                Pass::LargeElements(_) | Pass::Protected | Pass::Queues | Pass::ConsumedQueues => {
+                    excess as i64
+                }
                 _ => excess as i64 - reserved as i64,
             };
         }

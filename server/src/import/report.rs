@@ -5,9 +5,10 @@ use std::fmt;
 
 use steadfast_core::state::load::LoadOutcome;
 
+use super::later_writes::KeyId;
 use crate::redis_format::RdbValueKind;
 
-/// How many of the keys that do not fit are named.
+/// How many of the keys in a list are named.
 const EXAMPLES_MAX: usize = 3;
 
 /// Counts of the data that an import has written and omitted.
@@ -23,6 +24,12 @@ pub struct ImportStats {
     pub kept: u64,
     /// Number of queues that were merged with an existing one.
     pub merged: u64,
+    /// Number of queues that were skipped because an earlier undo has restored them.
+    pub restored_earlier: u64,
+    /// The queues among `kept` in an undo.
+    pub unmerged_queues: KeyList,
+    /// In an undo, the queues that the target has confirmed and that no `LOAD NOTE` names yet.
+    pub(super) unrecorded_queues: Option<Vec<KeyId>>,
     /// Number of existing keys that were deleted one by one.
     pub deleted: u64,
     /// The keys that did not fit into the target's memory, apart from `unfitting_queues`.
@@ -52,12 +59,30 @@ pub struct ImportStats {
 }
 
 /// A number of keys, and the names of the first few.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct KeyList {
     /// The number of keys.
     pub count: u64,
     /// Each key as `NAME in database N`.
     pub examples: Vec<String>,
+}
+
+impl KeyList {
+    fn add(&mut self, name: impl FnOnce() -> String) {
+        self.count += 1;
+        self.examples.extend((self.examples.len() < EXAMPLES_MAX).then(name));
+    }
+
+    /// Returns the count with `noun` and the examples, or `None` if the list is empty.
+    pub fn describe(&self, noun: &str) -> Option<String> {
+        let examples = self.examples.join("`, `");
+        (self.count > 0).then(|| format!("{} (such as `{examples}`)", counted(self.count, noun)))
+    }
+}
+
+/// Returns a number followed by a noun, which gets a plural s unless the number is 1.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 impl ImportStats {
@@ -73,20 +98,29 @@ impl ImportStats {
             LoadOutcome::Kept => self.kept += 1,
             LoadOutcome::Expired => self.expired_keys += 1,
             LoadOutcome::Invalid => self.record_invalid(name),
-            LoadOutcome::NoRoom => {
-                let list =
-                    if is_queue { &mut self.unfitting_queues } else { &mut self.unfitting_keys };
-                list.count += 1;
-                list.examples.extend((list.examples.len() < EXAMPLES_MAX).then(name));
+            LoadOutcome::NoRoom if is_queue => self.unfitting_queues.add(name),
+            LoadOutcome::NoRoom => self.unfitting_keys.add(name),
+        }
+    }
+
+    /// Records what has happened to a queue in an undo.
+    pub(super) fn record_queue(&mut self, outcome: LoadOutcome, db: u64, key: &[u8]) {
+        match outcome {
+            LoadOutcome::Kept => self.unmerged_queues.add(|| describe_key(key, db)),
+            LoadOutcome::Stored | LoadOutcome::Merged => {
+                self.unrecorded_queues.get_or_insert_default().push(KeyId::new(db, key));
             }
+            LoadOutcome::Expired | LoadOutcome::NoRoom | LoadOutcome::Invalid => {}
         }
     }
 
     /// Adds the keys that a plan has left out on purpose.
-    pub const fn add_skipped(&mut self, planned: &Self) {
+    pub fn add_skipped(&mut self, planned: &Self) {
         self.expired_keys += planned.expired_keys;
         self.skipped_locks += planned.skipped_locks;
         self.kept += planned.kept;
+        self.restored_earlier += planned.restored_earlier;
+        self.unmerged_queues.clone_from(&planned.unmerged_queues);
     }
 
     /// Returns the name of a key that did not fit, if there is one.
@@ -127,12 +161,15 @@ impl ImportStats {
 
 impl fmt::Display for ImportStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} keys", self.keys)?;
-        let others = [(self.libraries, "function libraries"), (self.commands, "commands")];
+        f.write_str(&counted(self.keys, "key"))?;
+        let others = [
+            (self.libraries, ["function library", "function libraries"]),
+            (self.commands, ["command", "commands"]),
+        ];
         let mut others = others.iter().filter(|(count, _)| *count > 0).peekable();
-        while let Some((count, description)) = others.next() {
+        while let Some((count, nouns)) = others.next() {
             let separator = if others.peek().is_some() { ", " } else { " and " };
-            write!(f, "{separator}{count} {description}")?;
+            write!(f, "{separator}{count} {}", nouns[usize::from(*count > 1)])?;
         }
         Ok(())
     }

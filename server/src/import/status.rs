@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::state::memory::headroom;
 
 use super::ImportError;
+use super::metadata::Argv;
 
 /// The state of the target. Sizes are in bytes, and `u64::MAX` means that there is no limit.
 #[derive(Debug, Clone, Default)]
@@ -45,6 +47,11 @@ impl TargetStatus {
     /// Returns the number of keys in all databases.
     pub fn keys(&self) -> u64 {
         self.number("keys")
+    }
+
+    /// Returns the arguments of FT.CREATE for each search index.
+    pub(super) fn indexes(&self) -> Vec<Argv> {
+        self.text("indexes").lines().filter_map(|line| split_args(line.as_bytes())).collect()
     }
 
     pub(super) fn databases(&self) -> u64 {

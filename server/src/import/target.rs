@@ -252,7 +252,8 @@ fn first_error<'r>(reply: &'r Reply<'_>) -> Option<&'r ReplyError> {
     }
 }
 
-fn handle_error(
+/// Fails if the import cannot go on after this error, and otherwise counts the command as omitted.
+pub(super) fn handle_error(
     name: &str,
     error: &ReplyError,
     stats: &mut ImportStats,
@@ -261,6 +262,8 @@ fn handle_error(
     if FATAL_ERRORS.iter().any(|code| text.split(' ').next() == Some(code)) {
         return Err(ImportError::refused(format!("`{name}`"), error));
     }
+    // The error for a disabled command repeats its arguments, which may be password hashes.
+    let text = text.split(", with args").next().unwrap_or_default();
     let command = name.split_once(' ').map_or(name, |(command, _)| command);
     stats.record_omitted(format!("{command}, refused with `{text}`"), name);
     Ok(())

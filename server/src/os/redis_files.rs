@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
 
+use super::TempFile;
 use crate::import::ImportError;
 use crate::import::feed::{Batches, Feed, FeedError};
 use crate::import::files::FileReader;
-use crate::import::plan::{LoadPlan, Selection};
+use crate::import::plan::{LoadPlan, PlanDetail, Selection};
 use crate::redis_format::{ReadError, RedisFiles};
 
 /// Runs `work` on a new thread, and returns the batches that it produces.
@@ -80,15 +81,15 @@ impl OpenFiles {
         )
     }
 
-    /// Replaces each pipe with a copy in a temporary file in `dir`.
+    /// Replaces each pipe with a copy in a temporary file.
     ///
     /// # Errors
     /// Reading or writing fails.
-    pub fn store_pipes(&mut self, dir: &Path, on_read: &dyn Fn(u64)) -> io::Result<()> {
+    pub fn store_pipes(&mut self, on_read: &dyn Fn(u64)) -> io::Result<()> {
         for handle in self.handles.iter_mut().filter(|(_, size)| size.is_none()) {
-            let mut copy = tempfile::tempfile_in(dir)?;
+            let mut copy = TempFile::new()?;
             io::copy(&mut CountedFile(&handle.0, on_read), &mut copy)?;
-            *handle = with_size(copy);
+            *handle = with_size(copy.into_file());
         }
         Ok(())
     }
@@ -109,10 +110,10 @@ impl OpenFiles {
     pub fn plan(
         &self,
         selection: Box<dyn Selection>,
-        verifies: bool,
+        detail: PlanDetail<'_>,
         on_read: &dyn Fn(u64),
     ) -> Result<LoadPlan, ImportError> {
-        self.with_reader(on_read, |reader| reader.plan(selection, verifies))
+        self.with_reader(on_read, |reader| reader.plan(selection, detail))
     }
 
     /// Starts to read the steps, in the order of `plan` if there is one.

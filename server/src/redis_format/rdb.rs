@@ -63,6 +63,8 @@ pub struct RdbEntry {
     pub is_queue: bool,
     /// Whether clients push to the right end of this list. Only an undo knows that.
     pub grows_right: bool,
+    /// Whether clients take jobs from this key. Only an undo knows that.
+    pub has_consumers: bool,
     /// The offset of the value in the input.
     pub offset: u64,
     /// The RDB type and the value, in an encoding of Redis 7.4.
@@ -76,8 +78,8 @@ pub struct RdbEntry {
 impl RdbEntry {
     /// Returns what a node needs to know about the key.
     pub fn header(&self) -> KeyHeader<'_> {
-        let Self { expires_at, usage, lock_class, grows_right, .. } = *self;
-        KeyHeader { key: &self.key, expires_at, usage, lock_class, grows_right }
+        let Self { expires_at, usage, lock_class, grows_right, has_consumers, .. } = *self;
+        KeyHeader { key: &self.key, expires_at, usage, lock_class, grows_right, has_consumers }
     }
 }
 

@@ -29,7 +29,7 @@ use super::error::FirstStartError;
 use crate::config::{Config, ImportMode};
 use crate::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use crate::import::metadata::BackupUsers;
-use crate::import::plan::Everything;
+use crate::import::plan::{Everything, PlanDetail};
 use crate::import::report::{ImportStats, format_bytes};
 use crate::import::{ImportError, InitialImport};
 use crate::os::OpenFiles;
@@ -132,7 +132,7 @@ fn files_to_import(
         // The import begins by deleting the node's data, so first verify that the files are
         // complete.
         OpenFiles::open(files.clone())
-            .and_then(|files| files.plan(Box::new(Everything), true, &|_| ()))
+            .and_then(|files| files.plan(Box::new(Everything), PlanDetail::Sizes(None), &|_| ()))
             .map_err(|error| ImportError::Verification(error.into()))?;
         return Ok(Some(files));
     }
@@ -386,11 +386,12 @@ async fn run_import(
         );
         copier = copier.abort().await?;
     }
-    let stats = copier.stats;
+    let (held, stats) = (copier.status().await?.keys(), copier.stats);
     if stats.evicted > 0 {
         tracing::warn!(
             "the Redis files hold more data than this node can, so the import evicted {} keys ({}) \
-             under `maxmemory-policy`. The files still have them",
+             under `maxmemory-policy`, some of which may have expired. The files still have them. \
+             The node now holds {held} keys",
             stats.evicted,
             format_bytes(stats.evicted_bytes)
         );
@@ -421,13 +422,13 @@ async fn copy_files(
     restores_users: bool,
 ) -> Result<(), ImportError> {
     let files = OpenFiles::open(files.clone())?;
-    let plan = files.plan(Box::new(Everything), false, &|_| ())?;
+    let plan = files.plan(Box::new(Everything), PlanDetail::Order, &|_| ())?;
     let options = CopyOptions {
         existing: ExistingData::Flush,
         when_full: WhenFull::Evict(margin),
         has_commands: files.has_commands(),
         users: restores_users.then(|| BackupUsers::new("")),
-        applies_settings: false,
+        ..CopyOptions::default()
     };
     copier.begin(options).await?;
     let (total, last_report) = (files.bytes(Some(&plan)).unwrap_or(0), Cell::new(Instant::now()));

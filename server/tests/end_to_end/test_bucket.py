@@ -159,6 +159,9 @@ def test_archiver_outlives_a_missing_bucket_and_its_volume(tool, bucket, binary,
     wait_for_update(port)
     stop(archiver)
     assert tool("check", url).count("an intact archive") == 2
+    recover = ["recover", "--output", "recovered", "--accept-loss", "--dir"]
+    _, older = re.findall(r"s3://\S+-disk-\w+", tool(*recover, url, status=1))
+    tool(*recover, older)
 
 
 def test_backup_file_in_several_parts(tool, bucket, node):

@@ -1,7 +1,10 @@
 """The kinds of certificates that nodes and tools accept. `openssl verify` shows what Redis and redis-cli would do."""
 
 import itertools
+import ssl
 import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
@@ -130,6 +133,23 @@ def test_backup_and_restore_accept_a_self_signed_certificate(binary, create_chai
     for tool in ("backup", "restore"):
         result = run_tool(binary, tool, tmp_path / "backup.rdb", *flags, "--cacert", ca)
         assert result.returncode == 0, result.stderr
+
+
+@pytest.mark.parametrize(
+    ("chain", "is_accepted"),
+    [([CA], True), (["-addext subjectAltName=IP:127.0.0.1"], True), (["-addext subjectAltName=DNS:other"], False), ([CA, CA], False)],
+)
+def test_bucket_certificate_must_name_the_host_or_be_the_ca(binary, create_chain, chain, is_accepted):
+    ca, certificate, key = create_chain(chain)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    with HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        variables = {"AWS_ENDPOINT_URL": f"https://127.0.0.1:{server.server_port}", "AWS_CA_BUNDLE": str(ca)}
+        result = subprocess.run([binary, "check", "s3://bucket/file"], env=variables, capture_output=True, text=True, timeout=60)
+        server.shutdown()
+    assert ("the server replied 501" if is_accepted else "AWS_CA_BUNDLE") in result.stderr
 
 
 def test_system_certificates_need_the_host_name(create_chain, serve, ping, monkeypatch, tmp_path):

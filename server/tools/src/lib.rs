@@ -23,14 +23,14 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use steadfast_server::os::{SpillingAllocator, limit_tool_memory, set_process_title};
+use steadfast_server::os::{
+    SpillingAllocator, limit_tool_memory, set_process_title, temporary_dir,
+};
 use steadfast_server::start;
 
 use args::{Command, CommandLine, server_options, server_version};
-use bucket::LocalCopy;
 use offline::past::DirArgs;
 use offline::{archive, check, export, history, inspect, recover};
-use transfer::args::RestoreArgs;
 
 /// Runs the command in the process's arguments, and returns its exit code. `allocator` must be the
 /// global allocator.
@@ -61,7 +61,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Dev(args) => dev::run(&args),
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),
-        Command::Restore(args) => restore(args),
+        Command::Restore(args) => transfer::restore(&args),
         Command::Export(args) => export::run(&args),
         Command::History(command) => history::run(&command),
         Command::Archive(args) => archive::run(&args),
@@ -71,21 +71,6 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
         Command::Man { command } => print(&CommandLine::manual(command)),
     }
-}
-
-/// Runs `steadfast restore`, after downloading its file if that is in a bucket.
-fn restore(mut args: RestoreArgs) -> ExitCode {
-    let copy = match args.file.as_deref().map_or(Ok(None), LocalCopy::of) {
-        Ok(copy) => copy,
-        Err(error) => {
-            progress::print_notice(format!("steadfast: {error}. Nothing was changed."));
-            return ExitCode::FAILURE;
-        }
-    };
-    if let Some(copy) = &copy {
-        args.file = Some(copy.path().to_owned());
-    }
-    transfer::restore(&args)
 }
 
 /// For a tool that reads stored data, returns where to keep the part that does not fit into memory.
@@ -100,8 +85,9 @@ fn spill_dir(command: &Command) -> Option<PathBuf> {
         | Command::Check { .. }
         | Command::Archive(_)
         | Command::Restore(_)
-        | Command::Import(_) => Some(bucket::temporary_dir().to_owned())
-            .filter(|dir| tempfile::tempfile_in(dir).is_ok()),
+        | Command::Import(_) => {
+            Some(temporary_dir().to_owned()).filter(|dir| tempfile::tempfile_in(dir).is_ok())
+        }
         _ => None,
     }
 }

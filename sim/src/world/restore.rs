@@ -15,9 +15,10 @@ use steadfast_server::config::{Config, Persistence};
 use steadfast_server::history::{History, Point};
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::files::FileReader;
+use steadfast_server::import::later_writes::LaterWrites;
 use steadfast_server::import::metadata::BackupUsers;
-use steadfast_server::import::past::{KeyFilter, LaterWrites, PastSelection};
-use steadfast_server::import::plan::{Everything, Selection};
+use steadfast_server::import::past::{KeyFilter, PastSelection};
+use steadfast_server::import::plan::{Everything, PlanDetail, Selection};
 use steadfast_server::redis_format::{RedisFiles, write_state};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use tokio::time::sleep;
@@ -142,15 +143,16 @@ impl Operator {
 
         let disk = self.image.copy().mount();
         let history = History::open(&disk, &|_| Ok(()))?;
-        let past = history.state_at(Point::BeforeFlush, None)?;
+        let mut past = history.state_at(Point::BeforeFlush, None)?;
         let selection = PastSelection::new(
             KeyFilter::default(),
-            LaterWrites::read(&history, &past),
+            LaterWrites::read(&history, &mut past),
             connect().await?.status().await?,
             (past.machine.last_stamp().wall_ms(), self.clock.wall_ms()),
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-        let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
+        let undone_flush = Some(past.position.index + 1);
+        let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
         load(&past.machine, Box::new(selection), options).await?;
         Ok(restore::check_undo(&before_flush, &before_undo, &self.state().await))
     }
@@ -172,7 +174,8 @@ async fn load(
     write_state(state, &mut file)?;
     let files = &RedisFiles::rdb("backup.rdb".as_ref());
     let reader = FileReader { files, open: &|_| Ok(Box::new(&file[..])) };
-    let (mut plan, target) = (reader.plan(selection, true)?, copier.status().await?.clone());
+    let target = copier.status().await?.clone();
+    let mut plan = reader.plan(selection, PlanDetail::Sizes(Some(&target)))?;
     match options.when_full {
         WhenFull::SkipKeys => plan.limit_to_free_memory(LoadMode::Merge, &target),
         _ => plan.check_memory(&plan.apply_settings(target), false)?,

@@ -15,6 +15,7 @@ use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
+use crate::txn::load::check_field_deadlines;
 use crate::txn::{Handler, Txn, View};
 use crate::types::Hash;
 
@@ -215,7 +216,7 @@ fn hgetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             has_deadline
         }),
         FieldLifetime::Until(at) => {
-            let expiry = FieldExpiry::new(tx, at);
+            let expiry = FieldExpiry::new(tx, key, at)?;
             reserve_deadlines(tx, fields)?;
             get_and_modify(tx, key, fields, expiry.event(), |hash, field| {
                 expiry.apply(hash, field);
@@ -272,6 +273,10 @@ fn hsetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     if must_exist.is_some_and(|must| pairs.iter().any(|[field, _]| exists(field) != must)) {
         return Ok(Reply::Int(0));
     }
+    let expiry = match lifetime {
+        FieldLifetime::Until(at) => Some(FieldExpiry::new(tx, key, at)?),
+        FieldLifetime::Unspecified | FieldLifetime::Keyword => None,
+    };
     let set = if lifetime == FieldLifetime::Keyword { Hash::set_keep_ttl } else { Hash::set };
     tx.edit::<Hash, _>(key, "hset", |hash| {
         hash.reserve(pairs.len());
@@ -280,8 +285,7 @@ fn hsetex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }
         ((), true)
     })?;
-    if let FieldLifetime::Until(at) = lifetime {
-        let expiry = FieldExpiry::new(tx, at);
+    if let Some(expiry) = expiry {
         tx.edit::<Hash, _>(key, expiry.event(), |hash| {
             pairs.iter().for_each(|[field, _]| expiry.apply(hash, field));
             ((), true)
@@ -333,8 +337,9 @@ struct FieldExpiry {
 }
 
 impl FieldExpiry {
-    fn new(tx: &Txn<'_>, at: u64) -> Self {
-        Self { at, is_past: at <= tx.now().0 }
+    fn new(tx: &Txn<'_>, key: &[u8], at: u64) -> Result<Self> {
+        check_field_deadlines(tx, key, at)?;
+        Ok(Self { at, is_past: at <= tx.now().0 })
     }
 
     /// Returns the name of the keyspace event.
@@ -366,7 +371,7 @@ fn expire(
     if !exists {
         return Ok(codes_reply(fields.iter().map(|_| NO_FIELD)));
     }
-    let expiry = FieldExpiry::new(tx, at);
+    let expiry = FieldExpiry::new(tx, key, at)?;
     reserve_deadlines(tx, fields)?;
     tx.edit::<Hash, _>(key, expiry.event(), |hash| {
         let allows = |old| condition.allows(old, at);

@@ -5,8 +5,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::base::budget::ELEMENT_BYTES;
 use crate::base::error::{ReplyError, Result};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
+use crate::base::quoting::quoted;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::{fields, non_negative};
 use crate::spec::args::Args;
@@ -15,6 +17,7 @@ use crate::spec::{
 };
 use crate::state::load::{LoadMode, LoadPhase, PartKind, decode_records};
 use crate::state::settings::unknown_setting_error;
+use crate::state::tables::indexes::index_definitions;
 use crate::txn::load::{self, RunningLoad};
 use crate::txn::{Handler, Txn, View};
 
@@ -112,6 +115,18 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             complexity: "O(N*log(N)) in the size of the values",
         },
         CommandSpec {
+            name: "LOAD|NOTE",
+            arity: Arity::Exactly(3),
+            keys: Keys::None,
+            flags: FLAGS,
+            categories: categories!(),
+            handler: Handler::Write(note),
+            summary: "Writes data to the log, where a repeated undo can read it.",
+            syntax: "data",
+            since: "0.1.0",
+            complexity: "O(1)",
+        },
+        CommandSpec {
             name: "LOAD|PART",
             arity: Arity::Exactly(7),
             keys: Keys::None,
@@ -130,10 +145,10 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             flags: FLAGS,
             categories: categories!(),
             handler: Handler::Read(status),
-            summary: "Returns the state of the load, the memory limits and the replicated settings.",
+            summary: "Returns the state of the load, the memory limits, the replicated settings and the search indexes.",
             syntax: "",
             since: "0.1.0",
-            complexity: "O(1)",
+            complexity: "O(N) for N indexes",
         },
     ],
 };
@@ -203,6 +218,10 @@ fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::bulk_owned(outcomes))
 }
 
+fn note(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
+    RunningLoad::of(tx).map(|_| Reply::Ok)
+}
+
 fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let kinds = [PartKind::Chunk, PartKind::More, PartKind::Last].map(|it| (it.name(), it));
     let (options, number) = (options(&mut args)?, non_negative("index", args.int()?)?);
@@ -214,6 +233,7 @@ fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 /// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
+/// `indexes` has a line with the quoted arguments of FT.CREATE for each search index.
 fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
     let state = load::for_administrator(view)?;
     let phase = match state.load_phase() {
@@ -224,6 +244,14 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
     };
     let keys: usize = state.databases_in_use().map(|db| state.key_count(db)).sum();
     let size = |bytes: Option<u64>| bytes.map_or_else(String::new, |bytes| bytes.to_string());
+    let mut indexes = Vec::new();
+    for command in index_definitions(state) {
+        // Quoting can turn a byte into four, and the reply is a copy of the lines.
+        let bytes = command.iter().map(|arg| 4 * arg.len() + ELEMENT_BYTES).sum();
+        view.budget().reserve_each(3, bytes)?;
+        view.work().add_instructions(bytes as u64);
+        indexes.push(command[1..].iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(&b' '));
+    }
     let own = [
         ("phase", phase.to_string()),
         ("cluster-id", format!("{:032x}", state.cluster_id())),
@@ -233,5 +261,6 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
         ("capacity", size(state.gateways.min_capacity())),
     ];
     let all = own.into_iter().chain(state.settings().all());
-    Ok(fields(all.map(|(name, value)| (name, Reply::bulk_owned(value))).collect()))
+    let all = all.map(|(name, value)| (name, Reply::bulk_owned(value)));
+    Ok(fields(all.chain([("indexes", Reply::bulk_owned(indexes.join(&b'\n')))]).collect()))
 }

@@ -32,6 +32,11 @@ impl PostponedDeadlines {
         Self { from: from.map_or(NEVER, |from| from.max(first)), now: state.stamp.now() }
     }
 
+    /// Returns the log time from which deadlines are postponed, or `None` if none is.
+    pub(crate) fn start(self) -> Option<u64> {
+        (self.from != NEVER).then_some(self.from)
+    }
+
     /// Returns the time of the state, with the offset that gives the true Unix time of `deadline`.
     pub(crate) fn now_for(self, deadline: u64) -> Now {
         let delay = if (self.from..NEVER).contains(&deadline) { POSTPONE_MS } else { 0 };

@@ -28,14 +28,17 @@ pub struct SizeEstimator {
 
 impl SizeEstimator {
     /// Counts the later keys in an index. `definition` holds the arguments of FT.CREATE, starting
-    /// with the name. Returns false if they are invalid.
-    pub fn add_index(&mut self, definition: &[&[u8]]) -> bool {
+    /// with the name. Does nothing if they are invalid, or if the name is in use.
+    pub fn add_index(&mut self, definition: &[&[u8]]) {
         let state = &mut self.state;
         state.budget().start(0, u64::MAX);
         let schema = Schema::parse(definition, &Meter::new(state.budget(), state.work()));
-        let is_valid = schema.map(|schema| create_index(state, definition, schema)).is_ok();
+        if let Ok(schema) = schema
+            && state.indexes.get(definition[0]).is_none()
+        {
+            create_index(state, definition, schema);
+        }
         state.commit();
-        is_valid
     }
 
     /// Returns the bytes of a key, or of one part of its value. Returns `None` if the value is

@@ -49,12 +49,16 @@ pub(crate) struct KeyLoader<'a> {
 impl<'a> KeyLoader<'a> {
     pub(crate) fn new(
         state: &'a mut State,
-        load: Load,
+        mut load: Load,
         db: usize,
         (mode, excess): (LoadMode, i64),
     ) -> Self {
         let mode = if is_injected(Canary::UndoOverwrites) { LoadMode::Replace } else { mode };
         let excess = if is_injected(Canary::LoadIgnoresLimit) { i64::MAX } else { excess };
+        if !load.has_written(db) {
+            load.record_write(db);
+            put_load(state, &load);
+        }
         Self { state, load, db, mode, excess }
     }
 
@@ -107,6 +111,12 @@ impl<'a> KeyLoader<'a> {
         })
     }
 
+    /// Returns the deadline to store. A merged queue keeps the one that clients have set since.
+    fn stored_deadline(&self, header: &KeyHeader<'_>, later: Option<&Value>) -> u64 {
+        let existing = later.and_then(|_| self.existing(header.key));
+        existing.map_or_else(|| self.deadline(header), |(_, it)| it.record.expires_at)
+    }
+
     fn existing(&self, key: &[u8]) -> Option<(Location, ItemRef<'_>)> {
         self.state.keyspace.live(self.db, key, self.state.stamp.time.0)
     }
@@ -120,10 +130,12 @@ impl<'a> KeyLoader<'a> {
             return Ok(None);
         }
         let Some((_, ItemRef { record, .. })) = self.existing(header.key) else { return Ok(None) };
+        let has_ttl = record.expires_at != NEVER || header.expires_at.is_some();
         let is_merged = self.mode == LoadMode::Merge
-            && record.value.type_name().is_queue()
-            && record.expires_at == NEVER
-            && header.expires_at.is_none();
+            && match record.value.type_name() {
+                TypeName::Hash => header.has_consumers,
+                other => other.is_queue() && (header.has_consumers || !has_ttl),
+            };
         is_merged.then(|| Some(record.value.to_value())).ok_or(LoadOutcome::Kept)
     }
 
@@ -153,7 +165,8 @@ impl<'a> KeyLoader<'a> {
             merge::check(&value, later, self.state)?;
             merge::add_later(&mut value, later, header.grows_right);
         }
-        let (key, record) = (header.key, Record::new(value, self.deadline(header), 0));
+        let (key, record) =
+            (header.key, Record::new(value, self.stored_deadline(header, later), 0));
         let bytes = ItemRef { key, record: record.as_ref() }.used_bytes();
         if self.check_room(bytes, Some(key)).is_err()
             && self.existing(key).is_none_or(|(_, it)| it.used_bytes() < bytes)
@@ -317,7 +330,7 @@ impl<'a> KeyLoader<'a> {
             self.state.change(location, |value| (merge(value), true));
         }
         let keys = self.state.key_count(self.db);
-        self.state.set_deadline(location, self.deadline(header));
+        self.state.set_deadline(location, self.stored_deadline(header, later));
         let name_bytes = header.key.len().saturating_sub(VALUE.len());
         self.check_room(name_bytes as u64, Some(header.key))?;
         self.state.rename(location, self.db, header.key);

@@ -9,7 +9,7 @@ use super::LoadOutcome;
 use crate::base::xxh3::xxh3_128;
 use crate::state::State;
 use crate::types::value::Value;
-use crate::types::{ConsumerGroup, List, ListEnd, NodeLimits, Stream, StreamId};
+use crate::types::{ConsumerGroup, HashRepr, List, ListEnd, NodeLimits, Stream, StreamId};
 
 /// The memory for counting one element of a list, in bytes.
 const COUNTER_BYTES: usize = 64;
@@ -32,6 +32,11 @@ pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), L
         }
         (Value::Zset(older), Value::Zset(later)) => {
             older.as_ref().iter_from(0).any(|(member, _)| later.as_ref().score(member).is_none())
+        }
+        (Value::Hash(older), Value::Hash(later)) => {
+            let has_ttls =
+                [older, later].iter().any(|it| matches!(it.repr(), HashRepr::WithTtl(_)));
+            !has_ttls && older.iter().any(|(field, _)| later.as_ref().get(field).is_none())
         }
         (Value::Stream(older), Value::Stream(later)) => {
             let first = later.first().map_or_else(|| later.header().last_id, |entry| entry.id);
@@ -78,6 +83,9 @@ pub(super) fn add_later(older: &mut Value, later: &Value, grows_right: bool) {
         }
         (Value::Zset(older), Value::Zset(later)) => {
             later.as_ref().iter_from(0).for_each(|(member, score)| _ = older.set(member, score));
+        }
+        (Value::Hash(older), Value::Hash(later)) => {
+            later.iter().for_each(|(field, value)| _ = older.set(field, value));
         }
         (Value::Stream(older), Value::Stream(later)) => add_later_stream(older, later),
         _ => unreachable!("only queues of the same type are merged"),

@@ -51,6 +51,7 @@ pub(crate) fn begin(state: &mut State, owner: Subscriber, postpones_expiry: bool
         had_feeds: has_feeds(state),
         next_part: 0,
         later_rank: 0,
+        databases: if postpones_expiry { u64::MAX } else { 0 }, // commands can write anywhere
         postponed_from: postpones_expiry.then_some(0),
         unfinished_hash: None,
     };

@@ -17,7 +17,7 @@ pub enum LoadMode {
     /// It is left unchanged.
     Keep,
     /// As `Keep`, but a list, sorted set or stream also gets the loaded elements if neither value
-    /// has a TTL.
+    /// has a TTL. With [`KeyHeader::has_consumers`], TTLs are allowed, and so is a hash.
     Merge,
 }
 
@@ -94,6 +94,8 @@ pub struct KeyHeader<'a> {
     pub lock_class: u8,
     /// For [`LoadMode::Merge`], whether new elements are pushed to the right end of this list.
     pub grows_right: bool,
+    /// For [`LoadMode::Merge`], whether clients take jobs from this key.
+    pub has_consumers: bool,
 }
 
 /// Encodes records.
@@ -109,7 +111,8 @@ impl RecordBatch {
             Some(KeyUsage::Frequency(counter)) => (2, counter.into()),
             Some(KeyUsage::Unused(seconds)) => (3, seconds),
         };
-        let flags = [usage_kind, header.lock_class, header.grows_right.into(), 0, 0, 0, 0, 0];
+        let (grows_right, has_consumers) = (header.grows_right.into(), header.has_consumers.into());
+        let flags = [usage_kind, header.lock_class, grows_right, has_consumers, 0, 0, 0, 0];
         self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
         self.0.number(u64::from_le_bytes(flags)).number(usage).bytes(value);
     }
@@ -119,16 +122,16 @@ impl RecordBatch {
         self.0.finish()
     }
 
-    /// Returns the name of the key at `position` in encoded records.
-    pub fn key_at(records: &[u8], position: usize) -> Option<&[u8]> {
+    /// Returns the names of the keys in encoded records.
+    pub fn keys(records: &[u8]) -> impl Iterator<Item = &[u8]> {
         let mut fields = FieldReader::new(records);
-        core::iter::from_fn(|| decode_record(&mut fields)).nth(position).map(|(it, _)| it.key)
+        core::iter::from_fn(move || decode_record(&mut fields)).map(|(it, _)| it.key)
     }
 }
 
 fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a [u8])> {
     let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
-    let [usage_kind, lock_class, grows_right, ..] = fields.number()?.to_le_bytes();
+    let [usage_kind, lock_class, grows_right, has_consumers, ..] = fields.number()?.to_le_bytes();
     let usage = match (usage_kind, fields.number()?) {
         (0, _) => None,
         (1, seconds) => Some(KeyUsage::Idle(seconds)),
@@ -136,7 +139,8 @@ fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a
         (3, seconds) => Some(KeyUsage::Unused(seconds)),
         _ => return None,
     };
-    let header = KeyHeader { key, expires_at, usage, lock_class, grows_right: grows_right > 0 };
+    let (grows_right, has_consumers) = (grows_right > 0, has_consumers > 0);
+    let header = KeyHeader { key, expires_at, usage, lock_class, grows_right, has_consumers };
     Some((header, fields.bytes()?))
 }
 

@@ -29,9 +29,22 @@ pub(crate) struct Load {
     pub(in crate::state) next_part: u64,
     /// In a merge, the rank in the later list up to which the skipped parts were found.
     pub(in crate::state) later_rank: u64,
+    /// The databases that the load has written to, one bit for each number modulo 64.
+    pub(in crate::state) databases: u64,
     /// Set while deadlines are postponed. Those below this log time have been restored.
     pub(crate) postponed_from: Option<u64>,
     pub(in crate::state) unfinished_hash: Option<UnfinishedHash>,
+}
+
+impl Load {
+    /// Returns whether the load may have written to a database.
+    pub(crate) const fn has_written(&self, db: usize) -> bool {
+        self.databases & 1 << (db % 64) != 0
+    }
+
+    pub(in crate::state) const fn record_write(&mut self, db: usize) {
+        self.databases |= 1 << (db % 64);
+    }
 }
 
 /// A hash in which only the field deadlines below `postponed_from` have been restored.
@@ -55,6 +68,7 @@ pub(crate) fn current_load(state: &Replicated) -> Option<Load> {
         had_feeds: fields.number()? == 1,
         next_part: fields.number()?,
         later_rank: fields.number()?,
+        databases: fields.number()?,
         postponed_from: fields.number().filter(|from| *from != NEVER),
         unfinished_hash: fields.number().and_then(|db| {
             let (key, postponed_from) = (fields.bytes()?.to_vec(), fields.number()?);
@@ -78,7 +92,7 @@ pub(in crate::state) fn put_load(state: &mut State, load: &Load) {
         LoadPhase::Interrupted => fields.number(2),
     };
     fields.number(load.had_feeds.into()).number(load.next_part).number(load.later_rank);
-    fields.number(load.postponed_from.unwrap_or(NEVER));
+    fields.number(load.databases).number(load.postponed_from.unwrap_or(NEVER));
     if let Some(hash) = &load.unfinished_hash {
         fields.number(hash.db as u64).bytes(&hash.key).number(hash.postponed_from);
     }

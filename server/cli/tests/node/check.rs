@@ -48,7 +48,7 @@ fn backup_files_are_verified() {
     let (dir, backups) = (TempDir::new(), TempDir::new());
     let node = Node::start(dir.path(), &[]);
     assert_eq!(query(&mut node.client(), "SET key some-value"), "OK");
-    assert_tool(&format!("backup -p {} --keep 1d", node.port), backups.path(), 0, "wrote 1 keys");
+    assert_tool(&format!("backup -p {} --keep 1d", node.port), backups.path(), 0, "wrote 1 key ");
     let file = files(backups.path(), "backup-").remove(0);
     assert_damage_is_found(&file, &file, "NOT USABLE");
     assert_tool("check", backups.path(), 0, "intact RDB file with 1 keys");

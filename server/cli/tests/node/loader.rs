@@ -139,8 +139,13 @@ fn memory_of_an_index_counts_in_the_check() {
     source.run(
         "EVAL for\ti=1,1000\tdo\tredis.call('HSET',i,'text',i..',a1,b2,c3,d4,e5,f6,g7,h8')end 0",
     );
-    tool(&target.node, "restore", &source.backup(), 0);
-    source.run("FT.CREATE all SCHEMA text TEXT");
+    source.run("CONFIG SET maxmemory 200kb");
+    target.run("FT.CREATE own SCHEMA text TEXT");
+    assert!(tool(&target.node, "restore", &source.backup(), 1).contains("Nothing was changed"));
+    let bytes = fs::read(source.backup()).expect("the backup exists");
+    assert!(output(pipe(&target.node, "restore", "-", &bytes), 1).contains("out of memory"));
+    tool(&target.node, "restore --empty-first", &source.backup(), 0);
+    source.run("CONFIG SET maxmemory 0; FT.CREATE all SCHEMA text TEXT");
     assert!(
         tool(&target.node, "restore --empty-first", &source.backup(), 1)
             .contains("Nothing was changed")
@@ -260,9 +265,11 @@ fn undo_merges_queues_in_order_and_can_be_repeated() {
     let expected = Site::new(&[]);
     expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2");
     expected.run("XADD s 1 n 1; XADD s 2 n 2; XADD s 3 n 3; XGROUP CREATE s g 1; XCLAIM s g ann 0 1 FORCE; XCLAIM s g bob 0 3 FORCE");
-    for summary in ["merged 5 queues, kept 3 newer keys", "0 keys, kept 8 newer keys"] {
+    for summary in
+        ["merged 5 queues, kept 3 newer keys", "kept 3 newer keys, skipped 5 previously restored"]
+    {
         let text = site.undo(0);
-        assert!(text.contains(summary), "{text}");
+        assert!(text.contains(summary) && text.contains("`cached in database 0`"), "{text}");
         let lists = ["rq", "celery", "rebuilt", "cached"].map(|key| format!("LRANGE {key} 0 -1"));
         let others = ["ZRANGE due 0 -1 WITHSCORES", "XRANGE s - +", "XPENDING s g", "EXISTS price"];
         for line in lists.iter().map(String::as_str).chain(others) {
@@ -306,12 +313,14 @@ fn undo_stays_in_its_database_and_its_cluster() {
 #[test]
 fn restored_keys_are_evicted_before_later_writes() {
     let site = Site::new(&CACHE);
-    site.fill("SET old:#", 1900);
+    site.fill("SETEX old:# 9999", 1800);
+    site.fill("SET job:#", 100);
     site.run("FLUSHALL");
     site.fill("SET new:#", 600);
     site.undo(LEFT_OUT);
     site.fill("SET newest:#", 500);
     assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
+    assert!(site.count("job:*") >= 95, "keys with a TTL go first");
 }
 
 #[test]
@@ -350,4 +359,76 @@ fn first_start_evicts_expired_keys_first() {
     }
     fs::write(dir.path().join("appendonly.aof"), file).expect("the directory is writable");
     assert!(Site::on(dir, &CACHE).count("*") >= 45);
+}
+
+#[test]
+fn undo_keeps_deletions_of_data_that_was_missing() {
+    let site = Site::new(&[]);
+    site.run("FEED SET f MAXLEN 99 EVENTS A; SET session 1; SADD admins ann bob; HSET h a 1 b 2");
+    site.run(
+        "ZADD due 1 a 2 b; RPUSH active a b; RPUSH batch a; XADD s 1 n 1; XGROUP CREATE s g 0",
+    );
+    site.run("XREADGROUP GROUP g me STREAMS s >; FLUSHALL");
+    site.run("DEL session; SREM admins bob; HDEL h b; LREM active 1 b; XACK s g 1; SREM h a");
+    site.run("ZREM due b; ZREMRANGEBYSCORE due 0 9; MULTI; LRANGE batch 0 -1; DEL batch; EXEC");
+    site.undo(0);
+    assert_eq!([site.run("EXISTS session"), site.run("XACK s g 1")], ["0", "0"]);
+    for line in ["SCARD admins", "HLEN h", "ZCARD due", "LLEN active", "LLEN batch", "XLEN s"] {
+        assert_eq!(site.run(line), "1", "{line}");
+    }
+    assert!(!site.run("XRANGE f - +").contains("srem"), "the feed has only real events");
+}
+
+#[test]
+fn repeated_undo_restores_only_the_queues_that_were_left_out() {
+    let site = Site::new(&["--maxmemory", "4mb"]);
+    site.fill("RPUSH large", 1500);
+    site.run("RPUSH drained 1; RPUSH jobs 1 2; FLUSHALL");
+    site.fill("SET new:#", 1000);
+    site.undo(LEFT_OUT);
+    site.run("LPOP drained; LPOP jobs; CONFIG SET maxmemory 0");
+    site.undo(0);
+    let lengths = ["drained", "jobs", "large"].map(|key| site.run(&format!("LLEN {key}")));
+    assert_eq!(lengths, ["0", "1", "1500"]);
+}
+
+#[test]
+fn queue_with_a_worker_comes_after_other_lists_and_is_merged_despite_a_ttl() {
+    let site = Site::new(&[]);
+    site.fill("RPUSH input:#", 1500);
+    site.run("RPUSH jobs input:7; RPUSH timed old; EXPIRE timed 9999; FLUSHALL");
+    site.run("RPUSH timed done new; LPOP timed; EXPIREAT timed 4102444800");
+    let mut worker = site.node.client();
+    worker.send_raw(b"BLPOP jobs 0\r\nDBSIZE\r\n").expect("the node is serving");
+    wait_for("the worker waits", || site.node.info("blocked_clients").filter(|it| it == "1"));
+    site.run("SET barrier 1");
+    site.undo(0);
+    let [_, keys] = [(); 2].map(|()| crate::harness::next_reply(&mut worker));
+    assert_eq!(keys, "1502");
+    assert_eq!([site.run("LINDEX timed 0"), site.run("EXPIRETIME timed")], ["old", "4102444800"]);
+}
+
+#[test]
+fn undo_restores_the_unacknowledged_jobs_of_celery() {
+    let site = Site::new(&CACHE);
+    let take = |tag| format!("MULTI; ZADD unacked_index 1 {tag}; HSET unacked {tag} job; EXEC");
+    site.run(&format!("{}; {}; SADD emptied old; HSET user old 1; FLUSHALL", take(1), take(2)));
+    site.run(&format!(
+        "HDEL unacked 2; {}; SADD emptied new; SREM emptied new; HSET user new 1",
+        take(3)
+    ));
+    site.undo(0);
+    let lengths = ["HLEN unacked", "SCARD emptied", "HLEN user"].map(|line| site.run(line));
+    assert_eq!(lengths, ["2", "1", "1"]);
+}
+
+#[test]
+fn undo_keeps_a_deletion_in_a_large_transaction() {
+    let site = Site::new(&[]);
+    site.run("SET key 1; FLUSHALL");
+    let mut transaction = redis::pipe();
+    transaction.atomic().del("key").set("large", "x".repeat(5_000_000));
+    transaction.exec(&mut connect(&site.node)).expect("the node has room");
+    site.undo(0);
+    assert_eq!(site.run("EXISTS key"), "0");
 }

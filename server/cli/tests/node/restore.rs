@@ -204,6 +204,12 @@ fn tools_support_tls() {
     let client_cert = ["--cert", &*settings.certificate, "--key", &*settings.key];
     let error = startup_error(&[&args[..], &client_cert].concat());
     assert!(error.contains("cannot reach"), "{error}");
+    for tool in ["backup", "restore"] {
+        for (flags, advice) in [(&[][..], "add --tls"), (&["--tls", "--insecure"], "--cert")] {
+            let error = startup_error(&[&[tool, &file, "--port", &tls_port], flags].concat());
+            assert!(error.contains(advice), "{error}");
+        }
+    }
     for trust_flags in [&["--insecure"][..], &["--cacert", &settings.ca_file]] {
         assert_eq!(query(&mut client, "FLUSHALL"), "OK");
         let (succeeded, text) = run(&[&args[..], &client_cert, trust_flags].concat());

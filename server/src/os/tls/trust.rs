@@ -42,6 +42,17 @@ impl Trust {
         Self { authorities, side }
     }
 
+    /// Returns whether a certificate is itself a trusted CA and names no host, as after a plain
+    /// `openssl req -x509`. Its owner could issue a certificate for any host.
+    pub(super) fn is_authority_without_names(&self, presented: &CertificateDer<'_>) -> bool {
+        self.authorities.contains(presented)
+            && parse_certificate(presented).is_some_and(|it| {
+                it.is_ca()
+                    && matches!(it.subject_alternative_name(), Ok(None))
+                    && matches!(it.name_constraints(), Ok(None))
+            })
+    }
+
     /// Accepts a certificate that `rustls` has rejected with `error`, if it is a valid certificate
     /// of one of the additional kinds. Does not check the host name.
     pub(super) fn reconsider(

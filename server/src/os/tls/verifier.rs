@@ -136,7 +136,8 @@ impl ServerCertVerifier for ServerVerifier {
             });
             standard.or_else(|error| trust.reconsider(error, end_entity, intermediates, now))?;
         }
-        if self.checks_name {
+        let is_authority = |(_, trust): &(_, Trust)| trust.is_authority_without_names(end_entity);
+        if self.checks_name && !self.trusted.as_ref().is_some_and(is_authority) {
             let leaf = ParsedCertificate::try_from(end_entity);
             verify_server_name(&leaf.map_err(|_| CertificateError::NotValidForName)?, name)?;
         }

@@ -69,13 +69,13 @@ pub(crate) fn find(url: &BucketPath, listing: &Listing) -> io::Result<Vec<Stored
 ///
 /// `target_cluster` is the ID of the cluster into which the state will be restored. A rebuilt cluster
 /// may already have archived its empty state, so `latest` prefers the archives of other clusters.
+/// Without a target, `latest` fails if there are several clusters.
 pub(crate) fn download(
     url: &BucketPath,
     point: Option<Point>,
     target_cluster: Option<u128>,
 ) -> Result<BucketDisk, Box<dyn Error>> {
-    let avoided = target_cluster.filter(|_| point == Some(Point::Latest));
-    let archive = choose(url, avoided.map(|id| id as u64))?;
+    let archive = choose(url, point == Some(Point::Latest), target_cluster)?;
     let files = files_for(&archive, point);
     archive.check_reads()?;
     let selected = archive.select(&files?);
@@ -84,7 +84,12 @@ pub(crate) fn download(
     Ok(selected.download(&|bytes| progress.set_done(bytes))?)
 }
 
-fn choose(url: &BucketPath, avoided: Option<u64>) -> Result<BucketDisk, Box<dyn Error>> {
+fn choose(
+    url: &BucketPath,
+    is_latest: bool,
+    target_cluster: Option<u128>,
+) -> Result<BucketDisk, Box<dyn Error>> {
+    let avoided = target_cluster.filter(|_| is_latest).map(|id| id as u64);
     let mut archives = Vec::new();
     for archive in find(url, &url.list()?)? {
         archives.push((end_of(&archive.disk)?, archive));
@@ -98,6 +103,16 @@ fn choose(url: &BucketPath, avoided: Option<u64>) -> Result<BucketDisk, Box<dyn 
     let describe = |End { index, unix_ms }, archive: &StoredArchive| {
         format!("{}, which ends at entry {index} ({})", archive.disk.folder(), format_time(unix_ms))
     };
+    if is_latest && avoided.is_none() && archives.iter().any(|(_, it)| it.cluster != cluster) {
+        let others = archives.iter().rev().map(|(end, other)| describe(*end, other));
+        let all: Vec<_> = std::iter::once(describe(end, &chosen)).chain(others).collect();
+        return Err(format!(
+            "{url} holds archives of several clusters, and the newest may be an empty replacement. \
+             Pass one of these folders as --dir:\n  {}",
+            all.join("\n  ")
+        )
+        .into());
+    }
     print_notice(format!("using the archive {}", describe(end, &chosen)));
     for (end, other) in archives.iter().rev() {
         let owner = if is_avoided(other) { "the target's own archive " } else { "" };

@@ -13,10 +13,10 @@ use std::{io, thread};
 
 use steadfast_replication::ports::{Disk, File, LocalBoxFuture};
 use steadfast_replication::storage::ArchiveFile;
+use steadfast_server::os::TempFile;
 
 use super::http::CONNECTIONS_MAX;
 use super::path::{BucketPath, IfExists, Listing};
-use super::temp_file::TempFile;
 
 /// The first error of a read from the bucket.
 type ReadError = Arc<Mutex<Option<io::Error>>>;

@@ -2,14 +2,16 @@
 
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use tokio_rustls::rustls::crypto::ring;
+use steadfast_server::os::ServerVerifier;
 use ureq::http::{Request, Response};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, AsSendBody, Body};
+
+use super::tls::HttpsConnector;
 
 /// The number of requests that a download has in flight.
 pub(super) const CONNECTIONS_MAX: usize = 16;
@@ -48,17 +50,13 @@ fn locate(name: &str, endpoint: Option<String>, region: &str) -> io::Result<Buck
     })
 }
 
-fn trusted_certificates() -> io::Result<Vec<Certificate<'static>>> {
+fn verifier() -> io::Result<ServerVerifier> {
     let found = match variable(&["AWS_CA_BUNDLE"]) {
         Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(&file)), None),
         None => rustls_native_certs::load_native_certs(),
     };
-    if found.certs.is_empty() {
-        let text =
-            "found no CA certificates for the bucket. Set AWS_CA_BUNDLE to a readable PEM file";
-        return Err(io::Error::other(text));
-    }
-    Ok(found.certs.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
+    let text = "found no CA certificates for the bucket. Set AWS_CA_BUNDLE to a readable PEM file";
+    ServerVerifier::new(found.certs, true).ok_or_else(|| io::Error::other(text))
 }
 
 impl Client {
@@ -68,12 +66,11 @@ impl Client {
         let region = variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]);
         let bucket = locate(name, endpoint, region.as_deref().unwrap_or("us-east-1"))?;
         let is_tls = bucket.base_url().scheme() == "https";
-        let roots = if is_tls { trusted_certificates()? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
-            .root_certs(RootCerts::new_with_certs(&roots));
+        let tls =
+            if is_tls { HttpsConnector::new(verifier()?)? } else { HttpsConnector::default() };
+        let connector =
+            ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls);
         let config = Agent::config_builder()
-            .tls_config(tls.build())
             .http_status_as_error(false)
             .max_redirects(0)
             .max_idle_connections(CONNECTIONS_MAX)
@@ -83,7 +80,8 @@ impl Client {
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(IDLE_TIMEOUT))
             .timeout_per_write(Some(IDLE_TIMEOUT));
-        Ok(Self { bucket, credentials: Credentials::from_env(), agent: config.build().new_agent() })
+        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
+        Ok(Self { bucket, credentials: Credentials::from_env(), agent })
     }
 
     pub(super) const fn bucket(&self) -> &Bucket {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
@@ -11,10 +12,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest, Md5};
 use rusty_s3::S3Action;
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
+use steadfast_server::os::TempFile;
 use ureq::SendBody;
 
 use super::http::{Client, text_of, with_retries};
-use super::temp_file::TempFile;
 use crate::paths::split_bucket_url;
 use crate::progress::{Progress, Unit};
 
@@ -139,13 +140,15 @@ impl BucketPath {
         read.map_err(|error| io::Error::other(format!("cannot download {self}: {error}")))
     }
 
-    /// Copies this object, which has `size` bytes, to `file`.
-    pub(crate) fn download(&self, size: u64, file: &TempFile) -> io::Result<()> {
+    /// Copies this object, which has `size` bytes, to a temporary file.
+    pub(crate) fn download(&self, size: u64) -> io::Result<File> {
+        let file = TempFile::new()?;
         let progress = Progress::start("downloading", Unit::Bytes, Some(size));
         self.read(0..size, &mut |chunk, offset| {
             progress.set_done(offset);
             file.write_at(chunk, offset)
-        })
+        })?;
+        Ok(file.into_file())
     }
 
     pub(crate) fn delete(&self) -> io::Result<()> {

@@ -22,7 +22,7 @@ use tls::{TlsArgs, TlsStream, handshake};
 /// command.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server's address and the options for connecting to it.
 #[derive(Clone, Debug)]

@@ -13,10 +13,12 @@ use clap::Args;
 use socket2::Socket;
 use steadfast_server::config::TlsError;
 use steadfast_server::os::{SUPPORTED_KEY_TYPES, ServerVerifier, load_identity};
+use tokio_rustls::rustls::client::WantsClientCert;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{
-    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, StreamOwned, crypto,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, ConfigBuilder, Error,
+    StreamOwned, crypto,
 };
 
 /// The TLS flags.
@@ -83,9 +85,19 @@ pub(crate) fn explain_certificate_error(error: io::Error) -> io::Error {
             "the server has ended the handshake. It may require --cert, or its certificate may \
              have an unsupported key type. {SUPPORTED_KEY_TYPES}"
         ),
+        Some(Error::InvalidMessage(_)) => "the server does not use TLS on this port",
         _ => return error,
     };
     io::Error::new(error.kind(), message)
+}
+
+/// Starts the configuration of a client that checks servers with `verifier`.
+pub(crate) fn config_builder(
+    verifier: ServerVerifier,
+) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
 }
 
 fn file_error(path: &std::path::Path, error: impl std::fmt::Display) -> io::Error {
@@ -93,6 +105,15 @@ fn file_error(path: &std::path::Path, error: impl std::fmt::Display) -> io::Erro
 }
 
 impl TlsArgs {
+    /// Returns what to check if a node has accepted a connection but has not answered properly.
+    pub(crate) const fn advice(&self) -> &'static str {
+        if self.tls {
+            "Check that this is the node's TLS port, and pass a --cert and --key that it trusts"
+        } else {
+            "If this is the node's TLS port, add --tls"
+        }
+    }
+
     /// Creates a TLS session that is ready for the handshake.
     ///
     /// # Errors
@@ -117,12 +138,7 @@ impl TlsArgs {
     }
 
     fn config(&self) -> io::Result<ClientConfig> {
-        let provider = Arc::new(crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?;
-        let builder =
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(self.verifier()?));
+        let builder = config_builder(self.verifier()?)?;
         match (&self.cert, &self.key) {
             (None, None) => Ok(builder.with_no_client_auth()),
             (Some(cert), Some(key)) => {

@@ -16,7 +16,7 @@ use steadfast_replication::storage::{
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point};
 use steadfast_server::os::{
-    FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir_on_disk,
+    FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };
 use steadfast_server::ports::Process;
 
@@ -69,7 +69,7 @@ impl DirArgs {
     /// without a name in it.
     pub(crate) fn temporary_dir(&self) -> PathBuf {
         if split_bucket_url(&self.path()).is_some() {
-            return bucket::temporary_dir().to_owned();
+            return temporary_dir().to_owned();
         }
         temporary_dir_on_disk(&self.path())
     }
@@ -244,17 +244,17 @@ pub(crate) fn load_with<T>(
     dir: &DirArgs,
     point: Point,
     db: Option<usize>,
-    read: impl FnOnce(&History<'_>, &PastState) -> T,
+    read: impl FnOnce(&History<'_>, &mut PastState) -> T,
 ) -> Result<(PastState, T), HistoryError> {
     let dir = &DirArgs { point: Some(point), ..dir.clone() };
     let (earlier, result, state) = with_history(dir, |history, _| {
-        history
-            .state_at(point, db)
-            .map(|state| (history.earlier_flush(state.position, db), read(history, &state), state))
+        history.state_at(point, db).map(|mut state| {
+            (history.earlier_flush(state.position, db), read(history, &mut state), state)
+        })
     })?;
     if let Some(index) = earlier.filter(|_| point == Point::BeforeFlush) {
         print_notice(format!(
-            "note: an earlier flush is not undone. Its point is before-flush:{index}"
+            "note: this is the last flush. The previous one is before-flush:{index}"
         ));
     }
     for other in state.also_flushed.iter().filter(|_| db.is_none()) {

@@ -95,11 +95,14 @@ impl Download {
         options.endpoint.port = node.port;
         options.endpoint.tls = node.tls.clone();
         let mut session = Session::new(options);
-        session.connect()?;
+        session
+            .connect()
+            .map_err(|error| no_backup(&error.text, "Check the connection options"))?;
         if let Some(password) = password(node.password.as_ref()) {
             let command = [Some("AUTH"), node.user.as_deref(), Some(&password)];
-            if let Frame::Error(text) =
-                session.call(&command.into_iter().flatten().collect::<Vec<_>>())?
+            if let Frame::Error(text) = session
+                .call(&command.into_iter().flatten().collect::<Vec<_>>())
+                .map_err(unanswered(node))?
                 && !is_no_password_error(&text)
             {
                 return Err(with_advice(&String::from_utf8_lossy(&text)));
@@ -109,8 +112,11 @@ impl Download {
     }
 
     /// Returns the number of keys in all databases, or `None` if the user may not run INFO.
-    pub(crate) fn count_keys(&mut self) -> Result<Option<u64>, CliError> {
-        let Frame::Bulk(info) = self.0.call(&["INFO", "keyspace"])? else { return Ok(None) };
+    pub(crate) fn count_keys(&mut self, node: &NodeArgs) -> Result<Option<u64>, CliError> {
+        let Frame::Bulk(info) = self.0.call(&["INFO", "keyspace"]).map_err(unanswered(node))?
+        else {
+            return Ok(None);
+        };
         let count = |field: &str| field.strip_prefix("keys=")?.parse::<u64>().ok();
         Ok(Some(String::from_utf8_lossy(&info).split([':', ',']).filter_map(count).sum()))
     }
@@ -132,6 +138,15 @@ fn with_advice(error: &str) -> CliError {
     } else {
         "The node must be serving, and the user must be allowed to run REPLCONF and SYNC"
     };
+    no_backup(error, advice)
+}
+
+/// Explains why the first command of a connection may have received no reply.
+fn unanswered(node: &NodeArgs) -> impl Fn(CliError) -> CliError {
+    |error| no_backup(&error.text, node.tls.advice())
+}
+
+fn no_backup(error: &str, advice: &str) -> CliError {
     CliError::failed(format!("{}. No backup was made. {advice}", error.trim_end_matches('.')))
 }
 

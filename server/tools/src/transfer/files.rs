@@ -9,15 +9,16 @@ use std::path::Path;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData};
 use steadfast_server::import::metadata::BackupUsers;
-use steadfast_server::import::plan::{Everything, LoadPlan, Selection};
+use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_server::import::report::ImportStats;
+use steadfast_server::import::status::TargetStatus;
 use steadfast_server::os::OpenFiles;
 use steadfast_server::redis_format::RedisFiles;
 
 use super::args::{ImportArgs, RestoreArgs};
 use super::report::{TransferError, notes, summary};
 use super::{connect, existing_data_policy, import_result};
-use crate::bucket::temporary_dir;
+use crate::bucket::BucketPath;
 use crate::client::args::NodeArgs;
 use crate::progress::{Progress, Unit, print_notice};
 use crate::signals::StopSignals;
@@ -25,8 +26,16 @@ use crate::signals::StopSignals;
 /// The path that stands for standard input.
 const STANDARD_INPUT: &str = "-";
 
-/// Opens an RDB file, or standard input.
+/// Opens an RDB file, which may be in a bucket, or standard input.
 pub(super) fn open_rdb(path: &Path) -> Result<OpenFiles, TransferError> {
+    if let Some(object) = BucketPath::parse(path).map_err(TransferError::Preparation)? {
+        let (name, size) = (object.to_string(), object.size().map_err(TransferError::Preparation)?);
+        let Some(size) = size else { return Err(TransferError::NoObject(name)) };
+        return Ok(OpenFiles::rdb(
+            &name,
+            object.download(size).map_err(TransferError::Preparation)?,
+        ));
+    }
     if path.is_dir() {
         return Err(TransferError::Directory(path.to_owned()));
     }
@@ -69,11 +78,10 @@ pub(super) async fn import(args: &ImportArgs, path: &Path) -> Result<String, Tra
 
 /// Restores everything in a backup.
 pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<String, TransferError> {
-    let has_password = connect(&args.target).await?.has_default_password().await?;
     let users = BackupUsers::new(args.target.user.as_deref().unwrap_or_default());
     let options = CopyOptions {
         existing: if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty },
-        users: Some(users.keeping_passwords(has_password)),
+        users: Some(users),
         applies_settings: args.with_settings,
         ..CopyOptions::default()
     };
@@ -99,20 +107,24 @@ pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<Stri
 async fn load(
     target: &NodeArgs,
     mut files: OpenFiles,
-    options: CopyOptions,
+    mut options: CopyOptions,
     needs_all: bool,
 ) -> Result<ImportStats, TransferError> {
     // Report a wrong address or password before the files are read. Connect again afterwards,
     // because the node may close an idle connection.
     let existing = options.existing;
-    connect(target).await?.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
-    if existing == ExistingData::Flush && files.bytes(None).is_none() {
-        let dir = temporary_dir().to_owned();
-        with_progress("receiving", None, |on_read| files.store_pipes(&dir, on_read))
-            .map_err(|source| TransferError::TemporaryFile { dir, source })?;
-    }
-    let plan = files.bytes(None).map(|_| plan(&files, Box::new(Everything))).transpose()?;
     let mut copier = connect(target).await?;
+    if let Some(users) = options.users.take() {
+        options.users = Some(users.keeping_passwords(copier.has_default_password().await?));
+    }
+    copier.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
+    let kept = Some(copier.status().await?).filter(|_| existing != ExistingData::Flush);
+    if existing == ExistingData::Flush && files.bytes(None).is_none() {
+        with_progress("receiving", None, |on_read| files.store_pipes(on_read))
+            .map_err(TransferError::Preparation)?;
+    }
+    let plan = files.bytes(None).map(|_| plan(&files, Box::new(Everything), kept)).transpose()?;
+    copier = connect(target).await?;
     if let Some(plan) = &plan {
         let status = copier.status().await?.clone();
         let status = if options.applies_settings { plan.apply_settings(status) } else { status };
@@ -140,13 +152,17 @@ fn with_progress<T>(label: &str, total: Option<u64>, work: impl FnOnce(&dyn Fn(u
     })
 }
 
-/// Verifies the files, and plans the load of the selected items.
+/// Verifies the files, and plans the load of the selected items. `target` is `None` if its search
+/// indexes are dropped first.
 pub(super) fn plan(
     files: &OpenFiles,
     selection: Box<dyn Selection>,
+    target: Option<&TargetStatus>,
 ) -> Result<LoadPlan, TransferError> {
-    with_progress("verifying", files.bytes(None), |on_read| files.plan(selection, true, on_read))
-        .map_err(unchanged)
+    with_progress("verifying", files.bytes(None), |on_read| {
+        files.plan(selection, PlanDetail::Sizes(target), on_read)
+    })
+    .map_err(unchanged)
 }
 
 /// Sends the files to the target, until a signal arrives.

@@ -13,19 +13,23 @@ mod shards;
 mod slots;
 mod source;
 
+use std::io;
 use std::process::ExitCode;
 
 use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
+use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, ExistingData};
 use steadfast_server::import::report::ImportStats;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
 use report::{TransferError, notes};
 
+use crate::client::TLS_HANDSHAKE_TIMEOUT;
 use crate::client::args::{NodeArgs, password};
 use crate::client::tls::explain_certificate_error;
 use crate::progress::{print_notice, print_result};
@@ -98,20 +102,31 @@ fn import_result(
 async fn connect(args: &NodeArgs) -> Result<Copier, TransferError> {
     let connect_error =
         |source| TransferError::Connect { address: address(&args.host, args.port), source };
+    let with_advice =
+        |text: &str| connect_error(io::Error::other(format!("{text}. {}", args.tls.advice())));
     let stream =
         TcpStream::connect((args.host.as_str(), args.port)).await.map_err(connect_error)?;
     stream.set_nodelay(true).map_err(connect_error)?;
     let stream: Box<dyn Stream> = if args.tls.tls {
         let (config, name) = args.tls.client_config(&args.host).map_err(connect_error)?;
-        let connected = TlsConnector::from(config).connect(name, stream).await;
+        let connected =
+            timeout(TLS_HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, stream));
+        let connected = connected.await.map_err(|_| with_advice("the TLS handshake timed out"))?;
         Box::new(connected.map_err(explain_certificate_error).map_err(connect_error)?)
     } else {
         Box::new(stream)
     };
     let mut copier = Copier::new(stream);
+    let explain = |error| match error {
+        ImportError::ConnectionLost(_) | ImportError::Protocol => with_advice(&error.to_string()),
+        error => error.into(),
+    };
     if let Some(password) = password(args.password.as_ref()) {
-        copier.authenticate(args.user.as_deref().unwrap_or_default(), &password).await?;
+        copier
+            .authenticate(args.user.as_deref().unwrap_or_default(), &password)
+            .await
+            .map_err(explain)?;
     }
-    copier.wait_until_serving().await?;
+    copier.wait_until_serving().await.map_err(explain)?;
     Ok(copier)
 }

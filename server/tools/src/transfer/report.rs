@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use steadfast_server::history::HistoryError;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::ExistingData;
-use steadfast_server::import::report::ImportStats;
+use steadfast_server::import::report::{ImportStats, counted};
 use steadfast_server::redis_format::FilesError;
 use thiserror::Error;
 
@@ -42,14 +42,13 @@ pub(super) enum TransferError {
     PartlyRestored { done: String, point: String, source: Box<Self> },
     #[error(
         "{done}. Left out {missing}, for which the node has no room next to its newer data. To get \
-         them too, delete keys or raise `maxmemory`, and run the command again with --to {point}. \
-         Add --match, or the restored jobs that have finished by then are queued again"
+         them too, delete keys or raise `maxmemory`, and run the command again with --to {point}"
     )]
     LeftOut { done: String, missing: String, point: String },
     #[error(
         "the history in --dir belongs to another cluster than the target node. Nothing was changed. \
          Check --dir, -h and -p. To copy its keys into this cluster anyway, add --other-cluster. \
-         To replace all data of the target, including users and functions, add --empty-first too"
+         To delete the target's keys first, add --empty-first too"
     )]
     OtherCluster,
     #[error(
@@ -63,12 +62,13 @@ pub(super) enum TransferError {
          Nothing was changed"
     )]
     SettingsWithKeys,
+    #[error("{0}. Nothing was changed")]
+    Preparation(#[source] io::Error),
     #[error(
-        "cannot store the data in a temporary file in {}: {source}. Nothing was changed. Set TMPDIR \
-         to a directory with enough space",
-        .dir.display()
+        "there is no file {0}. Nothing was changed. `steadfast check` lists the backups in a folder. \
+         For an archive, use --dir URL --to latest"
     )]
-    TemporaryFile { dir: PathBuf, source: io::Error },
+    NoObject(String),
     #[error(
         "the file has unsupported data: {0}. Nothing was changed. To load the rest, use `steadfast \
          import --skip-unsupported`"
@@ -123,7 +123,7 @@ impl TransferError {
 pub(super) fn summary(stats: &ImportStats) -> String {
     let expired = match stats.expired_keys {
         0 => String::new(),
-        count => format!(", and skipped {count} expired keys"),
+        count => format!(", and skipped {}", counted(count, "expired key")),
     };
     if stats.is_in_memory_only {
         format!(

@@ -13,10 +13,11 @@ use steadfast_core::state::load::LoadMode;
 use steadfast_replication::ports::Clock;
 use steadfast_server::history::Point;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
-use steadfast_server::import::past::{KeyFilter, LaterWrites, PastSelection, dry_run};
+use steadfast_server::import::later_writes::LaterWrites;
+use steadfast_server::import::past::{KeyFilter, PastSelection, dry_run};
 use steadfast_server::import::plan::LoadPlan;
-use steadfast_server::import::report::ImportStats;
-use steadfast_server::os::{OpenFiles, SystemClock};
+use steadfast_server::import::report::{ImportStats, counted};
+use steadfast_server::os::{OpenFiles, SystemClock, TempFile};
 use steadfast_server::redis_format::{ExportOptions, export_state};
 
 use super::args::RestoreArgs;
@@ -46,7 +47,8 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     }
     if let Some(index) = later.first_missing() {
         print_notice(format!(
-            "warning: the history has a gap at entry {index}. Keys that clients deleted during the gap come back"
+            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
+             gap come back, and so do the jobs that an undo restored during it"
         ));
     }
     let mut filter = KeyFilter {
@@ -55,8 +57,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         restores_locks: args.with_locks,
     };
     let (past_ms, dir) = (past.machine.last_stamp().wall_ms(), dir.temporary_dir());
-    let file = export(past.machine, &dir)
-        .map_err(|source| TransferError::TemporaryFile { dir, source })?;
+    let file = export(past.machine, &dir).map_err(TransferError::Preparation)?;
 
     let is_whole = filter.pattern.is_none() && filter.databases.is_none();
     // A new cluster that replaces a lost one gets the whole state.
@@ -71,9 +72,16 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     }
     let selection =
         PastSelection::new(filter.clone(), later, &target, (past_ms, SystemClock.wall_ms()));
-    let plan = files::plan(&file, Box::new(selection))?;
+    let plan = files::plan(&file, Box::new(selection), Some(&target))?;
     plan.check_databases(&target).map_err(files::unchanged)?;
     let mut copier = connect(&args.target).await?;
+    let options = CopyOptions {
+        existing: ExistingData::Keep,
+        when_full: WhenFull::SkipKeys,
+        undone_flush: (mode == LoadMode::Merge && !is_foreign).then_some(past.position.index + 1),
+        ..CopyOptions::default()
+    };
+    copier.begin(options).await.map_err(files::unchanged)?;
     let result = write_keys(args, &mut copier, (file, plan), &filter, mode).await;
     report(args, &copier.stats, result, past.position.argument())
 }
@@ -82,11 +90,11 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
 fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
     let keys: usize = state.databases_in_use().map(|db| state.key_count(db)).sum();
     let progress = Progress::start("exporting", Unit::Items("keys"), Some(keys as u64));
-    let mut file = BufWriter::new(tempfile::tempfile_in(dir)?);
+    let mut file = BufWriter::new(TempFile::new_in(dir)?);
     let options = ExportOptions { temporary_dir: Some(dir), ..ExportOptions::default() };
     export_state(&state, options, &mut file, &|keys| progress.set_done(keys))?;
     past::discard(state);
-    Ok(OpenFiles::rdb("the temporary file", file.into_inner()?))
+    Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
 
 async fn write_keys(
@@ -96,8 +104,6 @@ async fn write_keys(
     filter: &KeyFilter,
     mode: LoadMode,
 ) -> Result<(), TransferError> {
-    let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-    copier.begin(CopyOptions { existing, when_full, ..CopyOptions::default() }).await?;
     copier.stats.add_skipped(plan.found());
     if args.empty_first {
         filter.delete_keys(copier, args.dry_run).await?;
@@ -119,11 +125,16 @@ fn report(
     result: Result<(), TransferError>,
     point: String,
 ) -> Result<String, TransferError> {
+    if let Some(queues) = stats.unmerged_queues.describe("queue") {
+        print_notice(format!(
+            "note: did not merge {queues}. The key already has the old elements, was deleted since, \
+             has a TTL or another type, or has overlapping stream IDs. To see the old value, run \
+             `steadfast export FILE --to {point}`"
+        ));
+    }
     let done = describe(args, stats) + &notes(stats);
     let left_out = [(&stats.unfitting_queues, "queue"), (&stats.unfitting_keys, "key")];
-    let left_out = left_out.iter().filter(|(list, _)| list.count > 0).map(|(list, noun)| {
-        format!("{} (such as `{}`)", counted(list.count, noun), list.examples.join("`, `"))
-    });
+    let left_out = left_out.iter().filter_map(|(list, noun)| list.describe(noun));
     let missing = left_out.chain((!stats.is_complete()).then(|| stats.describe_omitted()));
     let missing = missing.collect::<Vec<_>>().join(" and ");
     match result {
@@ -133,10 +144,6 @@ fn report(
         Ok(()) if stats.is_complete() => Err(TransferError::LeftOut { done, missing, point }),
         Ok(()) => Err(TransferError::IncompleteRestore { done, missing }),
     }
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn describe(args: &RestoreArgs, stats: &ImportStats) -> String {
@@ -149,6 +156,7 @@ fn describe(args: &RestoreArgs, stats: &ImportStats) -> String {
     let others = [
         (verb("merged", "merge"), stats.merged, "queue"),
         existing,
+        (verb("skipped", "skip"), stats.restored_earlier, "previously restored queue"),
         (verb("skipped", "skip"), stats.skipped_locks, "lock"),
         (verb("skipped", "skip"), stats.expired_keys, "expired key"),
     ];

@@ -141,6 +141,13 @@ impl Archiver<'_> {
                     let disk = BucketDisk::new(url.join(&name), &Listing::default());
                     match self.follow(&Target::Bucket(Arc::new(disk))) {
                         Ok(()) => return Ok(()),
+                        Err(error)
+                            if matches!(error.downcast_ref(), Some(ArchiveError::OtherNode)) =>
+                        {
+                            self.retry_after(
+                                "the data directory was replaced, and gets a new folder".into(),
+                            )?;
+                        }
                         Err(error) => self.retry_after(error)?,
                     }
                 }

@@ -17,7 +17,7 @@ use steadfast_server::os::FileDisk;
 
 pub(crate) use rdb::verify_rdb;
 
-use crate::bucket::{BucketPath, TempFile, archives};
+use crate::bucket::{BucketPath, archives};
 use crate::offline::exit_code;
 use crate::offline::past::is_archive;
 use crate::progress::{Progress, Unit, print_result};
@@ -78,9 +78,7 @@ fn check_bucket(url: &BucketPath) -> Result<bool, Box<dyn Error>> {
 }
 
 fn check_object(object: &BucketPath, size: u64) -> Result<bool, Box<dyn Error>> {
-    let copy = TempFile::new()?;
-    object.download(size, &copy)?;
-    Ok(check_rdb(object, &mut copy.file(), Some(size)))
+    Ok(check_rdb(object, &mut object.download(size)?, Some(size)))
 }
 
 fn check_file(path: &Path) -> Result<bool, Box<dyn Error>> {

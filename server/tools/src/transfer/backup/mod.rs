@@ -4,7 +4,7 @@
 mod folder;
 
 use std::error::Error;
-use std::io::{self, PipeWriter, Write};
+use std::io::{self, IsTerminal, PipeWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use clap::Args;
 use steadfast_replication::ports::Clock;
-use steadfast_server::os::SystemClock;
+use steadfast_server::import::report::counted;
+use steadfast_server::os::{SystemClock, TempFile};
 
 use folder::Folder;
 
-use crate::bucket::{BucketPath, IfExists, TempFile};
+use crate::bucket::{BucketPath, IfExists};
 use crate::client::args::NodeArgs;
 use crate::offline::check::verify_rdb;
 use crate::paths::{PathKind, split_bucket_url};
@@ -109,13 +110,20 @@ fn repeat(
 }
 
 fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
+    if file.as_os_str() == "-" && io::stdout().is_terminal() {
+        return Err(
+            "standard output is a terminal, which would damage the data. No backup was made. \
+                    Name a file, or redirect the output and run `docker exec` without -t"
+                .into(),
+        );
+    }
     let object = BucketPath::parse(file)?;
     let _guard = on_stop_signal(|signal| {
         print_notice("steadfast: stopped before the backup was complete.");
         signal.exit();
     })?;
     let mut download = Download::connect(node)?;
-    let (total, mut keys) = (download.count_keys()?, 0);
+    let (total, mut keys) = (download.count_keys(node)?, 0);
     let mut write = |out: &mut dyn Write| {
         let progress = Progress::start("backing up", Unit::Items("keys"), total);
         let copied = copy_verified(out, &progress, |out| download.copy_to(out, file));
@@ -133,7 +141,7 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
     };
     let name = if file.as_os_str() == "-" { Path::new("standard output") } else { file };
     let print = if is_stream(file) { print_notice } else { print_result };
-    print(format!("wrote {keys} keys to {}, {bytes} bytes", name.display()));
+    print(format!("wrote {} to {}, {bytes} bytes", counted(keys, "key"), name.display()));
     Ok(())
 }
 
