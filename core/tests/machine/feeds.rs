@@ -171,3 +171,14 @@ fn keys_that_expire_together_do_not_overflow_the_buffer() {
     world.entry(&[encode_tick()]);
     assert_eq!(column(&world, "event"), ["expired"; 1000].join(","));
 }
+
+/// A backup can come from a node whose clock was ahead. Readers resume at their last ID, and an undo
+/// merges only streams whose IDs are in order.
+#[test]
+fn ids_of_a_restored_stream_keep_rising_after_a_flush() {
+    let mut world = World::new();
+    for line in ["XADD feed 4102444800000-0 seq 1", "FEED SET feed EVENTS A", "FLUSHALL"] {
+        world.query(line);
+    }
+    assert!(world.query("XRANGE feed - +").contains("4102444800000-1"));
+}

@@ -234,8 +234,8 @@ fn feed_bytes_max(state: &Replicated, current: u64) -> u64 {
 }
 
 /// Defines a feed and creates its stream, so that consumer groups can be added at once. The key
-/// must be missing or hold a stream. `seq` continues from the previous definition or from the
-/// stream's last entry, which may come from a backup.
+/// must be missing or hold a stream. `seq` and the IDs continue from the previous definition or from
+/// the stream's last entry, which may come from a backup.
 pub(crate) fn define_feed(state: &mut State, mut feed: Feed<'_>) {
     if let Some(old) = find_feed(state, feed.db, feed.key) {
         (feed.sequence, feed.last_id) = (old.sequence, old.last_id);
@@ -245,6 +245,7 @@ pub(crate) fn define_feed(state: &mut State, mut feed: Feed<'_>) {
         let last = first_field.filter(|(name, _)| **name == *b"seq");
         let last = last.and_then(|(_, value)| u64::try_from(parse_int(&value)?).ok());
         feed.sequence = feed.sequence.max(last.unwrap_or(0));
+        feed.last_id = feed.last_id.max(stream.header().last_id);
     } else {
         add_to(state, feed.db, feed.key, |_: &mut Stream| ());
     }
