@@ -83,6 +83,15 @@ impl Site {
         pipe.exec(&mut connect(&self.node)).expect("the writes fit");
     }
 
+    /// Like [`Self::fill`] with SET, but waits for each reply. Which keys a pipeline evicts depends
+    /// on how the node happens to batch it.
+    fn set_one_by_one(&self, prefix: &str, count: usize) {
+        let (mut client, value) = (self.node.client(), "v".repeat(2000));
+        for number in 0..count {
+            assert_eq!(query(&mut client, &format!("SET {prefix}:{number} {value}")), "OK");
+        }
+    }
+
     fn count(&self, pattern: &str) -> usize {
         self.run(&format!("EVAL return(#redis.call('KEYS','{pattern}')) 0"))
             .parse()
@@ -265,9 +274,10 @@ fn undo_merges_queues_in_order_and_can_be_repeated() {
     let expected = Site::new(&[]);
     expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2");
     expected.run("XADD s 1 n 1; XADD s 2 n 2; XADD s 3 n 3; XGROUP CREATE s g 1; XCLAIM s g ann 0 1 FORCE; XCLAIM s g bob 0 3 FORCE");
-    for summary in
-        ["merged 5 queues, kept 3 newer keys", "kept 3 newer keys, skipped 5 previously restored"]
-    {
+    for summary in [
+        "merged 5 queues, kept 3 newer keys",
+        "0 keys, kept 3 newer keys, skipped 5 previously restored",
+    ] {
         let text = site.undo(0);
         assert!(text.contains(summary) && text.contains("`cached in database 0`"), "{text}");
         let lists = ["rq", "celery", "rebuilt", "cached"].map(|key| format!("LRANGE {key} 0 -1"));
@@ -313,12 +323,23 @@ fn undo_stays_in_its_database_and_its_cluster() {
 #[test]
 fn restored_keys_are_evicted_before_later_writes() {
     let site = Site::new(&CACHE);
+    site.fill("SET old:#", 1900);
+    site.run("FLUSHALL");
+    site.fill("SET new:#", 600);
+    site.undo(LEFT_OUT);
+    site.set_one_by_one("newest", 500);
+    assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
+}
+
+#[test]
+fn restored_keys_with_a_ttl_are_evicted_first() {
+    let site = Site::new(&CACHE);
     site.fill("SETEX old:# 9999", 1800);
     site.fill("SET job:#", 100);
     site.run("FLUSHALL");
     site.fill("SET new:#", 600);
     site.undo(LEFT_OUT);
-    site.fill("SET newest:#", 500);
+    site.set_one_by_one("newest", 500);
     assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
     assert!(site.count("job:*") >= 95, "keys with a TTL go first");
 }
