@@ -46,12 +46,16 @@ bitflags::bitflags! {
         const TRANSACTION = 1 << 19;
         /// `@scripting`
         const SCRIPTING = 1 << 20;
+        /// `@search`
+        const SEARCH = 1 << 21;
+        /// `@json`
+        const JSON = 1 << 22;
     }
 }
 
 /// The name of each bit, in the order of Redis's replies.
 const NAMES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin \
-    fast slow blocking dangerous connection transaction scripting";
+    fast slow blocking dangerous connection transaction scripting search json";
 
 impl Categories {
     /// Returns the category with this name, ignoring case.

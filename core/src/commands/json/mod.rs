@@ -16,7 +16,7 @@ use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
 use crate::spec::args::Args;
 use crate::spec::{
-    Arity, Categories, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, categories,
 };
 use crate::txn::{Handler, ReadHandler, WriteHandler};
 
@@ -208,7 +208,7 @@ const fn read(
         arity,
         keys: Keys::at(1, KeyFlags::RO_ACCESS),
         flags: Flags::empty(),
-        categories: Categories::READ,
+        categories: categories!(READ | JSON),
         handler: Handler::Read(handler),
         summary,
         syntax,
@@ -227,7 +227,7 @@ const fn write(
 ) -> CommandSpec<Handler> {
     CommandSpec {
         keys: Keys::at(1, KeyFlags::RW_ACCESS_UPDATE),
-        categories: Categories::WRITE,
+        categories: categories!(WRITE | JSON),
         handler: Handler::Write(handler),
         ..read(name, arity, read::get, texts)
     }

@@ -176,6 +176,14 @@ fn get_is_in_the_read_category() {
 }
 
 #[test]
+fn search_and_json_commands_have_their_own_categories() {
+    for (name, categories) in categories_by_command(Server::Node) {
+        assert_eq!(categories.contains("search"), name.starts_with("ft."), "{name}");
+        assert_eq!(categories.contains("json"), name.starts_with("json."), "{name}");
+    }
+}
+
+#[test]
 #[ignore = "needs a real Redis"]
 fn command_categories_match_redis() {
     let (steadfast, redis) =
