@@ -265,7 +265,7 @@ impl ArgGenerator<'_, '_> {
                 self.field.clone()
             }
             "element" | "pivot" => self.element(),
-            "increment" | "decrement" => self.increment(),
+            "increment" | "decrement" | "float" | "integer" => self.increment(),
             "score" if self.rng.one_in(2) => self.rng.numbered("", 400),
             "score" => self.rng.choose_bytes(&SCORES),
             "weight" => self.rng.choose_bytes(&["1", "0", "2", "-1", "0.5", "inf", "-inf"]),

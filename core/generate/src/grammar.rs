@@ -1,32 +1,15 @@
-//! Parses the syntax strings in the command table as a grammar, and generates random sentences from
-//! that grammar. An example syntax string is `key [NX | XX] [COUNT count] <LEFT | RIGHT> member
-//! [member ...]`.
+//! Generates random sentences from the syntax strings in the command table.
 
 use std::collections::BTreeSet;
-use std::iter::Peekable;
 
 use steadfast_core::spec::CommandSpec;
+use steadfast_core::spec::syntax::{Argument, Body, Repetition};
 use steadfast_core::txn::Handler;
 
 use crate::GeneratorRng;
 
 /// The limit on repetitions in a long command.
 const LONG_REPEATS_MAX: usize = 300;
-
-/// A node of a parsed syntax string.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum SyntaxNode {
-    /// A literal keyword, in upper case.
-    Option(&'static str),
-    /// A placeholder for a value.
-    Value(&'static str),
-    /// At most one of the alternatives.
-    Optional(Vec<Vec<Self>>),
-    /// Exactly one of the alternatives.
-    OneOf(Vec<Vec<Self>>),
-    /// A sequence that occurs any number of times.
-    Repeated(Vec<Self>),
-}
 
 /// One argument of a sentence: a keyword or a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,64 +20,27 @@ pub(crate) enum Slot {
     Value(&'static str),
 }
 
-/// Parses a syntax string. Each bracket is a separate token.
-struct SyntaxParser(Peekable<std::vec::IntoIter<&'static str>>);
-
-impl SyntaxParser {
-    fn new(syntax: &'static str) -> Self {
-        let mut tokens = Vec::new();
-        for mut word in syntax.split_whitespace() {
-            while let Some(rest) = word.strip_prefix(['[', '<']) {
-                tokens.push(&word[..1]);
-                word = rest;
-            }
-            let inner = word.trim_end_matches([']', '>']);
-            tokens.extend(Some(inner).filter(|inner| !inner.is_empty()));
-            tokens.extend((inner.len()..word.len()).map(|at| &word[at..=at]));
-        }
-        Self(tokens.into_iter().peekable())
-    }
-
-    /// Parses alternatives up to a closing bracket or the end of the input. Also returns whether
-    /// the alternatives may repeat.
-    fn alternatives(&mut self) -> (Vec<Vec<SyntaxNode>>, bool) {
-        let (mut all, mut current, mut repeats) = (Vec::new(), Vec::new(), false);
-        while let Some(token) = self.0.next() {
-            match token {
-                "]" | ">" => break,
-                "|" => all.push(std::mem::take(&mut current)),
-                "..." => repeats = true,
-                "[" => current.push(match self.alternatives() {
-                    (alternatives, true) => SyntaxNode::Repeated(alternatives.concat()),
-                    (alternatives, false) => SyntaxNode::Optional(alternatives),
-                }),
-                "<" => current.push(SyntaxNode::OneOf(self.alternatives().0)),
-                word if word.bytes().all(|byte| byte.is_ascii_uppercase()) => {
-                    current.push(SyntaxNode::Option(word));
-                }
-                word => current.push(SyntaxNode::Value(word)),
-            }
-        }
-        all.push(current);
-        (all, repeats)
-    }
-}
-
-fn parse(syntax: &'static str) -> SyntaxNode {
-    SyntaxNode::OneOf(SyntaxParser::new(syntax).alternatives().0)
+/// Returns whether a token is a word. A symbol such as `*` is generated like a placeholder, because
+/// it does not suit every key.
+fn is_keyword(token: &str) -> bool {
+    token.starts_with(char::is_uppercase)
 }
 
 /// Returns the option keywords in a command's syntax.
 pub fn options(spec: &CommandSpec<Handler>) -> BTreeSet<&'static str> {
-    let tokens = SyntaxParser::new(spec.syntax).0;
-    tokens.filter(|token| token.bytes().all(|byte| byte.is_ascii_uppercase())).collect()
+    let (mut keywords, mut pending) = (BTreeSet::new(), Argument::parse_all(spec.syntax));
+    while let Some(argument) = pending.pop() {
+        keywords.extend(argument.token().filter(|token| is_keyword(token)));
+        pending.extend_from_slice(argument.children());
+    }
+    keywords
 }
 
 /// Generates a sentence. It is usually valid, but sometimes has two mutually exclusive options.
 pub(crate) fn sentence(rng: &mut GeneratorRng<'_>, syntax: &'static str) -> Vec<Slot> {
     let mut slots = Vec::new();
     let length = if rng.one_in(12) { Length::Long } else { Length::Short };
-    expand(rng, &parse(syntax), length, &mut slots);
+    expand_sequence(rng, &Argument::parse_all(syntax), length, &mut slots);
     slots
 }
 
@@ -105,7 +51,7 @@ pub(crate) fn repeating_sentence(
     times: usize,
 ) -> Vec<Slot> {
     let mut slots = Vec::new();
-    expand(rng, &parse(syntax), Length::Repeated(times), &mut slots);
+    expand_sequence(rng, &Argument::parse_all(syntax), Length::Repeated(times), &mut slots);
     slots
 }
 
@@ -117,54 +63,60 @@ enum Length {
     Repeated(usize),
 }
 
-fn expand(rng: &mut GeneratorRng<'_>, node: &SyntaxNode, length: Length, slots: &mut Vec<Slot>) {
-    match node {
-        SyntaxNode::Option(word) => slots.push(Slot::Option(word)),
-        SyntaxNode::Value(word) => slots.push(Slot::Value(word)),
-        SyntaxNode::OneOf(alternatives) => expand_one_of(rng, alternatives, length, slots),
-        SyntaxNode::Optional(alternatives) => {
-            if rng.one_in(2) {
-                expand_one_of(rng, alternatives, length, slots);
-            }
-            if rng.one_in(10) {
-                expand_one_of(rng, alternatives, length, slots);
-            }
-        }
-        SyntaxNode::Repeated(nodes) => {
-            // Long lists of bare keys are unrealistic, so a key is repeated many times only if it
-            // comes with a value.
-            let (times, inner) = match length {
-                Length::Repeated(times) => (times, Length::Short),
-                Length::Long if nodes != &[SyntaxNode::Value("key")] => {
-                    (rng.below(LONG_REPEATS_MAX), length)
-                }
-                Length::Long | Length::Short => (rng.below(4), Length::Short),
-            };
-            for _ in 0..times {
-                expand_sequence(rng, nodes, inner, slots);
-            }
-        }
+fn expand(rng: &mut GeneratorRng<'_>, node: &Argument, length: Length, slots: &mut Vec<Slot>) {
+    if !node.is_optional() || rng.one_in(2) {
+        expand_present(rng, node, length, slots);
+    }
+    if node.is_optional() && rng.one_in(10) {
+        expand_present(rng, node, length, slots);
     }
 }
 
-fn expand_one_of(
+/// Expands an argument that is not omitted, with its repetitions.
+fn expand_present(
     rng: &mut GeneratorRng<'_>,
-    alternatives: &[Vec<SyntaxNode>],
+    node: &Argument,
     length: Length,
     slots: &mut Vec<Slot>,
 ) {
-    let chosen = &alternatives[rng.below(alternatives.len())];
-    expand_sequence(rng, chosen, length, slots);
+    let token =
+        node.token().map(|it| if is_keyword(it) { Slot::Option(it) } else { Slot::Value(it) });
+    slots.extend(token);
+    expand_body(rng, node.body(), length, slots);
+    let times = match length {
+        _ if node.repetition() == Repetition::None => 0,
+        Length::Repeated(times) => times,
+        // Long lists of bare keys are unrealistic, so a key is repeated many times only if it comes
+        // with a value.
+        Length::Long if *node.body() != Body::Value("key") => rng.below(LONG_REPEATS_MAX),
+        Length::Long | Length::Short => rng.below(4),
+    };
+    for _ in 0..times {
+        slots.extend(token.filter(|_| node.repetition() == Repetition::TokenAndBody));
+        expand_body(rng, node.body(), Length::Short, slots);
+    }
+}
+
+fn expand_body(rng: &mut GeneratorRng<'_>, body: &Body, length: Length, slots: &mut Vec<Slot>) {
+    match body {
+        Body::Empty => {}
+        Body::Value(name) => slots.push(Slot::Value(name)),
+        Body::OneOf(choices) => {
+            let chosen = &choices[rng.below(choices.len())];
+            expand(rng, chosen, length, slots);
+        }
+        Body::Block(nodes) => expand_sequence(rng, nodes, length, slots),
+    }
 }
 
 /// Expands a sequence in order, except that adjacent options may be reordered.
 fn expand_sequence(
     rng: &mut GeneratorRng<'_>,
-    nodes: &[SyntaxNode],
+    nodes: &[Argument],
     length: Length,
     slots: &mut Vec<Slot>,
 ) {
-    let mut ordered: Vec<&SyntaxNode> = nodes.iter().collect();
+    let mut ordered: Vec<&Argument> = nodes.iter().collect();
     for options in ordered.chunk_by_mut(|one, other| is_reorderable(one) && is_reorderable(other)) {
         let count = options.len();
         options.rotate_left(rng.below(count));
@@ -175,35 +127,14 @@ fn expand_sequence(
 }
 
 /// Returns whether the node is an option that may appear in any order among other options.
-fn is_reorderable(node: &SyntaxNode) -> bool {
-    let SyntaxNode::Optional(alternatives) = node else { return false };
-    alternatives.iter().all(|nodes| matches!(nodes.first(), Some(SyntaxNode::Option(_))))
+fn is_reorderable(node: &Argument) -> bool {
+    node.is_optional() && starts_with_keyword(node)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_brackets_alternatives_and_repetitions() {
-        let SyntaxNode::OneOf(mut all) =
-            parse("key [NX | EX seconds] <LEFT | RIGHT> member [member ...]")
-        else {
-            panic!("the root is not a list of alternatives");
-        };
-        let (value, option) = (SyntaxNode::Value, SyntaxNode::Option);
-        assert_eq!(
-            all.pop().expect("there is one alternative"),
-            [
-                value("key"),
-                SyntaxNode::Optional(vec![
-                    vec![option("NX")],
-                    vec![option("EX"), value("seconds")]
-                ]),
-                SyntaxNode::OneOf(vec![vec![option("LEFT")], vec![option("RIGHT")]]),
-                value("member"),
-                SyntaxNode::Repeated(vec![value("member")]),
-            ]
-        );
+fn starts_with_keyword(node: &Argument) -> bool {
+    match (node.token(), node.body()) {
+        (Some(token), _) => is_keyword(token),
+        (None, Body::OneOf(choices)) => choices.iter().all(starts_with_keyword),
+        (None, _) => node.children().first().and_then(Argument::token).is_some_and(is_keyword),
     }
 }

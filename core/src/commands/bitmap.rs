@@ -56,7 +56,8 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
                 read: bitfield_ro,
             },
             summary: "Reads, writes and increments integers of any bit width inside a string.",
-            syntax: "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment> ...]]",
+            syntax: "key [<GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] \
+                <SET encoding offset value | INCRBY encoding offset increment>> ...]",
             since: "3.2.0",
             complexity: "O(1) per operation",
         },

@@ -136,7 +136,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             categories: categories!(READ | GEO),
             handler: Handler::Read(geosearch),
             summary: "Finds the points that lie in a circle or rectangle.",
-            syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+            syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | <BYBOX width> height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
             since: "6.2.0",
             complexity: SEARCH_COMPLEXITY,
         },
@@ -153,7 +153,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             handler: Handler::Write(geosearchstore),
             summary: "Finds the points that lie in a circle or rectangle, and writes them to a \
                  destination key.",
-            syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+            syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | <BYBOX width> height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
             since: "6.2.0",
             complexity: SEARCH_COMPLEXITY,
         },

@@ -74,7 +74,7 @@ pub struct CommandSpec<H> {
     pub handler: H,
     /// One sentence for `COMMAND DOCS` and `docs/commands.md`.
     pub summary: &'static str,
-    /// The arguments in Redis's notation. Tests generate random calls from it.
+    /// The arguments in the notation of [`super::syntax`], for `COMMAND DOCS` and random tests.
     pub syntax: &'static str,
     /// The Redis or Valkey release that introduced the command.
     pub since: &'static str,

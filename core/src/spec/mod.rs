@@ -17,6 +17,7 @@ mod flags;
 mod key_flags;
 mod keys;
 pub mod local_commands;
+pub mod syntax;
 mod table;
 
 pub use categories::Categories;

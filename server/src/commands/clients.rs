@@ -38,8 +38,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             categories: categories!(CONNECTION),
             handler: Plain(kill),
             summary: "Closes the connections that match an address or a set of filters.",
-            syntax: "ip:port | [ID client-id] [TYPE normal | master | replica | pubsub] [USER username] [ADDR ip:port] [LADDR ip:port] \
-                         [SKIPME yes | no] [MAXAGE maxage]",
+            syntax: "ip:port | <<[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | \
+                [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | \
+                [MAXAGE maxage]> ...>",
             since: "2.4.0",
             complexity: "O(N) in the number of connections",
         },

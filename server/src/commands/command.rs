@@ -14,6 +14,7 @@ use steadfast_core::spec::{
 };
 
 use super::LocalHandler::{self, Plain};
+use super::argument_docs::argument_docs;
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
 use super::replies::map;
@@ -105,7 +106,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             categories: categories!(CONNECTION),
             handler: Plain(command_list),
             summary: "Lists the names of all commands, or of those that match a filter.",
-            syntax: "[FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]",
+            syntax: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
             since: "7.0.0",
             complexity: "O(N) in the number of commands",
         },
@@ -344,10 +345,7 @@ fn docs_map<'a>(
             ("complexity", text(command.spec.complexity)),
         ];
         if !command.spec.syntax.is_empty() {
-            let args = command.spec.syntax.split(' ').map(|arg| {
-                map([("name", text(arg)), ("type", text("string")), ("display_text", text(arg))])
-            });
-            fields.push(("arguments", Reply::Array(args.collect())));
+            fields.push(("arguments", argument_docs(&command.spec)));
         }
         let mut subcommands = subcommands(all, &command.name).map(Cow::Borrowed).peekable();
         if subcommands.peek().is_some() {

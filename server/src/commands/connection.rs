@@ -94,7 +94,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             categories: categories!(CONNECTION),
             handler: Plain(client_list),
             summary: "Describes this node's client connections, one per line.",
-            syntax: "[TYPE normal | master | replica | pubsub] [ID client-id [client-id ...]]",
+            syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]",
             since: "2.4.0",
             complexity: "O(N) in the number of connections",
         },

@@ -6,6 +6,7 @@
 
 mod acl;
 mod admin;
+mod argument_docs;
 mod clients;
 mod cluster;
 mod command;

@@ -66,7 +66,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             categories: categories!(CONNECTION),
             handler: Plain(tracking),
             summary: "Turns invalidation messages for client-side caching on or off.",
-            syntax: "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+            syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             since: "6.0.0",
             complexity: "O(1), plus the cost of checking any prefixes",
         },

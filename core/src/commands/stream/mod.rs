@@ -109,7 +109,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xtrim),
             summary: "Drops the oldest entries of a stream, down to a maximum length or a minimum ID.",
-            syntax: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
+            syntax: "key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]>",
             since: "5.0.0",
             complexity: "O(N) to remove N entries",
         },

@@ -26,7 +26,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
         categories: categories!(WRITE | STRING),
         handler: Handler::Write(increx),
         summary: "Adds to a counter within optional bounds, and can update its expiry.",
-        syntax: "key [BYFLOAT increment | BYINT increment] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
+        syntax: "key [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
         since: "8.8.0",
         complexity: "O(1)",
     }],

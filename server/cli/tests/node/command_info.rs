@@ -10,7 +10,11 @@ use steadfast_core::spec::Flags;
 use crate::harness::{Client, TempDir, format_reply, query};
 use crate::reference::{Redis, Server, test_on_node_and_redis};
 
-test_on_node_and_redis!(key_flags_follow_the_arguments, tips_describe_routing);
+test_on_node_and_redis!(
+    key_flags_follow_the_arguments,
+    tips_describe_routing,
+    docs_have_argument_trees
+);
 
 /// Command flags that describe server internals and therefore differ from Redis
 /// (docs/differences-from-redis.md).
@@ -106,6 +110,64 @@ fn command_metadata_matches_redis() {
     assert!(compared[0] > 300 && !compared.contains(&0), "{compared:?}");
 }
 
+fn docs_have_argument_trees(server: Server) {
+    let all = server.run("", |connect| argument_trees(&mut connect()));
+    for (name, tree) in [
+        ("rename", "(key 0) (key 1)"),
+        ("mset", "(block [multiple] (key 0) (string))"),
+        ("client|pause", "(integer) (oneof [optional] (pure-token WRITE) (pure-token ALL))"),
+        ("httl", "(key 0) (block FIELDS (integer) (string [multiple]))"),
+        (
+            "bitfield_ro",
+            "(key 0) (block GET [optional multiple multiple_token] (string) (integer))",
+        ),
+    ] {
+        assert_eq!(all[name], tree, "{name}");
+    }
+}
+
+/// The arguments of each command must be those of Redis 7.4 or those of Redis 8.8.
+#[test]
+#[ignore = "needs a real Redis"]
+fn argument_trees_match_redis() {
+    // Steadfast documents fewer options of these commands, or more details.
+    let expected = ["debug", "failover", "pfdebug", "replconf", "shutdown", "xadd"];
+    let steadfast = Server::Node.run("", |connect| argument_trees(&mut connect()));
+    let references = ["STEADFAST_REDIS", "STEADFAST_REDIS_8_8"]
+        .map(|variable| argument_trees(&mut Redis::start(variable, &TempDir::new(), &[]).client()));
+    let mut differing = BTreeMap::new();
+    for (name, tree) in &steadfast {
+        let trees: Vec<_> = references.iter().filter_map(|all| all.get(name)).collect();
+        if !trees.is_empty() && !trees.contains(&tree) {
+            differing.insert(name.as_str(), (tree, trees));
+        }
+    }
+    assert!(differing.keys().eq(&expected), "{differing:#?}");
+}
+
+/// Returns the arguments in `COMMAND DOCS` of every command and subcommand, by name.
+fn argument_trees(client: &mut Client) -> BTreeMap<String, String> {
+    let reply = client.call(&["COMMAND", "DOCS"]).expect("connection is open");
+    let commands = elements(&reply).chunks(2);
+    let subcommands = commands.clone().filter_map(|pair| field(&pair[1], "subcommands"));
+    let all = commands.chain(subcommands.flat_map(|map| elements(map).chunks(2)));
+    all.map(|pair| (format_reply(&pair[0]), format_arguments(&pair[1]).join(" "))).collect()
+}
+
+/// Formats the arguments of a command, a block or a choice, without their names.
+fn format_arguments(parent: &Reply<'_>) -> Vec<String> {
+    let format = |argument: &Reply<'_>| {
+        let names = ["type", "key_spec_index", "token", "flags"].into_iter();
+        let own = names.filter_map(|name| field(argument, name)).map(format_reply);
+        format!("({})", own.chain(format_arguments(argument)).collect::<Vec<_>>().join(" "))
+    };
+    field(parent, "arguments").into_iter().flat_map(elements).map(format).collect()
+}
+
+fn field<'a>(map: &'a Reply<'a>, name: &str) -> Option<&'a Reply<'a>> {
+    elements(map).chunks(2).find(|pair| format_reply(&pair[0]) == name).map(|pair| &pair[1])
+}
+
 /// Returns whether `name` is a node-local command without a script version. Scripts cannot call
 /// such a command, even if Redis allows it.
 fn is_always_noscript(name: &str) -> bool {
@@ -148,8 +210,7 @@ fn describe(fields: &[Reply<'_>]) -> (String, Description) {
         !(INTERNAL_FLAGS.contains(&&**flag) || flag == "noscript" && is_always_noscript(&name))
     };
     let key_flags = |spec: &Reply<'_>| {
-        let pair = elements(spec).chunks(2).find(|pair| format_reply(&pair[0]) == "flags");
-        format_reply(&pair.expect("a key specification has flags")[1])
+        format_reply(field(spec, "flags").expect("a key specification has flags"))
     };
     let description = Description {
         numbers: [1, 3, 4, 5].iter().map(|index| format_reply(&fields[*index])).collect(),

@@ -46,6 +46,11 @@ impl CommandDocs {
         {
             return Self::from_reply(reply);
         }
+        Self::built_in()
+    }
+
+    /// Returns the documentation of this binary's own commands.
+    pub(super) fn built_in() -> Self {
         let mut encoded = Vec::new();
         encode(&command_docs(), Protocol::Resp3, &mut encoded);
         Self::from_reply(

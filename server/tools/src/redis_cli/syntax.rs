@@ -1,5 +1,5 @@
 //! Command syntax, used to hint at the arguments that remain to be typed. It is parsed from
-//! `COMMAND DOCS`, or from the notation of the Redis documentation: `key [NX | XX] [EX seconds]`.
+//! `COMMAND DOCS`.
 
 use steadfast_server::resp::Frame;
 
@@ -85,56 +85,8 @@ impl Syntax {
 
     /// Parses the `arguments` field of `COMMAND DOCS`.
     pub(super) fn from_docs(arguments: Frame) -> Self {
-        let arguments: Vec<Argument> =
-            arguments.into_elements().into_iter().map(Argument::from_reply).collect();
-        // Steadfast splits the syntax notation into tokens and returns each token as an argument
-        // name. Reassemble the notation and parse it.
-        if arguments.iter().any(|it| it.name.contains(['[', ']', '<', '>', '|'])) {
-            let tokens: Vec<String> = arguments.into_iter().map(|it| it.name).collect();
-            return Self::from_notation(&tokens.join(" "));
-        }
-        Self::Sequence(arguments.into_iter().map(Argument::syntax).collect())
-    }
-
-    /// Parses the notation of the Redis documentation.
-    pub(super) fn from_notation(text: &str) -> Self {
-        let mut spaced = String::new();
-        for character in text.chars() {
-            match character {
-                '[' | ']' | '<' | '>' | '|' => spaced.extend([' ', character, ' ']),
-                other => spaced.push(other),
-            }
-        }
-        Self::parse_choice(&mut spaced.split_whitespace())
-    }
-
-    /// Parses alternatives up to the closing bracket.
-    fn parse_choice<'a>(tokens: &mut impl Iterator<Item = &'a str>) -> Self {
-        let (mut choices, mut parts) = (Vec::new(), Vec::new());
-        while let Some(token) = tokens.next() {
-            match token {
-                "[" => {
-                    let inner = Self::parse_choice(tokens);
-                    parts.push(match inner {
-                        Self::Repeated(_) => inner,
-                        _ => Self::Optional(Box::new(inner)),
-                    });
-                }
-                "<" => parts.push(Self::parse_choice(tokens)),
-                "]" | ">" => break,
-                "|" => choices.push(Self::Sequence(std::mem::take(&mut parts))),
-                "..." => parts = vec![Self::Repeated(Box::new(Self::single(parts)))],
-                token if token.chars().any(char::is_lowercase) => {
-                    parts.push(Self::Value(token.to_owned(), false));
-                }
-                token => parts.push(Self::Token(token.to_owned())),
-            }
-        }
-        if choices.is_empty() {
-            return Self::single(parts);
-        }
-        choices.push(Self::Sequence(parts));
-        Self::OneOf(choices)
+        let arguments = arguments.into_elements().into_iter().map(Argument::from_reply);
+        Self::Sequence(arguments.map(Argument::syntax).collect())
     }
 
     fn single(mut parts: Vec<Self>) -> Self {
@@ -218,38 +170,26 @@ impl Argument {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::super::docs::CommandDocs;
 
     #[test]
     fn hint_shows_the_remaining_arguments() {
-        let set = Syntax::from_notation("key value [NX | XX] [GET] [EX seconds | KEEPTTL]");
-        let remaining = |syntax: &Syntax, line: &str| {
-            let tokens: Vec<_> =
-                line.split_whitespace().map(|token| token.as_bytes().into()).collect();
-            syntax.remaining_after(&tokens).map(|left| left.to_notation())
-        };
-        assert_eq!(set.to_notation(), "key value [NX|XX] [GET] [EX seconds|KEEPTTL]");
-        let cases = [
-            ("k", "value [NX|XX] [GET] [EX seconds|KEEPTTL]"),
-            ("k v ex", "seconds [NX|XX] [GET]"),
-            ("k v ex 5 xx", "[GET]"),
-        ];
-        for (line, expected) in cases {
-            assert_eq!(remaining(&set, line).as_deref(), Some(expected), "{line}");
-        }
-        assert_eq!(remaining(&set, "k v what"), None);
-        let mset = Syntax::from_notation("key value [key value ...]");
-        assert_eq!(remaining(&mset, "a").as_deref(), Some("value [key value ...]"));
-        assert_eq!(remaining(&mset, "a b c").as_deref(), Some("value [key value ...]"));
-        let pushed = Syntax::from_notation("key <BEFORE | AFTER> pivot element");
-        assert_eq!(remaining(&pushed, "k").as_deref(), Some("BEFORE|AFTER pivot element"));
-        assert_eq!(remaining(&pushed, "k after").as_deref(), Some("pivot element"));
-    }
-
-    #[test]
-    fn malformed_notation_does_not_panic() {
-        for text in ["", "]", "[", "[[a", "| |", "... ...", "a ]]] b <"] {
-            let _ = Syntax::from_notation(text).to_notation();
+        let docs = CommandDocs::built_in();
+        for (line, expected) in [
+            ("expire", Some("key seconds [NX|XX|GT|LT]")),
+            ("expire k soon", None),
+            ("scan 0 count", Some("count [MATCH pattern] [TYPE type]")),
+            ("scan 0 count 5 match x", Some("[TYPE type]")),
+            ("set k v what", None),
+            ("mset a", Some("value [key value ...]")),
+            ("mset a b c", Some("value [key value ...]")),
+            ("linsert k", Some("BEFORE|AFTER pivot element")),
+            ("linsert k after", Some("pivot element")),
+        ] {
+            let args: Vec<_> = line.split(' ').map(|arg| arg.as_bytes().into()).collect();
+            let syntax = &docs.find(&args).expect("the command exists").syntax;
+            let hint = syntax.remaining_after(&args[1..]).map(|rest| rest.to_notation());
+            assert_eq!(hint.as_deref(), expected, "{line}");
         }
     }
 }
