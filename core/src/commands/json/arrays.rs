@@ -4,14 +4,14 @@ use alloc::vec::Vec;
 
 use super::NO_KEY;
 use super::read::{Found, describe_matches};
-use super::write::{Edited, edit_matches};
+use super::write::{Edited, Expected, edit_matches};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::txn::{Txn, View};
 use crate::types::json::Node;
 
-const ARRAY: &str = "an array";
+const ARRAY: Expected = ("an array", |node| matches!(node, Node::Array(_)));
 const OUT_OF_BOUNDS: ReplyError =
     ReplyError::from_static("ERR index out of bounds; the document was not changed");
 
@@ -61,7 +61,7 @@ pub(super) fn index<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>
     let wanted = Node::parse(args.bytes()?, &view.meter())?;
     let (start, stop) = (optional_int(&mut args, 0)?, optional_int(&mut args, 0)?);
     args.end()?;
-    let found = describe_matches(view, target, ARRAY, &|node, meter| {
+    let found = describe_matches(view, target, ARRAY.0, &|node, meter| {
         let Node::Array(elements) = node else { return Ok(None) };
         meter.spend(node.used_bytes())?;
         let bound = |index| from_start(index, elements).clamp(0, elements.len() as i64) as usize;

@@ -12,7 +12,7 @@ use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword, unsupported};
 use crate::spec::wrong_arity;
 use crate::txn::Txn;
-use crate::types::json::{Json, JsonPath, Node};
+use crate::types::json::{Json, JsonPath, Node, Pointer};
 
 const NOT_AT_ROOT: ReplyError =
     ReplyError::from_static("ERR new objects must be created at the root");
@@ -23,6 +23,16 @@ const CANNOT_ADD: ReplyError = ReplyError::from_static(
 const NO_PARENT: ReplyError = ReplyError::from_static(
     "ERR the parent of a path is missing or is not an object; no document was changed",
 );
+const MATCH_MOVED: ReplyError = ReplyError::from_static(
+    "ERR changing one match of the path would move or remove another; the document was not \
+     changed. Use a path whose matches do not contain each other",
+);
+
+/// The work of moving one element of an array.
+const WORK_PER_ELEMENT: usize = 32;
+
+/// The type of the nodes that a write changes: its name in errors, and a test for it.
+pub(super) type Expected = (&'static str, fn(&Node) -> bool);
 
 /// The result of a write for one match.
 pub(super) struct Edited<T> {
@@ -58,30 +68,28 @@ impl<T> Results<T> {
     }
 }
 
-/// Calls `edit` once for each distinct match of a path, and stores the document if it has changed.
-/// `expected` names the type that `edit` accepts, and `event` is the keyspace event.
+/// Calls `edit` for each match of a path that has the expected type, in the order of the matches,
+/// and stores the document if it has changed. `event` is the keyspace event.
 pub(super) fn edit_matches<T>(
     tx: &mut Txn<'_>,
     (key, path_text): (&[u8], &[u8]),
-    (event, expected): (&str, &str),
+    (event, (expected, is_expected)): (&str, Expected),
     edit: Edit<'_, T>,
 ) -> Result<Results<T>> {
     let meter = &tx.view().meter();
     let path = JsonPath::parse(path_text, meter)?;
     let mut root = tx.get::<Json>(key)?.ok_or(NO_KEY)?.parse(meter)?;
-    let mut positions = BTreeMap::new();
-    for location in locations(&path, &root, meter)? {
-        let next = positions.len();
-        positions.entry(location).or_insert(next);
-    }
-    let mut each: Vec<Option<T>> = positions.iter().map(|_| None).collect();
-    let mut has_changed = false;
-    // In this order, an edit cannot move a node that has yet to be edited.
-    for (location, position) in positions.iter().rev() {
-        if let Some(edited) = edit(root.at_mut(location), meter)? {
-            has_changed |= edited.has_changed;
-            each[*position] = Some(edited.result);
-        }
+    let (mut each, mut has_changed) = (Vec::new(), false);
+    for pointer in pointers(&path, &root, is_expected, meter)? {
+        let Some(pointer) = pointer else {
+            each.push(None);
+            continue;
+        };
+        let node = pointer.find(&mut root, meter)?.ok_or(MATCH_MOVED)?;
+        meter.spend(WORK_PER_ELEMENT * node.len())?;
+        let edited = edit(node, meter)?.ok_or(MATCH_MOVED)?;
+        has_changed |= edited.has_changed;
+        each.push(Some(edited.result));
     }
     if path.is_legacy() && each.iter().all(Option::is_none) {
         return Err(no_match(path_text, expected));
@@ -98,16 +106,24 @@ fn store(tx: &mut Txn<'_>, key: &[u8], event: &str, document: Json) -> Result<()
     tx.edit::<Json, _>(key, event, |stored| (*stored = document, true))
 }
 
-/// Returns the locations of the matches of a path, and charges for sorting them.
-fn locations(path: &JsonPath, root: &Node, meter: &Meter<'_>) -> Result<Vec<Vec<usize>>> {
-    let matches = path.select(root, meter)?;
-    meter.spend(matches.iter().map(|it| VISIT + 32 * it.location.len()).sum())?;
-    Ok(matches.into_iter().map(|it| it.location).collect())
+/// Returns a pointer for each match of a path, or `None` for a match of the wrong type.
+fn pointers(
+    path: &JsonPath,
+    root: &Node,
+    is_expected: fn(&Node) -> bool,
+    meter: &Meter<'_>,
+) -> Result<Vec<Option<Pointer>>> {
+    let matches = path.select(root, meter)?.into_iter();
+    matches
+        .map(|it| is_expected(it.node).then(|| Pointer::new(root, &it.location, meter)).transpose())
+        .collect()
 }
 
 /// Returns the sorted locations of the matches that are not inside another match.
 fn outermost(path: &JsonPath, root: &Node, meter: &Meter<'_>) -> Result<Vec<Vec<usize>>> {
-    let mut locations = locations(path, root, meter)?;
+    let matches = path.select(root, meter)?;
+    meter.spend(matches.iter().map(|it| VISIT + 32 * it.location.len()).sum())?;
+    let mut locations: Vec<_> = matches.into_iter().map(|it| it.location).collect();
     locations.sort_unstable();
     locations.dedup_by(|later, earlier| later.starts_with(earlier));
     Ok(locations)
@@ -142,30 +158,54 @@ fn write_at(
         }
         Some(document) => document.parse(meter)?,
     };
-    let is_removal = mode == Mode::Merge && value == Node::Null && !path.is_root();
-    let mut locations = outermost(&path, &root, meter)?;
-    if locations.is_empty() && !is_removal {
+    let has_matches = match mode {
+        Mode::Merge => merge_matches(&path, &mut root, &value, meter)?,
+        Mode::Set | Mode::OnlyReplace => replace_matches(&path, &mut root, &value, meter)?,
+        Mode::OnlyAdd if path.select(&root, meter)?.is_empty() => false,
+        Mode::OnlyAdd => return Ok(None),
+    };
+    if !has_matches {
         if mode == Mode::OnlyReplace {
             return Ok(None);
         }
         let (parent, name) = path.into_member().ok_or(CANNOT_ADD)?;
-        let Some(mut location) = outermost(&parent, &root, meter)?.pop() else { return Ok(None) };
+        let Some(location) = outermost(&parent, &root, meter)?.pop() else { return Ok(None) };
         let Node::Object(members) = root.at_mut(&location) else { return Ok(None) };
-        location.push(members.len());
-        members.push((name, Node::Null));
-        locations.push(location);
-    } else if mode == Mode::OnlyAdd {
-        return Ok(None);
-    }
-    if is_removal {
-        root.remove_all(&core::mem::take(&mut locations));
-    }
-    for location in &locations {
-        meter.allocate(value.used_bytes())?;
-        let node = root.at_mut(location);
-        if mode == Mode::Merge { node.merge(&value) } else { node.clone_from(&value) }
+        members.push((name, value));
     }
     Json::new(&root, meter).map(Some)
+}
+
+/// Replaces the matches of a path with `value`, and returns whether there are any.
+fn replace_matches(
+    path: &JsonPath,
+    root: &mut Node,
+    value: &Node,
+    meter: &Meter<'_>,
+) -> Result<bool> {
+    let locations = outermost(path, root, meter)?;
+    for location in &locations {
+        *root.at_mut(location) = value.copy(meter)?;
+    }
+    Ok(!locations.is_empty())
+}
+
+/// Applies `patch` to the matches of a path in their order, and returns whether there are any. A
+/// match that an earlier merge has removed is skipped.
+fn merge_matches(
+    path: &JsonPath,
+    root: &mut Node,
+    patch: &Node,
+    meter: &Meter<'_>,
+) -> Result<bool> {
+    let pointers = pointers(path, root, |_| true, meter)?;
+    for pointer in pointers.iter().flatten() {
+        if let Some(node) = pointer.find(root, meter)? {
+            meter.allocate(patch.used_bytes())?;
+            node.merge(patch, meter)?;
+        }
+    }
+    Ok(!pointers.is_empty())
 }
 
 fn write_one(tx: &mut Txn<'_>, args: [&[u8]; 3], mode: Mode) -> Result<Reply<'static>> {
@@ -240,7 +280,7 @@ pub(super) fn clear(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> 
         match root.at_mut(&location) {
             Node::Array(elements) if !elements.is_empty() => elements.clear(),
             Node::Object(members) if !members.is_empty() => members.clear(),
-            Node::Number(number) if number.as_i64() != Some(0) => *number = 0.into(),
+            Node::Number(number) if number.as_f64() != Some(0.0) => *number = 0.into(),
             _ => continue,
         }
         cleared += 1;

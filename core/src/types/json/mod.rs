@@ -4,6 +4,7 @@
 //! into a tree (`node.rs`), selects nodes with a path (`path.rs`, `select.rs`), and prints the tree
 //! again if it has changed. The cost of such a command is linear in the size of the document.
 
+mod edit;
 mod node;
 mod path;
 mod select;
@@ -11,6 +12,7 @@ mod select;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 
+pub(crate) use edit::Pointer;
 pub(crate) use node::{Indentation, Node};
 pub(crate) use path::JsonPath;
 

@@ -33,7 +33,7 @@ pub(crate) enum Node {
     Number(Number),
     String(String),
     Array(Vec<Self>),
-    /// The members in insertion order. Their names are unique.
+    /// The members in the order in which they are printed. Their names are unique.
     Object(Vec<(String, Self)>),
 }
 
@@ -191,55 +191,6 @@ impl Node {
             Self::Object(members) => &mut members[*position].1,
             _ => unreachable!("a location leads only through arrays and objects"),
         })
-    }
-
-    /// Removes the descendants at `locations`, which must be sorted.
-    pub(crate) fn remove_all(&mut self, locations: &[Vec<usize>]) {
-        self.remove_below(0, locations);
-    }
-
-    fn remove_below(&mut self, depth: usize, locations: &[Vec<usize>]) {
-        let mut groups = locations.chunk_by(|one, other| one[depth] == other[depth]).peekable();
-        let mut positions = 0..;
-        let mut keeps = |child: &mut Self| {
-            let position = positions.next();
-            let Some(group) = groups.next_if(|it| Some(it[0][depth]) == position) else {
-                return true;
-            };
-            let is_kept = group[0].len() > depth + 1;
-            if is_kept {
-                child.remove_below(depth + 1, group);
-            }
-            is_kept
-        };
-        match self {
-            Self::Array(elements) => elements.retain_mut(keeps),
-            Self::Object(members) => members.retain_mut(|(_, value)| keeps(value)),
-            _ => {}
-        }
-    }
-
-    /// Applies a merge patch (RFC 7396).
-    pub(crate) fn merge(&mut self, patch: &Self) {
-        let Self::Object(changes) = patch else { return self.clone_from(patch) };
-        let mut members = match core::mem::replace(self, Self::Null) {
-            Self::Object(members) => members,
-            _ => Vec::new(),
-        };
-        let mut unapplied = by_name(changes);
-        members.retain_mut(|(name, value)| {
-            let change = unapplied.remove(name.as_str());
-            change.inspect(|change| value.merge(change));
-            !matches!(change, Some(Self::Null))
-        });
-        for (name, change) in changes {
-            if unapplied.contains_key(name.as_str()) && !matches!(change, Self::Null) {
-                let mut value = Self::Null;
-                value.merge(change);
-                members.push((name.clone(), value));
-            }
-        }
-        *self = Self::Object(members);
     }
 }
 
