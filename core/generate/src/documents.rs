@@ -11,7 +11,7 @@ const DOCUMENTS: [&str; 6] = [
     r#"[1,{"a":[2]},"s"]"#,
     r#""text""#,
 ];
-const PATHS: [&str; 16] = [
+const PATHS: [&str; 17] = [
     "$",
     "$",
     "$",
@@ -27,6 +27,7 @@ const PATHS: [&str; 16] = [
     "$.a[-2:]",
     "$.a[?(@>1||@=='x')]",
     "$['a','b']",
+    "$..[?(@=~'(?i)^[s-x]+')]",
     "$[",
 ];
 const QUERIES: [&str; 14] = [

@@ -7,6 +7,7 @@
 mod edit;
 mod node;
 mod path;
+mod regex;
 mod select;
 
 use alloc::rc::Rc;

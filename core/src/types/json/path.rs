@@ -35,7 +35,7 @@ pub(super) struct Segment {
 pub(super) enum Selector {
     Name(String),
     All,
-    /// A negative index counts from the end.
+    /// A negative index counts from the end, and stops at the first element.
     Index(i64),
     Slice {
         start: Option<i64>,
@@ -53,6 +53,8 @@ pub(super) enum Condition {
     Exists(Operand),
     /// True if the order of the two operands is one of the listed ones.
     Compare(Operand, &'static [Ordering], Operand),
+    /// True if the first operand is a string that the regular expression in the second matches.
+    Matches(Operand, Operand),
 }
 
 #[derive(Debug)]
@@ -230,7 +232,13 @@ fn parse_comparison(cursor: &mut Cursor<'_>) -> Result<Condition> {
     ];
     let left = parse_operand(cursor)?;
     if cursor.eat_token("=~") {
-        return Err(cursor.error("the operator =~ is not supported"));
+        return match (left, parse_operand(cursor)?) {
+            (Operand::Literal(_), _) => Err(cursor.error("expected a path before =~")),
+            (_, Operand::Literal(Node::String(pattern))) if pattern.contains('\u{8}') => {
+                Err(cursor.error(r"write a word boundary as \\b"))
+            }
+            (text, pattern) => Ok(Condition::Matches(text, pattern)),
+        };
     }
     if cursor.eat("!=") {
         let is_equal = Condition::Compare(left, &[Equal], parse_operand(cursor)?);

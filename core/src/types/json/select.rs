@@ -3,9 +3,11 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::cmp::Ordering;
 
 use super::path::{Condition, Operand, Segment, Selector};
+use super::regex::Regexes;
 use super::{JsonPath, Node};
 use crate::base::cost::VISIT;
 use crate::base::error::Result;
@@ -28,13 +30,14 @@ impl JsonPath {
     /// # Errors
     /// `meter` is exhausted.
     pub(crate) fn select<'n>(&self, root: &'n Node, meter: &Meter<'_>) -> Result<Vec<Match<'n>>> {
-        Selection { root, meter }.follow(&self.segments, root)
+        Selection { root, meter, regexes: RefCell::default() }.follow(&self.segments, root)
     }
 }
 
 struct Selection<'n, 'm> {
     root: &'n Node,
     meter: &'m Meter<'m>,
+    regexes: RefCell<Regexes>,
 }
 
 impl<'n> Selection<'n, '_> {
@@ -86,7 +89,7 @@ impl<'n> Selection<'n, '_> {
             for position in self.positions(selector, parent)? {
                 let Some(node) = parent.child(position) else { break };
                 if let Selector::Filter(condition) = selector
-                    && !self.meter.temporarily(|| self.holds(condition, node))?
+                    && !self.passes_filter(condition, node)?
                 {
                     continue;
                 }
@@ -112,9 +115,7 @@ impl<'n> Selection<'n, '_> {
                 self.meter.spend(members.len() * (16 + name.len()))?;
                 members.iter().position(|member| member.0 == *name).map_or((0..0, 1), single)
             }
-            (Selector::Index(index), Node::Array(_)) => {
-                usize::try_from(from_start(*index)).map_or((0..0, 1), single)
-            }
+            (Selector::Index(index), Node::Array(_)) => single(from_start(*index).max(0) as usize),
             (Selector::Slice { start, end, step }, Node::Array(_)) => {
                 let bound = |index: i64| from_start(index).clamp(0, length) as usize;
                 (bound(start.unwrap_or(0))..bound(end.unwrap_or(length)), *step)
@@ -122,6 +123,13 @@ impl<'n> Selection<'n, '_> {
             _ => (0..0, 1),
         };
         Ok(range.step_by(step))
+    }
+
+    /// Tests a condition, and releases its memory except for the patterns that it has compiled.
+    fn passes_filter(&self, condition: &Condition, node: &'n Node) -> Result<bool> {
+        let before = self.regexes.borrow().used_bytes();
+        let passes = self.meter.temporarily(|| self.holds(condition, node))?;
+        self.meter.allocate(self.regexes.borrow().used_bytes() - before).map(|()| passes)
     }
 
     fn holds(&self, condition: &Condition, node: &'n Node) -> Result<bool> {
@@ -141,16 +149,39 @@ impl<'n> Selection<'n, '_> {
             Condition::Exists(Operand::Literal(literal)) => *literal != Node::Bool(false),
             Condition::Exists(path) => !self.values(path, node)?.is_empty(),
             Condition::Compare(left, orders, right) => {
-                let (left, right) = (self.values(left, node)?, self.values(right, node)?);
-                for (one, other) in left.iter().flat_map(|it| core::iter::repeat(it).zip(&right)) {
-                    self.meter.spend(one.node.used_bytes() + other.node.used_bytes())?;
-                    if compare(one.node, other.node).is_some_and(|order| orders.contains(&order)) {
-                        return Ok(true);
-                    }
-                }
-                false
+                self.any_pair([left, right], node, &|one, other| {
+                    Ok(match compare(one, other) {
+                        Some(order) => orders.contains(&order),
+                        None => *orders == [Ordering::Equal] && one == other,
+                    })
+                })?
+            }
+            Condition::Matches(text, pattern) => {
+                self.any_pair([text, pattern], node, &|text, pattern| {
+                    let (Node::String(text), Node::String(pattern)) = (text, pattern) else {
+                        return Ok(false);
+                    };
+                    self.regexes.borrow_mut().is_match(pattern, text, self.meter)
+                })?
             }
         })
+    }
+
+    /// Returns whether `test` holds for any value of one operand with any value of the other.
+    fn any_pair(
+        &self,
+        [left, right]: [&Operand; 2],
+        node: &'n Node,
+        test: &dyn Fn(&Node, &Node) -> Result<bool>,
+    ) -> Result<bool> {
+        let (left, right) = (self.values(left, node)?, self.values(right, node)?);
+        for (one, other) in left.iter().flat_map(|it| core::iter::repeat(it).zip(&right)) {
+            self.meter.spend(one.node.used_bytes() + other.node.used_bytes())?;
+            if test(one.node, other.node)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns a literal, or the nodes that a path selects.
@@ -166,7 +197,7 @@ impl<'n> Selection<'n, '_> {
     }
 }
 
-/// Orders two numbers or two strings. Other values are either equal or have no order.
+/// Orders two scalars of the same type. Other values have no order.
 fn compare(left: &Node, right: &Node) -> Option<Ordering> {
     match (left, right) {
         (Node::Number(one), Node::Number(other)) => match (one.as_i128(), other.as_i128()) {
@@ -174,6 +205,8 @@ fn compare(left: &Node, right: &Node) -> Option<Ordering> {
             _ => one.as_f64().partial_cmp(&other.as_f64()),
         },
         (Node::String(one), Node::String(other)) => Some(one.cmp(other)),
-        _ => (left == right).then_some(Ordering::Equal),
+        (Node::Bool(one), Node::Bool(other)) => Some(one.cmp(other)),
+        (Node::Null, Node::Null) => Some(Ordering::Equal),
+        _ => None,
     }
 }
