@@ -38,11 +38,12 @@ RUN if [ -f .cargo/release.profdata ]; then export CARGO_BUILD_RUSTFLAGS=-Cprofi
  && cargo static -p steadfast && target/*/dist/steadfast --version | grep steadfast
 
 # The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
-# certificates for `redis-cli --tls`, and the users of the official image. For backtraces, the executable keeps the names of our own
-# functions. The other symbols would take 4 MB.
+# certificates for `redis-cli --tls`, and the users of the official image. For backtraces, the executable keeps the names of the node's
+# own functions. The other symbols would take 4 MB.
 RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin data \
  && chmod 1777 image/tmp \
  && strip --wildcard --keep-symbol '*steadfast*' --keep-symbol '*raft*' --keep-symbol '!*drop_in_place*' \
+      --keep-symbol '!*core..fmt*' --keep-symbol '!*steadfast_console*' --keep-symbol '!*steadfast_tools*' \
       -o image/usr/local/bin/steadfast target/*/dist/steadfast \
  && ln -s steadfast image/usr/local/bin/redis-server \
  && ln -s steadfast image/usr/local/bin/redis-cli \

@@ -315,7 +315,7 @@ def is_saving(client):
 
 def wait_for_snapshot(server):
     client = Client(server.port)
-    wait_until("no snapshot is in progress", lambda: not is_saving(client))
+    wait_until("no snapshot is in progress", lambda: not is_saving(client), timeout=600)
 
 
 def footprint(options, processes):

@@ -400,6 +400,14 @@ pub enum Canary {
     /// After a snapshot is loaded, a key that a backfill has indexed only in part counts as
     /// complete.
     BackfillForgetsUnfinishedKey,
+    /// A paused search uses the current postings of a document that has changed.
+    SearchTrustsLaterPostings,
+    /// A paused search sees the second version of a document that has changed twice.
+    SearchSeesLaterDocument,
+    /// A paused search returns the current value of a key that has changed.
+    SearchReturnsLaterValue,
+    /// After a snapshot is loaded, a vector field gets a new center.
+    RestoreRecomputesCenter,
 
     // ---- connections ----
     /// A submitted command whose outcome is unknown is reported as not applied.

@@ -7,8 +7,6 @@
 //! those of other runs in the process. The counters exist in every build. Production code never
 //! reads them, so they cannot affect replies, entries or digests.
 
-extern crate std; // for `thread_local!`
-
 use alloc::vec::Vec;
 use core::cell::RefCell;
 
@@ -112,6 +110,7 @@ marks! {
     // Reads.
     ReadRetried Common "read-retried" "An unanswered read round was retried.";
     ReadDropped Common "read-dropped" "The leader changed during a read round, so the round was retried with the new leader.";
+    SearchPaused Rare "search-paused" "A search paused between two steps.";
     ReadAwaitedTick Common "read-awaited-tick" "A read found a key that had expired according to the local clock, but not yet in log \
          time.";
     ReadLoggedWithWrite Common "read-logged-with-write" "A pending read was logged together with a later write.";

@@ -19,9 +19,13 @@
 #![no_std]
 
 extern crate alloc;
+// Only for `coverage`, `cpu` and `unwind`.
+extern crate std;
 
 pub mod canary;
 pub mod coverage;
+pub mod cpu;
 pub mod entry;
 pub mod stamp;
+pub mod unwind;
 pub mod xxh3;

@@ -69,8 +69,15 @@ pub(crate) fn search_placeholder(
 ) -> Option<Vec<u8>> {
     Some(rng.choose_bytes(match (token, option) {
         ("index", _) => &["i0", "i1", "i2"],
+        // FT.HYBRID needs a vector field, and rejects unknown fields and counts of 0.
+        ("field", "SCHEMA") => &["f0", "f1", "n0", "n", "s", "v", "v", "v", "v", "v"],
+        ("query", "SEARCH" | "FILTER") => &QUERIES[..3],
+        ("num", "K" | "WINDOW") => &["1", "5"],
         ("query", _) => &QUERIES,
-        ("count", "PARAMS") | ("dimensions", _) => &["2"],
+        ("alias", _) => &["i2", "i3"],
+        ("field", "VSIM") => &["@v"],
+        ("vector", _) => &["$p"],
+        ("count", "PARAMS" | "KNN" | "RRF" | "LINEAR") | ("dialect" | "dimensions", _) => &["2"],
         ("count", "FLAT" | "HNSW") => &["6"],
         ("count", _) => &["1"],
         ("prefix", _) => &["h", "j", ""],
@@ -78,11 +85,22 @@ pub(crate) fn search_placeholder(
         ("type", _) => &["INT8", "UINT8"],
         ("metric", _) => &["COSINE", "L2", "IP"],
         ("name", "PARAMS") => &["p"],
+        ("name", "INKEYS") => &["h0", "j0"],
         ("name", _) => &["n", "s"],
         ("value", _) => &["10", "ab", "abc"],
-        ("offset" | "num", _) => &["0", "1", "5"],
-        ("reducer", _) => &["SUM", "MIN", "AVG"],
-        ("expression", _) => &["1", "@n * 2 > 1", "@s == 'text' || !@n0", "-(1 / 0) % 2"],
+        ("offset" | "num" | "min" | "max" | "slop", _) => &["0", "1", "5"],
+        ("reducer", _) => {
+            &["SUM", "MIN", "AVG", "STDDEV", "TOLIST", "COUNT_DISTINCT", "FIRST_VALUE"]
+        }
+        ("expression", _) => &[
+            "1",
+            "@n * 2 > 1",
+            "@s == 'text' || !@n0",
+            "-(1 / 0) % 2",
+            "split(format('%s,%s', @f0, upper(@f1)))",
+            "case(exists(@n0), timefmt(@n0, '%c'), matched_terms())",
+            "contains(@f1, substr(@f0, 0, 2)) + parsetime(@f1, '%Y')",
+        ],
         _ => return None,
     }))
 }

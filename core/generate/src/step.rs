@@ -114,7 +114,7 @@ fn weight(name: &str) -> usize {
         "OBJECT|ENCODING" | "XNACK" | "ZINCRBY" => 90,
         "XADD" => 250,
         "HEXPIRE" | "HPEXPIRE" | "HSET" | "SADD" | "ZADD" | "RPUSH" | "LPUSH" | "SET" | "EVAL"
-        | "FUNCTION|LOAD" | "JSON.SET" | "FT.CREATE" => 120,
+        | "FUNCTION|LOAD" | "JSON.SET" | "FT.CREATE" | "FT.HYBRID" => 120,
         _ => 30,
     }
 }

@@ -94,6 +94,17 @@ impl Budget {
         self.peak.set(held);
     }
 
+    /// Changes the limit of a search that runs in steps, which has a budget of its own.
+    pub(crate) fn set_limit(&self, limit: u64) {
+        self.limit.set(limit);
+        self.shared_limit.set(limit);
+    }
+
+    /// Returns the bytes that are reserved.
+    pub(crate) const fn reserved(&self) -> u64 {
+        self.reserved.get()
+    }
+
     /// Lowers the limit of the request on this replica only.
     pub(crate) fn restrict(&self, limit: u64) {
         self.limit.set(self.limit.get().min(limit));

@@ -8,8 +8,8 @@ use super::cost::{EXCESS_MAX, Work};
 use super::error::{ReplyError, Result};
 
 const TOO_MUCH_WORK: ReplyError = ReplyError::from_static(
-    "ERR the command exceeds the limit of about two seconds of work; it was not applied. Use a \
-     simpler JSON path or a more selective query",
+    "ERR the command exceeds the limit of about two seconds of work, or twenty for a search that \
+     runs in steps; it was not applied. Use a simpler JSON path or a more selective query",
 );
 
 /// Charges an operation to the budget and the work counter of its request.
@@ -41,6 +41,31 @@ impl<'a> Meter<'a> {
         self.work_left.set(self.work_left.get() - spent);
         self.work.add_bytes(spent as usize);
         if spent == work as u64 { Ok(()) } else { Err(TOO_MUCH_WORK) }
+    }
+
+    pub(crate) const fn work_left(&self) -> u64 {
+        self.work_left.get()
+    }
+
+    /// Reserves memory until the command ends, without counting work.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<()> {
+        self.budget.reserve(bytes)
+    }
+
+    /// Returns the bytes that the request has reserved.
+    pub(crate) const fn reserved(&self) -> usize {
+        self.budget.reserved() as usize
+    }
+
+    /// Releases all that was reserved since [`Self::reserved`] returned `reserved`. Unlike
+    /// [`Self::temporarily`], this works across an `await`.
+    pub(crate) fn release_to(&self, reserved: usize) {
+        self.release(self.reserved() - reserved);
+    }
+
+    /// Releases memory that the command has reserved.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.budget.release(bytes);
     }
 
     /// Reserves memory until the command ends, and counts the work of filling it.

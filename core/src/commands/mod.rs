@@ -19,7 +19,7 @@ mod list;
 mod options;
 mod pubsub;
 mod scripting;
-mod search;
+pub(crate) mod search;
 pub(crate) mod server;
 mod set;
 mod stream;

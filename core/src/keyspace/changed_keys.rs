@@ -4,8 +4,12 @@
 //! A deleted item has no location, so the caller of [`Keyspace::remove`] tells the indexes at once.
 
 use alloc::collections::BTreeMap;
+use alloc::rc::Weak;
+use alloc::vec::Vec;
+use core::cell::RefCell;
 
 use super::{Keyspace, Location};
+use crate::types::value::{ItemRef, Record};
 
 /// The only database that indexes cover, as in RediSearch.
 pub(crate) const INDEXED_DB: usize = 0;
@@ -19,11 +23,18 @@ pub(crate) enum KeyChange {
     Value,
 }
 
+/// A paused search, which needs the values that keys had when it began.
+pub(crate) trait KeyObserver {
+    /// Receives an item of [`INDEXED_DB`] as it was before a change or its deletion.
+    fn keep_old_value(&self, old: &ItemRef<'_>);
+}
+
 /// The items that have changed since the indexes were last updated.
 #[derive(Debug, Default)]
 pub(super) struct ChangedKeys {
     is_recording: bool,
     items: BTreeMap<Location, KeyChange>,
+    observers: RefCell<Vec<Weak<dyn KeyObserver>>>,
 }
 
 impl Keyspace {
@@ -40,6 +51,42 @@ impl Keyspace {
     /// Takes the recorded changes. Their locations are valid until the next deletion.
     pub(crate) fn take_changed_keys(&mut self) -> BTreeMap<Location, KeyChange> {
         core::mem::take(&mut self.changed.items)
+    }
+
+    /// Passes old values to `observer` for as long as it exists.
+    pub(crate) fn add_observer(&self, observer: Weak<dyn KeyObserver>) {
+        self.changed.observers.borrow_mut().push(observer);
+    }
+
+    /// Called before the item at `location` is edited or removed.
+    #[inline]
+    pub(super) fn note_old_value(&self, location: Location) {
+        if self.changed.is_recording {
+            self.notify_observers(location, None);
+        }
+    }
+
+    /// Records that the item at `location` has got a new record in place of `old`.
+    #[inline]
+    pub(super) fn note_replacement(&mut self, location: Location, old: &Record) {
+        if self.changed.is_recording {
+            self.notify_observers(location, Some(old));
+            self.record_change(location, KeyChange::Value);
+        }
+    }
+
+    #[inline(never)]
+    fn notify_observers(&self, location: Location, replaced: Option<&Record>) {
+        self.changed.observers.borrow_mut().retain(|observer| {
+            if let Some(observer) = observer.upgrade().filter(|_| location.db == INDEXED_DB) {
+                let ItemRef { key, record } = self.item(location);
+                observer.keep_old_value(&ItemRef {
+                    key,
+                    record: replaced.map_or(record, Record::as_ref),
+                });
+            }
+            observer.strong_count() > 0
+        });
     }
 
     /// Records a change of the item at `location`.

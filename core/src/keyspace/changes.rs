@@ -77,6 +77,7 @@ impl Keyspace {
 
     /// Removes an item. The last item of the slot takes its position.
     pub(crate) fn remove(&mut self, location: Location) -> Item {
+        self.note_old_value(location);
         let digest = self.subtract_contribution(location, WHOLE);
         let database = &mut self.databases[location.db];
         database.add_to_digest(location.slot, digest.wrapping_neg());
@@ -113,7 +114,7 @@ impl Keyspace {
         let digest = self.replace_contribution(location, record.as_ref(), work);
         let old = self.slot_mut(location).replace(location.position, record);
         self.finish_change(location, digest);
-        self.note_change(location, KeyChange::Value);
+        self.note_replacement(location, &old);
         old
     }
 
@@ -130,7 +131,7 @@ impl Keyspace {
         let digest = self.replace_contribution(location, record, work);
         let old = self.slot_mut(location).replace_with_string(location.position, record);
         self.finish_change(location, digest);
-        self.note_change(location, KeyChange::Value);
+        self.note_replacement(location, &old);
         old
     }
 
@@ -175,6 +176,7 @@ impl Keyspace {
     /// Returns the value of an item, unless it is stored in the arena. A caller that modifies it
     /// must then call [`Self::finish_edit`].
     pub(crate) fn value_mut(&mut self, location: Location) -> Option<&mut Value> {
+        self.note_old_value(location);
         self.slot_mut(location).into_external(location.position)
     }
 

@@ -5,11 +5,20 @@ use alloc::vec::Vec;
 
 use super::eviction::evict_for_request;
 use super::{Executor, Sink};
-use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill};
+use crate::search::index::backfill::{BACKFILL_INSTRUCTIONS, Backfill};
 use crate::state::State;
-use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill};
+use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill, save_centers};
 
 impl Executor<'_> {
+    /// Gives a center to one vector field that has enough vectors. Many fields can become due
+    /// together, and their searches stay exact until a later entry gets to them.
+    pub(super) fn set_center(&mut self) {
+        if let Some(name) = self.state.set_next_center() {
+            save_centers(self.state, &name);
+            self.state.commit();
+        }
+    }
+
     /// Continues the backfills that are due, for about two milliseconds.
     pub(super) fn continue_backfills(&mut self) {
         let mut due: Vec<_> = due_backfills(self.state).cloned().collect();

@@ -34,6 +34,7 @@ impl Executor<'_> {
         }
         self.state.commit();
         self.continue_backfills();
+        self.set_center();
         restore_deadlines(self.state);
         // The order of a queue is restored only if the newest of all due jobs goes back first.
         let jobs = self.state.tables.get(TableId::PendingJobs).due(self.state.stamp.time.0);

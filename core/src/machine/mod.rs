@@ -32,7 +32,10 @@ pub mod script_suspension;
 pub mod start_config;
 mod transaction_budget;
 
+pub use crate::commands::search::results::{CursorOptions, SearchResults};
+pub use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
 pub use admission::{only_deletes, request_bytes_min};
+pub use reads::SearchOutcome;
 pub use reports::ExecutedCommand;
 
 use alloc::collections::BTreeSet;

@@ -6,6 +6,8 @@ use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::commands::resolve;
+use crate::commands::search::results::SearchResults;
+use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
 use crate::entry::{Principal, WatchedKey};
 use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::args::Args;
@@ -15,6 +17,19 @@ use crate::txn::{NoOpHandler, ReadHandler, View, temporary_bytes};
 /// A read that consists of only a command name and a key, such as GET, does not copy its arguments
 /// and is not charged for them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
+
+/// The result of one step of a search.
+#[derive(Debug)]
+pub enum SearchOutcome {
+    /// The search needs more steps.
+    Paused,
+    /// The search has ended with these results.
+    Done(SearchResults, SearchOrigin),
+    /// The search has ended with this error reply.
+    Failed(ReplyError),
+    /// As in [`ReadOutcome::AwaitStamp`].
+    AwaitStamp(UnixMillis),
+}
 
 impl StateMachine {
     /// Hints that these `(database, key)` pairs will be read next, in this order. Prefetches the
@@ -80,6 +95,37 @@ impl StateMachine {
             }
             None => ReadOutcome::Reply(reply),
         }
+    }
+
+    /// Runs one step of a command that has the flag `STEPPED`, for the client of an ACL user. Entries
+    /// may be applied between two steps. The results equal those of [`Self::read_as`] at the time of
+    /// one of the steps, usually the first. All steps must get the same command and `clock`, and
+    /// `argv` must satisfy the command's arity.
+    pub fn step_search(
+        &self,
+        search: &mut SteppedSearch,
+        (user, argv): (&[u8], &[&[u8]]),
+        clock: UnixMillis,
+        seed: u64,
+        limits: StepLimits,
+    ) -> SearchOutcome {
+        let view =
+            read_view(&self.state, 0, clock.max(self.state.stamp.time), seed).with_user(user);
+        self.memory.begin_read(view.budget());
+        let outcome = search.step(&view, argv, limits);
+        match (self.state.local.overdue(), outcome) {
+            _ if view.budget().is_exceeded() => SearchOutcome::Failed(READ_TOO_LARGE),
+            (Some(at), _) => SearchOutcome::AwaitStamp(at),
+            (None, Ok(Some((results, origin)))) => SearchOutcome::Done(results, origin),
+            (None, Ok(None)) => SearchOutcome::Paused,
+            (None, Err(error)) => SearchOutcome::Failed(error),
+        }
+    }
+
+    /// Returns whether `user` has begun a search of `index`, and neither has changed since.
+    pub fn is_current_origin(&self, origin: &SearchOrigin, user: &[u8], index: &[u8]) -> bool {
+        let now = self.state.stamp.now();
+        origin.is_current(&View::new(&self.state, 0, now, now.time, 0).with_user(user), index)
     }
 
     /// Serves WATCH: returns the precondition to send with EXEC.

@@ -1,12 +1,13 @@
 //! All indexes. This module keeps their contents in step with the keys.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::rc::Rc;
 use core::ops::Bound::Included;
 
 use super::index::{DocumentUndo, Index};
 use super::limits::UpdateLimits;
 use super::source::Source;
+use crate::base::budget::Budget;
 use crate::base::cost::{SEARCH, VISIT, Work};
 use crate::base::error::Result;
 use crate::keyspace::changed_keys::{INDEXED_DB, KeyChange};
@@ -20,7 +21,36 @@ pub(crate) type UndoRecorder<'r> = &'r mut dyn FnMut(&Rc<[u8]>, DocumentUndo);
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
     all: BTreeMap<Rc<[u8]>, Index>,
+    summary: Summary,
+}
+
+/// What the state machine needs to know without visiting every index.
+#[derive(Debug, Default)]
+struct Summary {
     used_bytes: u64,
+    /// The indexes that may have unused words, and those that may need a center.
+    with_unused_words: BTreeSet<Rc<[u8]>>,
+    without_center: BTreeSet<Rc<[u8]>>,
+}
+
+impl Summary {
+    /// Runs `change`, and records its effects.
+    fn track<T>(
+        &mut self,
+        name: &Rc<[u8]>,
+        index: &mut Index,
+        change: impl FnOnce(&Rc<[u8]>, &mut Index) -> T,
+    ) -> T {
+        let (before, outcome) = (index.used_bytes(), change(name, index));
+        self.used_bytes = self.used_bytes + index.used_bytes() - before;
+        if index.has_unused_words() {
+            self.with_unused_words.insert(Rc::clone(name));
+        }
+        if index.field_without_center().is_some() {
+            self.without_center.insert(Rc::clone(name));
+        }
+        outcome
+    }
 }
 
 impl Indexes {
@@ -44,29 +74,30 @@ impl Indexes {
     /// Returns the estimated memory of all indexes, in bytes. It is 0 only if there is no index.
     #[inline]
     pub(crate) const fn used_bytes(&self) -> u64 {
-        self.used_bytes
+        self.summary.used_bytes
     }
 
     /// Returns the estimated memory that all indexes use for a key of database 0, in bytes.
     pub(crate) fn bytes_of(&self, key: &[u8]) -> u64 {
         let covering = self.all.values().filter(|index| index.schema().has_prefix_of(key));
-        covering.filter_map(|index| index.document(key)).map(|document| document.used_bytes).sum()
+        covering.map(|index| index.bytes_of(key)).sum()
     }
 
     /// Adds or replaces an index, or removes it if `index` is `None`. Returns the previous index.
     pub(crate) fn put(&mut self, name: &[u8], index: Option<Index>) -> Option<Index> {
-        self.used_bytes += index.as_ref().map_or(0, Index::used_bytes);
+        self.summary.used_bytes += index.as_ref().map_or(0, Index::used_bytes);
         let old = match index {
             Some(index) => self.all.insert(name.into(), index),
             None => self.all.remove(name),
         };
-        self.used_bytes -= old.as_ref().map_or(0, Index::used_bytes);
+        old.iter().for_each(Index::invalidate_readers);
+        self.summary.used_bytes -= old.as_ref().map_or(0, Index::used_bytes);
         old
     }
 
     /// Removes all indexes.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Index> + use<> {
-        core::mem::take(self).all.into_values()
+        core::mem::take(self).all.into_values().inspect(Index::invalidate_readers)
     }
 
     /// Changes an index, which must exist. `change` also receives the shared name of the index.
@@ -77,7 +108,38 @@ impl Indexes {
     ) -> T {
         let only = (Included(name), Included(name));
         let (name, index) = self.all.range_mut::<[u8], _>(only).next().expect("the index exists");
-        counted(&mut self.used_bytes, index, |index| change(name, index))
+        self.summary.track(name, index, change)
+    }
+
+    /// Removes the words that neither a document nor the undo list needs. Call this after each
+    /// rollback, and with `is_commit` when the undo list is emptied.
+    #[inline]
+    pub(crate) fn remove_unused_words(&mut self, is_commit: bool) {
+        if !self.summary.with_unused_words.is_empty() {
+            self.remove_words(is_commit);
+        }
+    }
+
+    #[inline(never)]
+    fn remove_words(&mut self, is_commit: bool) {
+        self.summary.with_unused_words.retain(|name| {
+            self.all.get_mut(name).into_iter().for_each(|it| it.remove_unused_words(is_commit));
+            !is_commit
+        });
+    }
+
+    /// Gives a center to the largest vector field that needs one, and returns the name of its index.
+    /// This cannot be undone.
+    pub(crate) fn set_next_center(&mut self, keyspace: &Keyspace, work: &Work) -> Option<Rc<[u8]>> {
+        let mut largest = None;
+        self.summary.without_center.retain(|name| {
+            let field = self.all.get(name).and_then(Index::field_without_center);
+            largest = largest.take().max(field.map(|field| (field, Rc::clone(name))));
+            field.is_some()
+        });
+        let ((_, field), name) = largest?;
+        self.all.get_mut(&name)?.set_center(field, keyspace, work);
+        Some(name)
     }
 
     /// Changes each index that has a prefix of `key`.
@@ -89,8 +151,8 @@ impl Indexes {
     ) {
         work.add_bytes(self.prefix_count() * (VISIT + key.len() / 8));
         for (name, index) in self.all.iter_mut().filter(|(_, it)| it.schema().has_prefix_of(key)) {
-            work.add_bytes(SEARCH + name.len() + key.len());
-            counted(&mut self.used_bytes, index, |index| change(name, index));
+            work.add_bytes(2 * SEARCH + name.len() + 4 * key.len());
+            self.summary.track(name, index, &mut change);
         }
     }
 
@@ -111,7 +173,10 @@ impl Indexes {
             let undo = match source.as_ref().filter(|_| index.covers(item, location)) {
                 _ if outcome.is_err() => None,
                 None => limits.exempt(|| index.remove(item.key, limits.work)),
-                Some(_) if change == KeyChange::Deadline => index.set_metadata(item),
+                Some(_) if change == KeyChange::Deadline => {
+                    let metadata = (item.record.fencing_token, item.record.expires_at);
+                    index.set_metadata(item.key, metadata, limits.work)
+                }
                 Some(source) => {
                     let undo = update(index, (item, source), written, limits);
                     outcome = undo.as_ref().map_err(Clone::clone).and_then(|_| limits.check_work());
@@ -141,30 +206,33 @@ impl Indexes {
         for (name, index) in &mut self.all {
             if index.backfill().is_some_and(|it| it.has_passed(last) && !it.has_passed(location)) {
                 let moved = keyspace.item(location).key;
-                counted(&mut self.used_bytes, index, |index| remove(name, index, moved));
+                self.summary.track(name, index, |name, index| remove(name, index, moved));
             }
         }
     }
 
     /// Makes every index agree with an item that has lost hash fields, or has become a type that no
-    /// index covers. This cannot be undone. Returns the bytes of the postings of documents that have
-    /// become valid, which were charged in advance.
+    /// index covers. This cannot be undone. Returns the bytes that it has needed temporarily,
+    /// which were charged in advance.
     pub(crate) fn shrink(
         &mut self,
         (location, item): (Location, &ItemRef<'_>),
         work: &Work,
     ) -> usize {
-        let mut added_bytes = 0;
+        let (budget, source) = (Budget::default(), Source::of(item.record.value));
+        budget.start(0, u64::MAX);
         self.change_each(item.key, work, |_, index| {
-            let before = index.posting_bytes();
-            if index.covers(item, location) {
-                index.remove_missing_fields(item, work);
-            } else {
-                index.remove(item.key, work);
-            }
-            added_bytes += index.posting_bytes().saturating_sub(before);
+            let Some(source) = source.as_ref().filter(|_| index.covers(item, location)) else {
+                return drop(index.remove(item.key, work));
+            };
+            let (schema, limits) = (Rc::clone(index.schema()), UpdateLimits::new(&budget, work));
+            let mut is_lost = |field: usize, was_present: bool| {
+                Ok(was_present && source.lacks_field(&schema.fields[field].identifier, work))
+            };
+            let outcome = budget.temporarily(|| index.put(item, source, &limits, &mut is_lost));
+            outcome.expect("removing fields has no limits");
         });
-        added_bytes
+        budget.peak() as usize
     }
 
     /// Adds an item of a snapshot. It may have taken many entries to index, so only the limits of
@@ -185,13 +253,6 @@ impl Indexes {
     }
 }
 
-/// Runs `change`, and adds the growth of the index to `used_bytes`.
-fn counted<T>(used_bytes: &mut u64, index: &mut Index, change: impl FnOnce(&mut Index) -> T) -> T {
-    let (before, outcome) = (index.used_bytes(), change(index));
-    *used_bytes = *used_bytes + index.used_bytes() - before;
-    outcome
-}
-
 /// Reads the fields of an item that a command may have changed. See [`Indexes::update`].
 fn update(
     index: &mut Index,
@@ -200,6 +261,7 @@ fn update(
     limits: &UpdateLimits<'_>,
 ) -> Result<DocumentUndo> {
     let (schema, count) = (Rc::clone(index.schema()), index.indexed_fields(item.key));
+    let written = written.filter(|_| index.has_fields_of(item.key));
     index.put(item, source, limits, &mut |field, was_present| {
         limits.check_work()?;
         let name = &schema.fields[field].identifier[..];

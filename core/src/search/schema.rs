@@ -1,11 +1,14 @@
 //! The definition of an index, which is parsed from the arguments of FT.CREATE
 //! (<https://redis.io/docs/latest/commands/ft.create/>).
 
+use alloc::borrow::Cow;
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::text::{StopWords, lower_case};
+use super::expression::Expression;
+use super::quantizer::Quantizer;
+use super::text::{Language, StopWords, lower_case};
 use super::vector::{Element, Metric, VectorSpace};
 use crate::base::cost::SEARCH;
 use crate::base::cursor::excerpt;
@@ -22,6 +25,10 @@ const FIELDS_MAX: usize = 256;
 const ALIASES_MAX: usize = 8;
 const PREFIXES_MAX: usize = 64;
 const DIMENSIONS_MAX: usize = 32_768;
+/// Shorter vectors are always searched exactly, because so few bits say little about a distance.
+const QUANTIZED_DIMENSIONS_MIN: usize = 64;
+/// The default and the highest value of `TRAINING_THRESHOLD`.
+const TRAINING_THRESHOLD: usize = 1024;
 /// The maximum total length of the arguments.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// The estimated memory of an empty index, of a field, and of an argument without its text.
@@ -37,10 +44,23 @@ pub(crate) struct Schema {
     pub(crate) prefixes: Vec<Vec<u8>>,
     /// The factor of every document's score.
     pub(crate) default_score: f64,
+    /// The field of a key that replaces `default_score`.
+    pub(crate) score_field: Option<Vec<u8>>,
+    pub(crate) filter: Option<KeyFilter>,
+    pub(crate) language: Language,
     pub(crate) stop_words: StopWords,
     pub(crate) fields: Vec<Field>,
     /// The estimated memory of the schema and of an empty index, in bytes.
     pub(super) used_bytes: usize,
+}
+
+/// `FILTER`: the condition that a key must meet to be found.
+#[derive(Debug)]
+pub(crate) struct KeyFilter {
+    pub(crate) text: Vec<u8>,
+    pub(super) expression: Expression,
+    /// The field for each column of `expression`.
+    pub(super) names: Vec<Vec<u8>>,
 }
 
 /// One attribute of an index.
@@ -73,11 +93,13 @@ pub(crate) enum FieldKind {
 #[derive(Debug)]
 pub(crate) struct VectorField {
     pub(crate) space: VectorSpace,
-    /// `(M, EF_CONSTRUCTION)` if the algorithm is `HNSW`. Only FT.INFO uses them, because every
-    /// search is exact.
+    /// `(M, EF_CONSTRUCTION)` if the algorithm is `HNSW`. Only FT.INFO uses the numbers, because
+    /// there is no graph.
     pub(crate) hnsw: Option<(i64, i64)>,
-    /// The position of this vector among the components of all vectors of a document.
-    pub(super) offset: usize,
+    /// The number of vectors from which the center of a quantized field is computed.
+    pub(super) training_threshold: usize,
+    /// `EF_RUNTIME`: the least number of exact distances that a search computes.
+    pub(super) candidates: usize,
 }
 
 bitflags::bitflags! {
@@ -85,7 +107,7 @@ bitflags::bitflags! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub(crate) struct FieldFlags: u8 {
         const CASESENSITIVE = 1;
-        /// Every field can be sorted by, so this only shows in FT.INFO.
+        /// Every field can be sorted by. With this flag, sorting a hash field ignores case.
         const SORTABLE = 1 << 1;
         /// Sorting does not ignore case.
         const UNF = 1 << 2;
@@ -101,12 +123,12 @@ bitflags::bitflags! {
 }
 
 fn invalid(problem: &str) -> ReplyError {
-    ReplyError::new(format!("ERR {problem}; the index was not created"))
+    ReplyError::new(format!("ERR {problem}; the command was not applied"))
 }
 
-/// Parses the value of `LANGUAGE`. There is a stemmer only for English.
-pub(crate) fn parse_language(args: &mut Args<'_>) -> Result<()> {
-    args.choice("language", &[("english", ())])
+/// Parses an offset or a number of items.
+pub(crate) fn parse_count(text: &[u8]) -> Result<usize> {
+    parse_int(text).and_then(|it| it.try_into().ok()).ok_or(ReplyError::NOT_AN_INTEGER)
 }
 
 impl Schema {
@@ -122,13 +144,16 @@ impl Schema {
             key_type: TypeName::Hash,
             prefixes: Vec::new(),
             default_score: 1.0,
+            score_field: None,
+            filter: None,
+            language: Language::ENGLISH,
             stop_words: StopWords::Default,
             fields: Vec::new(),
             // An identifier is stored again as the default alias.
             used_bytes: INDEX_BYTES + ARGUMENT_BYTES * definition.len() + 2 * length,
         };
         while !args.consume("SCHEMA") {
-            schema.parse_option(&mut args)?;
+            schema.parse_option(&mut args, meter)?;
         }
         if schema.prefixes.is_empty() {
             schema.prefixes = vec![Vec::new()];
@@ -152,12 +177,14 @@ impl Schema {
             }
             let path_length = if field.path.is_some() { field.identifier.len() } else { 0 };
             schema.used_bytes += FIELD_BYTES + JsonPath::MEMORY_PER_BYTE * path_length;
+            let quantized = field.vector().filter(|it| it.is_quantized());
+            schema.used_bytes += quantized.map_or(0, |it| 4 * it.space.dimensions); // the center
             schema.fields.push(field);
         }
         if schema.fields.is_empty() { Err(invalid("the schema has no field")) } else { Ok(schema) }
     }
 
-    fn parse_option(&mut self, args: &mut Args<'_>) -> Result<()> {
+    fn parse_option(&mut self, args: &mut Args<'_>, meter: &Meter<'_>) -> Result<()> {
         let option = args.next_arg().ok_or_else(|| invalid("SCHEMA is missing"))?;
         match keyword(option).as_slice() {
             b"ON" => {
@@ -180,7 +207,18 @@ impl Schema {
                 let words = args.counted()?.iter().map(|word| lower_case(word).into_owned());
                 self.stop_words = StopWords::Custom(words.collect());
             }
-            b"LANGUAGE" => parse_language(args)?,
+            b"LANGUAGE" => self.language = args.choice("language", &Language::NAMES)?,
+            b"SCORE_FIELD" => self.score_field = Some(args.bytes()?.into()),
+            b"FILTER" => {
+                let (text, mut names) = (args.bytes()?, Vec::new());
+                let expression = Expression::parse(text, meter, &mut |name| {
+                    names.push(name.to_vec());
+                    Ok(names.len() - 1)
+                })?;
+                self.used_bytes += Expression::MEMORY_PER_BYTE * text.len();
+                self.filter = Some(KeyFilter { text: text.into(), expression, names });
+            }
+            b"MAXTEXTFIELDS" => {} // FT.ALTER can always add text fields
             _ => return Err(unsupported("option", option)),
         }
         Ok(())
@@ -202,7 +240,7 @@ impl Schema {
             b"TAG" => FieldKind::Tag { separator: (!is_json).then_some(b',') },
             b"NUMERIC" => FieldKind::Numeric,
             b"GEO" => FieldKind::Geo,
-            b"VECTOR" => FieldKind::Vector(VectorField::parse(args, self.vector_components())?),
+            b"VECTOR" => FieldKind::Vector(VectorField::parse(args)?),
             _ => return Err(unknown(type_name)),
         };
         let flags = kind.parse_options(args)?;
@@ -227,13 +265,75 @@ impl Schema {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// Returns the total number of components in the vectors of a document.
-    pub(super) fn vector_components(&self) -> usize {
-        self.fields.iter().filter_map(Field::vector).map(|it| it.space.dimensions).sum()
+    /// Returns the number and the definition of each vector field that has codes.
+    pub(super) fn quantized_fields(&self) -> impl Iterator<Item = (usize, &VectorField)> {
+        let fields = self.fields.iter().enumerate();
+        fields
+            .filter_map(|(number, it)| Some((number, it.vector().filter(|it| it.is_quantized())?)))
+    }
+}
+
+impl Field {
+    pub(super) const fn vector(&self) -> Option<&VectorField> {
+        if let FieldKind::Vector(vector) = &self.kind { Some(vector) } else { None }
+    }
+
+    pub(crate) const fn is_text(&self) -> bool {
+        matches!(self.kind, FieldKind::Text { .. })
+    }
+
+    pub(crate) const fn is_numeric(&self) -> bool {
+        matches!(self.kind, FieldKind::Numeric)
+    }
+
+    /// Returns whether the field is a text or a tag field.
+    pub(super) const fn has_words(&self) -> bool {
+        matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. })
+    }
+
+    pub(super) const fn is_searchable(&self) -> bool {
+        !self.flags.contains(FieldFlags::NOINDEX)
+    }
+
+    pub(super) const fn is_sortable(&self) -> bool {
+        self.flags.contains(FieldFlags::SORTABLE)
+    }
+
+    /// Returns whether sorting and grouping ignore case.
+    pub(super) fn is_normalized(&self) -> bool {
+        let keeps_case = self.flags.intersects(FieldFlags::UNF | FieldFlags::CASESENSITIVE);
+        self.has_words() && self.is_sortable() && self.path.is_none() && !keeps_case
+    }
+
+    pub(super) const fn is_stemmed(&self) -> bool {
+        self.is_text() && !self.flags.contains(FieldFlags::NOSTEM)
+    }
+
+    /// Returns how much one occurrence adds to the frequency of a word or of its stem. RediSearch
+    /// counts in integers, and gives a stem a fifth of the weight.
+    pub(super) fn frequency_weight(&self, is_stem: bool) -> u32 {
+        let FieldKind::Text { weight } = self.kind else { return 1 };
+        1.max(if is_stem { weight / 5.0 } else { weight } as u32)
+    }
+
+    /// Returns the form in which a tag is compared.
+    pub(super) fn comparable<'t>(&self, tag: &'t [u8]) -> Cow<'t, [u8]> {
+        if self.flags.contains(FieldFlags::CASESENSITIVE) { tag.into() } else { lower_case(tag) }
     }
 }
 
 impl FieldKind {
+    /// Returns the keyword of the type.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Text { .. } => "TEXT",
+            Self::Tag { .. } => "TAG",
+            Self::Numeric => "NUMERIC",
+            Self::Geo => "GEO",
+            Self::Vector(_) => "VECTOR",
+        }
+    }
+
     /// Parses the options that follow the type of a field.
     fn parse_options(&mut self, args: &mut Args<'_>) -> Result<FieldFlags> {
         let mut flags = FieldFlags::empty();
@@ -272,22 +372,39 @@ pub(super) fn parse_weight(text: &[u8]) -> Result<f64> {
 }
 
 impl VectorField {
-    fn parse(args: &mut Args<'_>, offset: usize) -> Result<Self> {
+    /// Returns whether searches estimate distances from codes (`quantizer.rs`).
+    pub(super) const fn is_quantized(&self) -> bool {
+        self.hnsw.is_some() && self.space.dimensions >= QUANTIZED_DIMENSIONS_MIN
+    }
+
+    pub(super) const fn code_bytes(&self) -> usize {
+        if self.is_quantized() { Quantizer::code_bytes(&self.space) } else { 0 }
+    }
+
+    fn parse(args: &mut Args<'_>) -> Result<Self> {
         let is_hnsw = args.choice("vector algorithm", &[("FLAT", false), ("HNSW", true)])?;
         let (pairs, []) = args.counted()?.as_chunks::<2>() else {
             return Err(invalid("the attributes of a vector field must come in pairs"));
         };
         let (mut element, mut dimensions, mut metric, mut hnsw) = (None, None, None, (16, 200));
+        let (mut training_threshold, mut candidates) = (TRAINING_THRESHOLD, 0);
         for pair in pairs {
             let value = &mut Args::new(pair);
             match keyword(pair[0]).as_slice() {
                 b"TYPE" => element = Some(value.choice("vector type", &Element::NAMES)?),
-                b"DIM" => dimensions = parse_int(pair[1]).and_then(|it| usize::try_from(it).ok()),
+                b"DIM" => dimensions = parse_count(pair[1]).ok(),
                 b"DISTANCE_METRIC" => metric = Some(value.choice("metric", &Metric::NAMES)?),
                 b"M" if is_hnsw => hnsw.0 = value.int()?,
                 b"EF_CONSTRUCTION" if is_hnsw => hnsw.1 = value.int()?,
-                // These tune speed and accuracy, and an exact search has nothing to tune.
-                b"EF_RUNTIME" | b"EPSILON" | b"INITIAL_CAP" | b"BLOCK_SIZE" => {
+                b"EF_RUNTIME" => candidates = parse_count(pair[1])?,
+                b"TRAINING_THRESHOLD" if is_hnsw => {
+                    training_threshold = parse_count(pair[1])?;
+                    if !(1..=TRAINING_THRESHOLD).contains(&training_threshold) {
+                        return Err(invalid("TRAINING_THRESHOLD must be from 1 to 1024"));
+                    }
+                }
+                // These tune data structures that Steadfast does not have.
+                b"EPSILON" | b"INITIAL_CAP" | b"BLOCK_SIZE" => {
                     value.double()?;
                 }
                 _ => return Err(unsupported("vector attribute", pair[0])),
@@ -301,6 +418,6 @@ impl VectorField {
             )));
         };
         let space = VectorSpace { element, dimensions, metric };
-        Ok(Self { space, hnsw: is_hnsw.then_some(hnsw), offset })
+        Ok(Self { space, hnsw: is_hnsw.then_some(hnsw), training_threshold, candidates })
     }
 }

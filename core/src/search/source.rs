@@ -1,21 +1,27 @@
 //! Reads fields from the value of a key, to index them or to return them.
 
-use alloc::borrow::Cow;
-use alloc::string::ToString;
+use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 
 use super::limits::UpdateLimits;
-use super::schema::Schema;
-use crate::base::budget::REPLY_BYTES;
+use super::scalar::Scalar;
+use super::schema::{Field, Schema};
 use crate::base::cost::{SEARCH, Work};
 use crate::base::error::Result;
 use crate::base::meter::Meter;
-use crate::base::number::print_double;
-use crate::base::reply::Reply;
+use crate::base::number::parse_double;
 use crate::types::HashRef;
 use crate::types::json::{Json, JsonPath, Node};
 use crate::types::value::{CollectionRef, ValueRef};
+
+/// The name under which the key itself can be read like a field.
+pub(crate) const KEY: &[u8] = b"__key";
+/// The estimated memory of a [`Property`] in a growing list, without its name and its value.
+const PROPERTY_BYTES: usize = 96;
+
+/// The name and the value of a returned field.
+pub(crate) type Property = (Rc<[u8]>, Scalar);
 
 /// A hash or a JSON document. A document is parsed at most once.
 pub(crate) enum Source<'a> {
@@ -25,7 +31,10 @@ pub(crate) enum Source<'a> {
 
 /// How to find a field that a search returns.
 pub(crate) enum FieldLocator<'s> {
-    HashField(&'s [u8]),
+    Key,
+    HashField(Vec<u8>),
+    /// A hash field that the schema declares as numeric.
+    HashNumber(Vec<u8>),
     SchemaPath(&'s JsonPath),
     Path(JsonPath),
     /// No document has the field.
@@ -34,24 +43,29 @@ pub(crate) enum FieldLocator<'s> {
 
 impl<'s> FieldLocator<'s> {
     /// Resolves a name in the schema, the name of any hash field, or a path that starts with `$`.
-    pub(crate) fn new(schema: &'s Schema, name: &'s [u8], meter: &Meter<'_>) -> Result<Self> {
+    pub(crate) fn new(schema: &'s Schema, name: &[u8], meter: &Meter<'_>) -> Result<Self> {
         meter.spend(16 * schema.fields.len())?;
+        let copy = |name: &[u8]| meter.allocate(name.len()).map(|()| name.to_vec());
         Ok(match schema.field(name) {
-            Some((_, field)) => {
-                field.path.as_ref().map_or(Self::HashField(&field.identifier), Self::SchemaPath)
-            }
-            None if !schema.is_on_json() => Self::HashField(name),
+            Some((_, Field { path: Some(path), .. })) => Self::SchemaPath(path),
+            Some((_, field)) if field.is_numeric() => Self::HashNumber(copy(&field.identifier)?),
+            Some((_, field)) => Self::HashField(copy(&field.identifier)?),
+            None if name == KEY => Self::Key,
+            None if !schema.is_on_json() => Self::HashField(copy(name)?),
             None if name.starts_with(b"$") => Self::Path(JsonPath::parse(name, meter)?),
             None => Self::Nowhere,
         })
     }
 }
 
-/// The value of a returned field.
-pub(crate) enum FieldValue<'a> {
-    Missing,
-    Null,
-    Text(Cow<'a, [u8]>),
+fn to_scalar(node: &Node, meter: &Meter<'_>) -> Result<Scalar> {
+    match (node, node.as_f64()) {
+        (_, Some(number)) => Ok(Scalar::number(number)),
+        (Node::Null, _) => Ok(Scalar::Null),
+        (Node::Bool(value), _) => Ok(Scalar::truth(*value)),
+        (Node::String(text), _) => Scalar::text(text.as_bytes(), meter),
+        _ => Scalar::text(&node.print(meter)?, meter),
+    }
 }
 
 const fn lookup_work(hash: &HashRef<'_>, name: &[u8]) -> usize {
@@ -98,65 +112,68 @@ impl<'a> Source<'a> {
         meter.spend(lookup_work(hash, name)).map(|()| hash.get(name))
     }
 
-    /// Returns a field as a search returns it. For a path, that is the first match, or with
-    /// `has_all_matches`, a JSON array of all matches.
+    /// Returns the prepared vector of a hash. The caller counts the work.
+    pub(super) fn hash_vector(&self, field: &Field) -> Option<Vec<u8>> {
+        let Self::Hash(hash) = self else { return None };
+        field.vector()?.space.prepare(hash.get(&field.identifier)?)
+    }
+
+    /// Returns a field of the value of `key`. A path gives its first match. With `has_all_matches`,
+    /// a client gets a JSON array of all matches instead.
     pub(crate) fn field(
         &self,
+        key: &[u8],
         locator: &FieldLocator<'_>,
         has_all_matches: bool,
         meter: &Meter<'_>,
-    ) -> Result<FieldValue<'a>> {
+    ) -> Result<Scalar> {
         let path = match locator {
-            FieldLocator::HashField(name) => {
-                let value = self.hash_field(name, meter)?;
-                return Ok(value.map_or(FieldValue::Missing, |it| FieldValue::Text(it.into())));
+            FieldLocator::Key => return Scalar::text(key, meter),
+            FieldLocator::HashField(name) | FieldLocator::HashNumber(name) => {
+                let Some(text) = self.hash_field(name, meter)? else { return Ok(Scalar::Missing) };
+                if matches!(locator, FieldLocator::HashNumber(_))
+                    && let Some(number) =
+                        meter.spend(8 * text.len()).map(|()| parse_double(text))?
+                {
+                    return Ok(Scalar::number(number));
+                }
+                return Scalar::text(text, meter);
             }
             FieldLocator::SchemaPath(path) => path,
             FieldLocator::Path(path) => path,
-            FieldLocator::Nowhere => return Ok(FieldValue::Missing),
+            FieldLocator::Nowhere => return Ok(Scalar::Missing),
         };
-        let Some(root) = self.root(meter)? else { return Ok(FieldValue::Missing) };
+        let Some(root) = self.root(meter)? else { return Ok(Scalar::Missing) };
         let matches = path.select(root, meter)?;
-        let text: Vec<u8> = match matches.first().map(|found| found.node) {
-            None => return Ok(FieldValue::Missing),
-            Some(_) if has_all_matches => {
-                let copies = matches.iter().map(|found| found.node.copy(meter));
-                Node::Array(copies.collect::<Result<_>>()?).print(meter)?
-            }
-            Some(Node::Null) => return Ok(FieldValue::Null),
-            Some(Node::Bool(value)) => u8::from(*value).to_string().into(),
-            Some(Node::String(text)) => {
-                meter.allocate(text.len()).map(|()| text.as_bytes().into())?
-            }
-            // Without `.0`, as RediSearch prints a double.
-            Some(node @ Node::Number(number)) if number.is_f64() => {
-                print_double(node.as_f64().unwrap_or_default()).into()
-            }
-            Some(node) => node.print(meter)?,
+        let first = match matches.first().map(|found| found.node) {
+            None => return Ok(Scalar::Missing),
+            Some(node) if !has_all_matches => return to_scalar(node, meter),
+            Some(Node::Array(elements)) => elements.first(),
+            first => first,
         };
-        Ok(FieldValue::Text(text.into()))
+        let first = first.map_or(Ok(Scalar::Missing), |node| to_scalar(node, meter))?;
+        let copies = matches.iter().map(|found| found.node.copy(meter));
+        let all = to_scalar(&Node::Array(copies.collect::<Result<_>>()?), meter)?;
+        Ok(Scalar::ReturnedAs(Rc::new([first, all])))
     }
 
-    /// Appends all fields of a hash, or the whole JSON document under the name `$`. See
+    /// Returns all fields of a hash, or the whole JSON document under the name `$`. See
     /// [`Self::field`] for `has_all_matches`.
-    pub(crate) fn append_all_fields(
+    pub(crate) fn all_fields(
         &self,
-        fields: &mut Vec<(Reply<'a>, Reply<'a>)>,
         has_all_matches: bool,
         meter: &Meter<'_>,
-    ) -> Result<()> {
+    ) -> Result<Vec<Property>> {
+        let copy = |(name, value): (&[u8], &[u8])| {
+            meter.allocate(PROPERTY_BYTES + name.len())?;
+            Ok((name.into(), Scalar::text(value, meter)?))
+        };
         match self {
-            Self::Hash(hash) => {
-                meter.allocate(2 * REPLY_BYTES * hash.len())?;
-                fields.extend(
-                    hash.iter().map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))),
-                );
-            }
+            Self::Hash(hash) => hash.iter().map(copy).collect(),
             Self::Json(json, _) if has_all_matches => {
-                fields.push((Reply::bulk(b"$"), Reply::bulk_owned(json.in_array(meter)?)));
+                Ok([copy((b"$", &json.in_array(meter)?))?].into())
             }
-            Self::Json(json, _) => fields.push((Reply::bulk(b"$"), Reply::bulk(json.text()))),
+            Self::Json(json, _) => Ok([copy((b"$", json.text()))?].into()),
         }
-        Ok(())
     }
 }

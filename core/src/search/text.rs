@@ -4,15 +4,19 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use rust_stemmers::{Algorithm, Stemmer};
+use steadfast_base::unwind::catch_panic;
+use unicode_case_mapping::{to_lowercase, to_uppercase};
 
 use crate::base::cursor::unescape;
 
-/// Shorter and longer words are not stemmed.
-const STEMMED_LENGTHS: core::ops::RangeInclusive<usize> = 4..=48;
+/// A shorter word of a document is not stemmed, as in RediSearch.
+const STEMMED_BYTES_MIN: usize = 4;
+const STEMMED_BYTES_MAX: usize = 128;
 /// A fuzzy term must not be longer than this, because its cost is quadratic.
-pub(super) const FUZZY_BYTES_MAX: usize = 32;
+pub(super) const FUZZY_LETTERS_MAX: usize = 32;
 
 /// The default stop words of RediSearch, sorted.
 const DEFAULT_STOP_WORDS: [&str; 33] = [
@@ -40,26 +44,30 @@ impl StopWords {
         }
     }
 
-    /// Returns the words of `text` in lower case, without stop words. A backslash makes the next
-    /// byte a part of the word.
-    pub(super) fn words<'t>(&self, mut text: &'t [u8]) -> impl Iterator<Item = Cow<'t, [u8]>> {
+    /// Returns the words of `text` in lower case, without stop words, and where each one is. A
+    /// backslash makes the next byte a part of the word.
+    pub(super) fn words<'t>(
+        &self,
+        text: &'t [u8],
+    ) -> impl Iterator<Item = (Range<usize>, Cow<'t, [u8]>)> {
+        let mut end = 0;
         let words = core::iter::from_fn(move || {
-            text = &text[text.iter().position(|byte| is_in_word(*byte) || *byte == b'\\')?..];
-            let (mut end, mut has_escape) = (0, false);
-            while let Some(byte) = text.get(end).filter(|it| is_in_word(**it) || **it == b'\\') {
+            end += text[end..].iter().position(|byte| !is_separator(*byte))?;
+            let (start, mut has_escape) = (end, false);
+            while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte)) {
                 has_escape |= *byte == b'\\';
-                end += if *byte == b'\\' { 2 } else { 1 };
+                end = text.len().min(end + if *byte == b'\\' { 2 } else { 1 });
             }
-            let word;
-            (word, text) = text.split_at(end.min(text.len()));
-            Some(if has_escape {
-                Cow::Owned(lower_case(&unescape(word)).into())
-            } else {
-                lower_case(word)
-            })
+            let word = lower_case(&text[start..end]);
+            Some((start..end, if has_escape { unescape(&word).into() } else { word }))
         });
-        words.filter(|word| !word.is_empty() && !self.contains(word))
+        words.filter(|(_, word)| !word.is_empty() && !self.contains(word))
     }
+}
+
+/// Returns whether a byte of a document ends a word.
+pub(super) const fn is_separator(byte: u8) -> bool {
+    !is_in_word(byte) && byte != b'\\'
 }
 
 /// Returns whether a byte belongs to a word. Every byte outside ASCII does.
@@ -67,34 +75,82 @@ pub(super) const fn is_in_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
-/// Converts Latin, Greek and Cyrillic letters to lower case. Other letters are left alone, because
-/// each version of Unicode adds some, and replicas may be built with different versions.
+/// Converts a text to lower case. The tables of the standard library would change with the compiler.
 pub(crate) fn lower_case(text: &[u8]) -> Cow<'_, [u8]> {
     if text.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return Cow::Borrowed(text);
     }
-    let Some(text) = core::str::from_utf8(text).ok().filter(|text| !text.is_ascii()) else {
-        return Cow::Owned(text.to_ascii_lowercase());
-    };
-    let lower = |letter: char| match letter {
-        '\0'..='\u{52F}' | '\u{1E00}'..='\u{1FFF}' => {
-            letter.to_lowercase().next().unwrap_or(letter)
-        }
-        _ => letter,
-    };
-    Cow::Owned(text.chars().map(lower).collect::<String>().into_bytes())
+    Cow::Owned(if text.is_ascii() {
+        text.to_ascii_lowercase()
+    } else {
+        map_case(text, to_lowercase)
+    })
 }
 
-/// Returns the English stem of a lower-case word (Snowball's Porter2 algorithm).
-pub(super) fn stem(word: &[u8]) -> Cow<'_, [u8]> {
-    let is_stemmed =
-        STEMMED_LENGTHS.contains(&word.len()) && word.iter().all(u8::is_ascii_lowercase);
-    match core::str::from_utf8(word) {
-        Ok(word) if is_stemmed => match Stemmer::create(Algorithm::English).stem(word) {
-            Cow::Borrowed(stem) => Cow::Borrowed(stem.as_bytes()),
-            Cow::Owned(stem) => Cow::Owned(stem.into_bytes()),
-        },
-        _ => Cow::Borrowed(word),
+/// Returns the form in which a `SORTABLE` text is sorted. For example, "ß" becomes "ss".
+pub(super) fn fold_case(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.is_ascii() {
+        return lower_case(text);
+    }
+    map_case(&map_case(text, to_uppercase), to_lowercase).into()
+}
+
+/// `map` pads its result with zeros, and returns only zeros for a letter that does not change.
+fn map_case<const N: usize>(text: &[u8], map: fn(char) -> [u32; N]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            let codes = map(letter);
+            let mapped = codes.into_iter().take_while(|it| *it != 0).filter_map(char::from_u32);
+            for letter in mapped.chain((codes[0] == 0).then_some(letter)) {
+                out.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+            }
+        }
+        out.extend_from_slice(chunk.invalid());
+    }
+    out
+}
+
+/// `LANGUAGE`, which selects a Snowball stemmer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Language(Algorithm);
+
+impl Language {
+    pub(crate) const ENGLISH: Self = Self(Algorithm::English);
+    pub(crate) const NAMES: [(&str, Self); 18] = [
+        ("arabic", Self(Algorithm::Arabic)),
+        ("danish", Self(Algorithm::Danish)),
+        ("dutch", Self(Algorithm::Dutch)),
+        ("english", Self(Algorithm::English)),
+        ("finnish", Self(Algorithm::Finnish)),
+        ("french", Self(Algorithm::French)),
+        ("german", Self(Algorithm::German)),
+        ("greek", Self(Algorithm::Greek)),
+        ("hungarian", Self(Algorithm::Hungarian)),
+        ("italian", Self(Algorithm::Italian)),
+        ("norwegian", Self(Algorithm::Norwegian)),
+        ("portuguese", Self(Algorithm::Portuguese)),
+        ("romanian", Self(Algorithm::Romanian)),
+        ("russian", Self(Algorithm::Russian)),
+        ("spanish", Self(Algorithm::Spanish)),
+        ("swedish", Self(Algorithm::Swedish)),
+        ("tamil", Self(Algorithm::Tamil)),
+        ("turkish", Self(Algorithm::Turkish)),
+    ];
+
+    /// Returns the stem of a lower-case word.
+    pub(super) fn stem(self, word: &[u8]) -> Vec<u8> {
+        let text = core::str::from_utf8(word).ok().filter(|_| word.len() <= STEMMED_BYTES_MAX);
+        // The Greek stemmer panics on a few words. While a key is indexed, that would stop every node.
+        let stem = text
+            .and_then(|text| catch_panic(|| Stemmer::create(self.0).stem(text)))
+            .filter(|it| !it.is_empty());
+        stem.map_or_else(|| word.into(), |stem| stem.into_owned().into())
+    }
+
+    /// Returns the stem under which a word of a document is found in addition to itself.
+    pub(super) fn indexed_stem(self, word: &[u8]) -> Option<Vec<u8>> {
+        (word.len() >= STEMMED_BYTES_MIN).then(|| self.stem(word)).filter(|stem| stem != word)
     }
 }
 
@@ -102,16 +158,15 @@ pub(super) fn stem(word: &[u8]) -> Cow<'_, [u8]> {
 #[derive(Clone, Debug)]
 pub(super) enum Pattern {
     Exact(Vec<u8>),
-    /// Any word with the same stem as `word`.
-    Stem {
-        word: Vec<u8>,
-        stem: Vec<u8>,
-    },
+    /// Any of these tags.
+    OneOf(BTreeSet<Vec<u8>>),
+    /// Any word that has this stem, other than the stem itself.
+    Stem(Vec<u8>),
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Vec<u8>),
-    /// Any word within this Levenshtein distance, counted in bytes.
-    Fuzzy(Vec<u8>, usize),
+    /// Any word within this Levenshtein distance.
+    Fuzzy(String, usize),
 }
 
 impl Pattern {
@@ -125,17 +180,21 @@ impl Pattern {
         }
     }
 
-    /// Tests a word. `is_stemmed` is false for a field with `NOSTEM`.
-    pub(super) fn matches(&self, candidate: &[u8], is_stemmed: bool) -> bool {
+    pub(super) const fn is_stem(&self) -> bool {
+        matches!(self, Self::Stem(_))
+    }
+
+    /// Returns whether the pattern can match any number of unrelated words.
+    pub(super) const fn is_wildcard(&self) -> bool {
+        !matches!(self, Self::Exact(_) | Self::OneOf(_) | Self::Stem(_))
+    }
+
+    /// Tests a word, or for [`Self::Stem`] its stem. Adds the work to `work`.
+    pub(super) fn matches(&self, candidate: &[u8], work: &mut usize) -> bool {
+        *work += 96 + 8 * candidate.len();
         match self {
-            Self::Exact(word) => candidate == word,
-            // Stemming is slow, and it never changes the first letter.
-            Self::Stem { word, stem: wanted } => {
-                candidate == word
-                    || is_stemmed
-                        && candidate.first() == wanted.first()
-                        && (candidate == wanted || *stem(candidate) == **wanted)
-            }
+            Self::Exact(word) | Self::Stem(word) => candidate == word,
+            Self::OneOf(tags) => tags.contains(candidate),
             Self::Prefix(prefix) => candidate.starts_with(prefix),
             Self::Suffix(suffix) => candidate.ends_with(suffix),
             // The search takes time for the whole needle, and only the candidate is charged.
@@ -143,18 +202,24 @@ impl Pattern {
                 infix.len() <= candidate.len() && memchr::memmem::find(candidate, infix).is_some()
             }
             Self::Fuzzy(word, distance) => {
-                word.len().abs_diff(candidate.len()) <= *distance
-                    && strsim::generic_levenshtein(word, &candidate.to_vec()) <= *distance
+                let candidate = String::from_utf8_lossy(candidate);
+                let lengths = [word.chars().count(), candidate.chars().count()];
+                lengths[0].abs_diff(lengths[1]) <= *distance && {
+                    *work += 128 + 12 * lengths[0] * lengths[1];
+                    strsim::levenshtein(word, &candidate) <= *distance
+                }
             }
         }
     }
+}
 
-    /// Returns the work of splitting and testing one byte of a document.
-    pub(super) const fn work_per_byte(&self) -> usize {
-        match self {
-            Self::Exact(_) | Self::Prefix(_) | Self::Suffix(_) => 32,
-            Self::Stem { .. } | Self::Infix(_) => 64,
-            Self::Fuzzy(..) => 256,
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn word_on_which_the_stemmer_panics_is_its_own_stem() {
+        let word = "ίσαίσα".as_bytes();
+        assert_eq!(Language(Algorithm::Greek).stem(word), word);
     }
 }

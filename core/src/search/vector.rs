@@ -4,12 +4,13 @@
 //! fixes their order, and Rust neither reorders nor fuses them.
 
 use alloc::vec::Vec;
+use core::ops::Add;
 
 /// The number of partial sums. They are independent, so the compiler can use SIMD instructions.
 const LANES: usize = 16;
 
-/// The format of a component in a hash field or a query parameter. All are little-endian. An index
-/// converts every component to `f32`.
+/// The format of a component in a hash field or a query parameter. All are little-endian. Distances
+/// are computed with `f64` for `Float64`, and with `f32` for all others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Element {
     Float32,
@@ -58,6 +59,22 @@ impl Element {
             Self::Uint8 => f32::from(bits as u8),
         }
     }
+
+    /// Rounds a JSON number to the nearest value of this type. Returns `None` if it does not fit.
+    fn round(self, number: f64) -> Option<f64> {
+        let with_precision = |bits: i32, exponent_min: i32| {
+            let exponent = libm::ilogb(number).max(exponent_min) - bits;
+            libm::scalbn(libm::rint(libm::scalbn(number, -exponent)), exponent)
+        };
+        let integer = Some(number).filter(|it| libm::modf(*it).0 == 0.0);
+        match self {
+            Self::Float64 | Self::Float32 => Some(number),
+            Self::Bfloat16 => Some(with_precision(7, -126)),
+            Self::Float16 => Some(with_precision(10, -14)).filter(|it| it.abs() <= 65_504.0),
+            Self::Int8 => integer.filter(|it| (-128.0..=127.0).contains(it)),
+            Self::Uint8 => integer.filter(|it| (0.0..=255.0).contains(it)),
+        }
+    }
 }
 
 /// `DISTANCE_METRIC`.
@@ -90,47 +107,135 @@ impl VectorSpace {
         self.dimensions * self.element.bytes()
     }
 
-    /// Decodes a vector, and calls [`Self::prepare`].
-    pub(super) fn decode(&self, bytes: &[u8]) -> Option<Vec<f32>> {
-        (bytes.len() == self.encoded_bytes()).then_some(())?;
-        self.prepare(bytes.chunks(self.element.bytes()).map(|it| self.element.decode(it)).collect())
+    const fn is_double(&self) -> bool {
+        matches!(self.element, Element::Float64)
     }
 
-    /// Returns the form of a vector that [`Self::distance`] needs, or `None` if the vector has the
-    /// wrong length or a component that is not finite.
-    pub(super) fn prepare(&self, mut vector: Vec<f32>) -> Option<Vec<f32>> {
-        (vector.len() == self.dimensions && vector.iter().all(|it| it.is_finite())).then_some(())?;
-        if self.metric == Metric::Cosine {
-            let length = libm::sqrt(vector.iter().map(|it| f64::from(*it) * f64::from(*it)).sum());
-            if length > 0.0 {
-                vector.iter_mut().for_each(|it| *it = (f64::from(*it) / length) as f32);
+    /// Returns the length of a prepared vector, in bytes.
+    pub(super) const fn prepared_bytes(&self) -> usize {
+        self.dimensions * if self.is_double() { 8 } else { 4 }
+    }
+
+    /// Converts an encoded vector into the form that [`Self::distance`] needs: little-endian floats,
+    /// with length 1 for the cosine. Returns `None` if the vector has the wrong number of
+    /// components, or one that is not finite.
+    pub(super) fn prepare(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        (bytes.len() == self.encoded_bytes()).then_some(())?;
+        self.normalize(match self.element {
+            Element::Float32 | Element::Float64 => bytes.into(),
+            other => {
+                bytes.chunks(other.bytes()).flat_map(|it| other.decode(it).to_le_bytes()).collect()
+            }
+        })
+    }
+
+    /// Like [`Self::prepare`], for the elements of a JSON array.
+    pub(super) fn prepare_numbers(
+        &self,
+        numbers: impl ExactSizeIterator<Item = Option<f64>>,
+    ) -> Option<Vec<u8>> {
+        (numbers.len() == self.dimensions).then_some(())?;
+        let mut bytes = Vec::with_capacity(self.prepared_bytes());
+        for number in numbers {
+            match self.element.round(number?)? {
+                number if self.is_double() => bytes.extend(number.to_le_bytes()),
+                number => bytes.extend((number as f32).to_le_bytes()),
             }
         }
-        Some(vector)
+        self.normalize(bytes)
     }
 
-    /// Returns the distance of two prepared vectors. It is never NaN, whose bits differ between CPUs.
-    pub(super) fn distance(&self, one: &[f32], other: &[f32]) -> f32 {
-        let distance = match self.metric {
-            Metric::Cosine => (1.0 - sum(one, other, |a, b| a * b)).clamp(0.0, 2.0),
-            Metric::InnerProduct => 1.0 - sum(one, other, |a, b| a * b),
-            Metric::L2 => sum(one, other, |a, b| (a - b) * (a - b)),
+    fn normalize(&self, mut vector: Vec<u8>) -> Option<Vec<u8>> {
+        let square = if self.is_double() {
+            sum_doubles(&vector, &vector, |it, _| it * it)
+        } else {
+            sum_floats(&vector, &vector, |it, _| f64::from(it) * f64::from(it))
         };
-        if distance.is_nan() { f32::INFINITY } else { distance }
+        if self.metric == Metric::Cosine && square > 0.0 {
+            let length = libm::sqrt(square);
+            if self.is_double() {
+                let divide =
+                    |it: &mut [u8; 8]| *it = (f64::from_le_bytes(*it) / length).to_le_bytes();
+                vector.as_chunks_mut().0.iter_mut().for_each(divide);
+            } else {
+                let length = (length as f32).min(f32::MAX);
+                let divide =
+                    |it: &mut [u8; 4]| *it = (f32::from_le_bytes(*it) / length).to_le_bytes();
+                vector.as_chunks_mut().0.iter_mut().for_each(divide);
+            }
+        }
+        square.is_finite().then_some(vector)
     }
+
+    /// Returns the components of a prepared vector.
+    pub(super) fn components(&self, vector: &[u8]) -> Vec<f32> {
+        if self.is_double() {
+            return vector.chunks(8).map(|it| self.element.decode(it)).collect();
+        }
+        vector.as_chunks().0.iter().map(|it| f32::from_le_bytes(*it)).collect()
+    }
+
+    /// Returns the distance from a prepared vector to the nearest of some others, or `None` if there
+    /// is none. It is never NaN, whose bits differ between CPUs.
+    pub(super) fn distance(&self, one: &[u8], others: &[u8]) -> Option<f64> {
+        let distances = others.chunks(one.len()).map(|other| {
+            let distance = match (self.metric, self.is_double()) {
+                (Metric::L2, true) => sum_doubles(one, other, |a, b| (a - b) * (a - b)),
+                (Metric::L2, false) => sum_floats(one, other, |a, b| (a - b) * (a - b)).into(),
+                (_, true) => 1.0 - sum_doubles(one, other, |a, b| a * b),
+                (_, false) => f64::from(1.0 - sum_floats(one, other, |a, b| a * b)),
+            };
+            match self.metric {
+                _ if distance.is_nan() => f64::INFINITY,
+                Metric::Cosine => distance.clamp(0.0, 2.0),
+                _ => distance,
+            }
+        });
+        distances.min_by(f64::total_cmp)
+    }
+
+    /// Rounds a radius to the precision of the distances.
+    pub(crate) fn round_distance(&self, distance: f64) -> f64 {
+        if self.is_double() { distance } else { (distance as f32).into() }
+    }
+
+    /// Maps a distance to the score of FT.HYBRID, which is higher for a nearer vector.
+    pub(crate) fn similarity(&self, distance: f64) -> f64 {
+        if self.metric == Metric::L2 { 1.0 / (1.0 + distance) } else { (2.0 - distance) / 2.0 }
+    }
+}
+
+#[inline]
+fn sum_floats<S>(one: &[u8], other: &[u8], term: impl Fn(f32, f32) -> S) -> S
+where
+    S: Copy + Default + Add<Output = S>,
+{
+    sum(one.as_chunks().0, other.as_chunks().0, |a, b| {
+        term(f32::from_le_bytes(a), f32::from_le_bytes(b))
+    })
+}
+
+#[inline]
+fn sum_doubles(one: &[u8], other: &[u8], term: impl Fn(f64, f64) -> f64) -> f64 {
+    sum(one.as_chunks().0, other.as_chunks().0, |a, b| {
+        term(f64::from_le_bytes(a), f64::from_le_bytes(b))
+    })
 }
 
 /// Sums `term` over the pairs of components.
 #[inline]
-fn sum(one: &[f32], other: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
+pub(super) fn sum<T: Copy, S>(one: &[T], other: &[T], term: impl Fn(T, T) -> S) -> S
+where
+    S: Copy + Default + Add<Output = S>,
+{
     let ((one, one_rest), (other, other_rest)) =
         (one.as_chunks::<LANES>(), other.as_chunks::<LANES>());
-    let mut sums = [0.0; LANES];
+    let mut sums = [S::default(); LANES];
     for (a, b) in one.iter().zip(other) {
         for lane in 0..LANES {
-            sums[lane] += term(a[lane], b[lane]);
+            sums[lane] = sums[lane] + term(a[lane], b[lane]);
         }
     }
     let rest = one_rest.iter().zip(other_rest).map(|(a, b)| term(*a, *b));
-    sums.into_iter().chain(rest).fold(0.0, |total, part| total + part)
+    sums.into_iter().chain(rest).fold(S::default(), |total, part| total + part)
 }

@@ -30,7 +30,7 @@ use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
 use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
-use crate::state::tables::indexes::{index_restored_keys, restore_index};
+use crate::state::tables::indexes::{index_restored_keys, restore_centers, restore_index};
 use crate::state::tables::jobs::PendingJob;
 use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
@@ -399,7 +399,14 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
     let ItemSink { state, dumped, jobs } = items;
     match (table, dumped) {
         (_, None)
-        | (TableId::QueueRules | TableId::Feeds | TableId::Indexes | TableId::Load, _) => {}
+        | (
+            TableId::QueueRules
+            | TableId::Feeds
+            | TableId::Indexes
+            | TableId::IndexAliases
+            | TableId::Load,
+            _,
+        ) => {}
         (TableId::PendingJobs, Some(dumped)) => {
             let job = PendingJob::decode(&row).ok_or(SnapshotError::Damaged("invalid job"))?;
             dumped.push(DumpedKey::continuation(jobs.add(&job), DumpedPart::Job));
@@ -409,6 +416,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             TableId::Sessions
             | TableId::BlockedSessions
             | TableId::Deliveries
+            | TableId::IndexCenters
             | TableId::SuspendedClients,
             Some(_),
         ) => return Ok(()),
@@ -416,6 +424,8 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
     if table == TableId::Indexes {
         restore_index(state, key, &row, &Budget::unlimited())
             .ok_or(SnapshotError::Damaged("invalid index definition"))?;
+    } else if table == TableId::IndexCenters {
+        restore_centers(state, key, &row).ok_or(SnapshotError::Damaged("invalid center"))?;
     }
     match state.tables.put(table, key.into(), Some(row)) {
         None => Ok(()),

@@ -43,6 +43,8 @@ bitflags::bitflags! {
         const POPS_JOB = 1 << 41;
         /// Fails if memory is short. No key is evicted to make room for it.
         const NO_EVICT = 1 << 43;
+        /// A search, which a node runs in steps (`StateMachine::step_search`).
+        const STEPPED = 1 << 44;
         /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
         /// read.
         const NOTIFIES_MISSES = 1 << 14;

@@ -34,6 +34,7 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("FAILOVER", ""),
     ("FEED", "HELP"),
     ("FENCEFLOOR", ""),
+    ("FT.CURSOR", "DEL HELP READ"),
     ("HELLO", ""),
     ("INFO", ""),
     ("INSPECT", "AWAITED EVENTS HELP KEY LAG SCAN"),

@@ -8,7 +8,7 @@ use super::pubsub::Subscriptions;
 use super::settings::Settings;
 use super::tables::SystemTables;
 use super::tables::feeds::all_feeds;
-use super::tables::indexes::index_definitions;
+use super::tables::indexes::{alias_definitions, index_definitions};
 use super::tables::queue_rules::all_queue_rules;
 use super::waiters::Waiters;
 use crate::acl::Users;
@@ -114,9 +114,11 @@ impl Replicated {
     /// database to run it in.
     pub fn definitions(&self) -> impl Iterator<Item = (usize, Vec<Vec<u8>>)> {
         let rules = all_queue_rules(self).map(|rule| (rule.db, rule.command()));
-        rules
-            .chain(all_feeds(self).map(|feed| (feed.db, feed.command())))
-            .chain(index_definitions(self).map(|command| (INDEXED_DB, command)))
+        rules.chain(all_feeds(self).map(|feed| (feed.db, feed.command()))).chain(
+            index_definitions(self)
+                .chain(alias_definitions(self))
+                .map(|command| (INDEXED_DB, command)),
+        )
     }
 
     /// The LRU clock of a replica that starts from this state.

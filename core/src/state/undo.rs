@@ -220,7 +220,7 @@ impl UndoList {
         undo: DocumentUndo,
         first_revision: u64,
     ) {
-        if undo.is_needed(first_revision) {
+        if let Some(undo) = undo.needed_part(first_revision) {
             self.kept += undo.bytes() as u64;
             self.documents.push_back((self.len, Rc::clone(index), undo));
             self.len += 1;

@@ -1,20 +1,32 @@
 //! Operations on search indexes, for command handlers.
 
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, Waker};
+
 use super::{Txn, View};
-use crate::acl::{AclRequest, KeyPermissions};
-use crate::base::cost::SEARCH;
+use crate::acl::User;
+use crate::base::budget::ALLOCATION_BYTES;
 use crate::base::error::{ReplyError, Result};
-use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::entry::Principal;
 use crate::keyspace::changed_keys::INDEXED_DB;
-use crate::search::index::Index;
+use crate::search::execute::{Access, SearchContext};
+use crate::search::index::{Index, IndexReader};
 use crate::search::indexes::Indexes;
 use crate::search::schema::Schema;
-use crate::search::source::Source;
-use crate::spec::KeyAccess;
 use crate::state::notify::check_notification_work;
-use crate::state::tables::indexes::{create_index, drop_index, is_backfill_paused};
+use crate::state::tables::TableId;
+use crate::state::tables::indexes::{
+    create_index, drop_index, index_definition, index_of_alias, is_backfill_paused, set_alias,
+};
+use crate::types::value::Value;
+
+/// Dropping an index visits all aliases.
+const ALIASES_MAX: usize = 1024;
+const ALIAS_BYTES_MAX: usize = 1024;
 
 const INCOMPLETE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the index is not up to date yet, and this command cannot wait for it; it was not \
@@ -24,6 +36,25 @@ const PAUSED: ReplyError = ReplyError::from_static(
     "OOM the index is incomplete because memory is full. Delete keys, enable eviction, give the \
      nodes more memory, or drop the index",
 );
+
+/// Whose key patterns limit what a search finds.
+#[derive(Clone, Debug)]
+pub(crate) enum SearchUser {
+    /// The node itself, which may read all keys.
+    Internal,
+    /// `None` if the user was deleted.
+    Client(Option<Arc<User>>),
+}
+
+/// Compares by identity, so a user whose rules have changed is another user.
+impl PartialEq for SearchUser {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Client(Some(one)), Self::Client(Some(other))) => Arc::ptr_eq(one, other),
+            _ => matches!((self, other), (Self::Internal, Self::Internal)),
+        }
+    }
+}
 
 impl<'a> View<'a> {
     pub(crate) fn indexes(&self) -> &'a Indexes {
@@ -51,43 +82,95 @@ impl<'a> View<'a> {
     /// Returns whether log time is before a deadline. If the node's clock has passed it, a read
     /// outside the log is retried once log time has passed it too.
     #[inline]
-    pub(crate) fn is_before(&self, deadline: u64) -> bool {
+    fn is_before(&self, deadline: u64) -> bool {
         if deadline > self.now.0 && deadline <= self.clock.0 && deadline != NEVER {
             self.state.local.record_overdue(deadline);
         }
         deadline > self.now.0
     }
 
-    /// Returns the keys to which the client has `access` when it runs `request`, or `None` if it
-    /// has that access to all keys that `schema` covers.
-    pub(crate) fn key_permissions(
-        &self,
-        request: &AclRequest<'_>,
-        access: KeyAccess,
-        schema: &Schema,
-    ) -> Result<Option<KeyPermissions<'a>>> {
+    /// Returns the name of the index that has an alias.
+    pub(crate) fn index_of_alias(&self, alias: &[u8]) -> Option<&'a [u8]> {
+        index_of_alias(self.state, alias)
+    }
+
+    /// Copies the arguments of FT.CREATE for an index, starting with its name.
+    pub(crate) fn index_definition(&self, name: &[u8]) -> Result<Vec<Vec<u8>>> {
+        let copy = |arg: &[u8]| {
+            self.meter().allocate(3 * ALLOCATION_BYTES + arg.len()).map(|()| arg.into())
+        };
+        index_definition(self.state, name).map(copy).collect()
+    }
+
+    pub(crate) fn search_user(&self) -> SearchUser {
         if self.user == Principal::INTERNAL.user {
-            return Ok(None);
+            return SearchUser::Internal;
         }
-        KeyPermissions::new(
-            self.state.users.get(self.user).map(|it| &**it),
-            request,
-            access,
-            &schema.prefixes,
-            &self.meter(),
+        SearchUser::Client(self.state.users.get(self.user).cloned())
+    }
+
+    /// Returns the context for a search of the current state.
+    pub(crate) fn begin_search(&self, index: &Index) -> SearchContext {
+        self.work().search(4 + index.schema().fields.len() / 4);
+        let (first, clock) =
+            (self.state.keyspace.db(INDEXED_DB).deadlines().first(), self.clock.max(self.now));
+        let has_due_keys = first.is_some_and(|first| first.at <= clock.0);
+        SearchContext::new(
+            index.reader(),
+            has_due_keys.then_some(self.now.0..=clock.0.min(NEVER - 1)),
         )
     }
 
-    /// Returns the value of a key that a search has found. This counts as an access for eviction.
-    pub(crate) fn indexed_value(&self, key: &[u8], meter: &Meter<'_>) -> Result<Source<'a>> {
-        meter.spend(SEARCH + 8 * key.len())?;
-        let value = self.with_db(INDEXED_DB).value(key);
-        Ok(value.and_then(Source::of).expect("a search finds only live hashes and JSON documents"))
+    /// Runs a search until it ends or pauses, and gives it the values that it asks for.
+    pub(crate) fn poll_search<T>(
+        &self,
+        context: &SearchContext,
+        mut search: Pin<&mut (impl Future<Output = T> + ?Sized)>,
+    ) -> Poll<T> {
+        loop {
+            let outcome = search.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            if !context.provide_value(|key, access| self.indexed_value(key, access)) {
+                if outcome.is_ready() {
+                    self.state.local.record_overdue(context.overdue());
+                }
+                return outcome;
+            }
+        }
+    }
+
+    /// Runs a search whose steps have no limit.
+    pub(crate) fn finish_search<T>(
+        &self,
+        context: &SearchContext,
+        search: impl Future<Output = T>,
+    ) -> T {
+        match self.poll_search(context, pin!(search)) {
+            Poll::Ready(outcome) => outcome,
+            Poll::Pending => unreachable!("the search does not pause"),
+        }
+    }
+
+    /// Keeps a reader valid while the state changes, using at most `bytes_max` bytes.
+    pub(crate) fn keep_old_versions(&self, reader: &IndexReader, bytes_max: usize) {
+        reader.keep_old_versions(&self.state.keyspace, bytes_max);
+    }
+
+    /// Returns the value of a key, even if it has expired since the search began.
+    fn indexed_value(&self, key: &[u8], access: Access) -> Option<Value> {
+        let (keyspace, local) = (&self.state.keyspace, &self.state.local);
+        let (location, item) = keyspace.find_item(INDEXED_DB, key)?;
+        if access == Access::Returned {
+            local.stats.count_lookup(true);
+            if local.lru.is_on() {
+                local.lru.record_read(keyspace, location, key);
+            }
+        }
+        Some(item.record.value.to_value())
     }
 }
 
 impl Txn<'_> {
-    /// Creates an index. `definition` holds the arguments of FT.CREATE, starting with the name.
+    /// Creates or replaces an index. `definition` holds the arguments of FT.CREATE, starting with the name.
     ///
     /// # Errors
     /// Another database than 0 is selected.
@@ -98,6 +181,22 @@ impl Txn<'_> {
             ));
         }
         create_index(self.state, definition, schema);
+        Ok(())
+    }
+
+    /// Points an alias at an index, or removes it if `index` is `None`.
+    ///
+    /// # Errors
+    /// The alias is too long, or there are too many.
+    pub(crate) fn set_index_alias(&mut self, alias: &[u8], index: Option<&[u8]>) -> Result<()> {
+        let is_full = self.state.tables.get(TableId::IndexAliases).len() >= ALIASES_MAX;
+        if alias.len() > ALIAS_BYTES_MAX || is_full && index_of_alias(self.state, alias).is_none() {
+            return Err(ReplyError::new(format!(
+                "ERR there can be at most {ALIASES_MAX} aliases of {ALIAS_BYTES_MAX} bytes; the alias \
+                 was not added. Use a shorter name, or delete an alias"
+            )));
+        }
+        set_alias(self.state, alias, index);
         Ok(())
     }
 

@@ -28,6 +28,7 @@ pub(crate) use handler::CallableCommands;
 pub use handler::{
     BlockHandler, Blocking, EmptyReply, Handler, NoOpHandler, ReadHandler, Wait, WriteHandler,
 };
+pub(crate) use indexes::SearchUser;
 pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
 
 use alloc::sync::Arc;

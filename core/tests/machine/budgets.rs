@@ -48,7 +48,8 @@ fn populated_world() -> World {
     redis.call('SET', 'text', string.rep('ab', 1000))
     redis.call('PFADD', 'sketch', 'x')
     redis.call('JSON.SET', 'j', '$', '[' .. string.rep('1,', ARGV[1]) .. '1]')
-    redis.call('FT.CREATE', 'i', 'PREFIX', 1, 'doc', 'SCHEMA', 'n', 'NUMERIC')
+    redis.call('FT.CREATE', 'i', 'PREFIX', 1, 'doc', 'SCHEMA', 'n', 'NUMERIC',
+        'v', 'VECTOR', 'FLAT', 6, 'TYPE', 'INT8', 'DIM', 2, 'DISTANCE_METRIC', 'L2')
     for i = 1, 500 do redis.call('HSET', 'doc' .. i, 'n', i) end
     return redis.call('SETRANGE', 'long', 1000000, 'x')";
     assert_eq!(eval(&mut world, body, &[&ENTRIES.to_string()]), ":1000001");

@@ -38,6 +38,7 @@ mod replies;
 mod script_reads;
 mod script_suspension;
 mod search;
+mod search_ranking;
 mod small_memory;
 mod table;
 mod two_gateways;

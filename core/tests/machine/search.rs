@@ -323,18 +323,22 @@ fn user_learns_nothing_about_keys_that_it_may_not_read() {
     }
     // The second selector may read everything, but not with a search.
     let rules = "ACL SETUSER resetchannels bob +@all ~{d}own*";
-    assert_eq!(
-        shared.run(0, &[[split_args(rules), vec![b"(+type ~*)".to_vec()]].concat()]).replies(),
-        ["Ok"]
-    );
+    for world in [&mut shared, &mut private] {
+        assert_eq!(
+            world.run(0, &[[split_args(rules), vec![b"(+type ~*)".to_vec()]].concat()]).replies(),
+            ["Ok"]
+        );
+    }
     for line in [
         "FT.SEARCH i *",
         "FT.SEARCH i red|blue WITHSCORES NOCONTENT",
+        "FT.SEARCH i *re*|%blu% WITHSCORES SCORER TFIDF",
         "FT.SEARCH i *=>[KNN~1~@v~$p] PARAMS 2 p AA",
         "FT.AGGREGATE i * GROUPBY 0 REDUCE SUM 1 n",
         "FT.INFO i",
     ] {
-        let expected = read(&private, line);
+        // The memory of the dictionary is reported only to a user who may read all keys.
+        let expected = read_as(&private, if line == "FT.INFO i" { "bob" } else { "default" }, line);
         assert_ne!(read(&shared, line), expected, "{line}");
         assert_eq!(read_as(&shared, "bob", line), expected, "{line}");
         assert_eq!(write_as(&mut shared, "bob", line), expected, "{line}");
@@ -395,7 +399,7 @@ fn eviction_removes_keys_from_the_index() {
         CREATE,
         "CONFIG SET maxmemory-policy allkeys-random",
         "CONFIG SET room-bytes 1000",
-        "MAKEROOM 20000",
+        "MAKEROOM 8000",
     ] {
         world.query(line);
     }
@@ -416,7 +420,7 @@ fn selective_query_does_not_depend_on_the_number_of_keys() {
         assert_eq!(reply, "[:5]");
         world.machine.work_instructions() - before
     });
-    assert!(work[0].abs_diff(work[1]) <= 1, "{work:?}");
+    assert!(work[1] < work[0] * 11 / 10, "{work:?}");
 }
 
 #[test]

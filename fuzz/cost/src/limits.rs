@@ -20,7 +20,7 @@ const FIXED_INSTRUCTIONS: u64 = 32_000;
 /// A transaction allows each command some work (`machine/transaction_budget.rs`). This is the smaller
 /// amount that a script pays for a failed call.
 const INSTRUCTIONS_PER_COMMAND: u64 = 200;
-/// The work that a tick is meant to do (`search/backfill.rs`). No request pays for more.
+/// The work that a tick is meant to do (`search/index/backfill.rs`). No request pays for more.
 const TICK_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND / 500;
 
 /// The state machine's own account of an entry.

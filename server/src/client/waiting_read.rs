@@ -41,6 +41,8 @@ pub(crate) enum ReadPurpose {
     Command,
     /// Run a read-only script (`event_loop/script_reads.rs`).
     Script,
+    /// Run a search in steps (`event_loop/searches.rs`).
+    Search,
     /// WATCH: store the preconditions in the session.
     Watch,
     /// SYNC: start a dump. By this point the state includes every write that was acknowledged
@@ -54,7 +56,7 @@ pub(crate) enum ReadPurpose {
 impl ReadPurpose {
     /// Returns true if the read runs its command and replies with the result.
     pub(crate) const fn runs_command(self) -> bool {
-        matches!(self, Self::Command | Self::Script)
+        matches!(self, Self::Command | Self::Script | Self::Search)
     }
 }
 

@@ -13,6 +13,7 @@ mod command;
 mod config;
 mod connection;
 mod context;
+mod cursor;
 mod debug;
 mod help;
 mod inspect;
@@ -94,6 +95,7 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     wait::FAMILY,
     TRANSACTIONS,
     once::FAMILY,
+    cursor::FAMILY,
     help::FEED,
     help::LOAD,
     help::QUEUE,

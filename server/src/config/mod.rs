@@ -237,6 +237,12 @@ pub struct Config {
     /// The pause between two scrubs of the data on disk. There is no flag for it; the simulator
     /// shortens it.
     pub scrub_pause: Duration,
+    /// The work of one step of a search, in the units of `steadfast_core::base::cost`. The default
+    /// takes about 0.2 ms. There is no flag for it; the simulator lowers it.
+    pub search_step_work: u64,
+    /// The pause between two steps of a search. There is no flag for it; the simulator sets it,
+    /// because a step takes no simulated time.
+    pub search_pause: Duration,
     /// The highest semantics level that this release supports. There is no flag for it; the
     /// simulator varies it to model other releases.
     pub semantics_level: u32,
@@ -315,6 +321,8 @@ impl Default for Config {
             lease_reads: true,
             failover_timeout: Duration::from_millis(300),
             scrub_pause: Duration::from_secs(600),
+            search_step_work: 500_000,
+            search_pause: Duration::ZERO,
             semantics_level: SEMANTICS_LEVEL,
         }
     }

@@ -432,12 +432,13 @@ impl EventLoop {
                 match contain_read(run) {
                     ReadOutcome::Reply(reply) => send_reply(client, call, &reply),
                     ReadOutcome::AwaitStamp(_) => {
-                        self.enqueue_read(
-                            client,
-                            waiting_read(client, call, argv, ReadPurpose::Command),
-                        );
+                        let read = waiting_read(client, call, argv, ReadPurpose::Command);
+                        self.enqueue_read(client, read);
                     }
                 }
+            }
+            Some(_) if spec.flags.contains(Flags::STEPPED) => {
+                self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Search));
             }
             Some(read) if !self.logs_reads(call.consistency) => self.read(client, call, read, argv),
             None if self.is_script_read(call, spec, argv) && !self.logs_reads(call.consistency) => {

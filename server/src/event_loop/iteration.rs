@@ -200,6 +200,8 @@ impl EventLoop {
     /// Updates the budget with the memory used by the data and the shared client state, and offers
     /// free memory to waiting connections.
     pub(super) fn update_budget(&mut self) {
+        self.front.cursors.shrink(self.front.clients.budget().available());
+        self.search_runner().charge_searches();
         let budget = self.budget();
         // The size of a state that is being restored is not known yet.
         let data = if self.replica.is_restoring() {

@@ -22,6 +22,7 @@ mod multi;
 mod pause;
 mod reads;
 mod script_reads;
+mod searches;
 mod sentinel;
 pub(crate) mod tasks;
 mod timers;
@@ -37,6 +38,7 @@ use tokio::sync::Notify;
 use backpressure::Backpressure;
 use busy::Scripts;
 use connection::Buffers;
+use searches::{SearchRunner, Searches};
 use sentinel::Sentinel;
 use timers::Timers;
 
@@ -77,6 +79,7 @@ pub(crate) struct EventLoop {
     buffers: Buffers,
     backpressure: Backpressure,
     scripts: Scripts,
+    searches: Searches,
     sentinel: Sentinel,
     timers: Timers,
     health_log: HealthLog,
@@ -105,6 +108,7 @@ impl EventLoop {
             buffers: Buffers::default(),
             backpressure: Backpressure::default(),
             scripts: Scripts::new(replica.shared_status()),
+            searches: Searches::default(),
             sentinel: Sentinel::default(),
             timers: Timers::new(now),
             health_log: HealthLog::default(),
@@ -127,6 +131,10 @@ impl EventLoop {
     #[inline]
     fn access(&self) -> Access<'_> {
         self.view().access()
+    }
+
+    const fn search_runner(&mut self) -> SearchRunner<'_> {
+        self.searches.runner(&mut self.front, &mut self.replica)
     }
 
     /// Returns the parts of the node that a node-local command may use.

@@ -13,6 +13,7 @@ use steadfast_core::machine::{ReadOutcome, WatchOutcome};
 use steadfast_core::txn::{NoOpHandler, ReadHandler};
 
 use super::EventLoop;
+use super::auth::reauthorize_read;
 use super::dispatch::CallState;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
@@ -136,20 +137,23 @@ impl EventLoop {
     pub(super) fn run_reads(&mut self, client: &Rc<Client>) {
         let mut has_run = true;
         while has_run {
-            has_run = match self.run_reads_until_script(client) {
-                Some(clock) => self.run_script_read(client, clock),
+            has_run = match self.run_plain_reads(client) {
+                Some((ReadPurpose::Search, clock)) => {
+                    self.search_runner().begin_search(client, clock)
+                }
+                Some((_, clock)) => self.run_script_read(client, clock),
                 None => self.replica.run_publishes(&mut self.front, client),
             };
         }
     }
 
-    /// Runs a client's reads up to the first script. If that script can run now, returns the log
-    /// time that it must use.
-    fn run_reads_until_script(&mut self, client: &Rc<Client>) -> Option<UnixMillis> {
+    /// Runs a client's reads up to the first script or search. If that can run now, returns its
+    /// purpose and the log time that it must use.
+    fn run_plain_reads(&mut self, client: &Rc<Client>) -> Option<(ReadPurpose, UnixMillis)> {
         let applied = self.replica.readable_index()?;
         let seed = self.replica.read_seed();
         let (mut wait_for, mut finished, mut is_dump) = (None, Vec::new(), false);
-        let (mut tracked_reads, mut has_watched, mut script_clock) = (Vec::new(), false, None);
+        let (mut tracked_reads, mut has_watched, mut next) = (Vec::new(), false, None);
         let mut replies = client.replies.borrow_mut();
         let first_ticket = replies.head_read_ticket();
         let (env, activity) = (&self.front.env, &self.front.stats.activity);
@@ -158,25 +162,26 @@ impl EventLoop {
             let first = read.tick.map(|tick| tick.clock.max(self.machine().last_stamp().time));
             let began = self.front.env.now();
             let clock = first.unwrap_or_else(|| self.replica.read_time(read.consistency, began));
-            let outcome = if let Err(error) = self.reauthorize_read(read, &argv) {
-                ReadOutcome::Reply(Reply::Error(error))
-            } else if read.purpose == ReadPurpose::Dump {
-                is_dump = true;
-                return None;
-            } else if read.purpose == ReadPurpose::Publish {
-                return None;
-            } else if read.purpose == ReadPurpose::Script {
-                script_clock = Some(clock);
-                return None;
-            } else if read.purpose == ReadPurpose::Watch {
-                has_watched = true;
-                self.watch_keys(client, read.db, &argv, clock)
-            } else {
-                self.machine().limit_reads(self.budget().read_bytes());
-                let user = read.login.name();
-                let user = self.machine().users().stored_name(user); // the reply outlives `read`
-                contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
-            };
+            let outcome =
+                if let Err(error) = reauthorize_read(&self.front, &self.replica, read, &argv) {
+                    ReadOutcome::Reply(Reply::Error(error))
+                } else if read.purpose == ReadPurpose::Dump {
+                    is_dump = true;
+                    return None;
+                } else if read.purpose == ReadPurpose::Publish {
+                    return None;
+                } else if matches!(read.purpose, ReadPurpose::Script | ReadPurpose::Search) {
+                    next = Some((read.purpose, clock));
+                    return None;
+                } else if read.purpose == ReadPurpose::Watch {
+                    has_watched = true;
+                    self.watch_keys(client, read.db, &argv, clock)
+                } else {
+                    self.machine().limit_reads(self.budget().read_bytes());
+                    let user = read.login.name();
+                    let user = self.machine().users().stored_name(user); // the reply outlives `read`
+                    contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
+                };
             if self.replica.is_restoring() {
                 coverage::reached(Mark::ReadWhileRestoring);
             }
@@ -209,7 +214,7 @@ impl EventLoop {
         if is_dump {
             self.await_dump(client);
         }
-        script_clock
+        next
     }
 
     /// Implements WATCH by storing the precondition for each key in the session.

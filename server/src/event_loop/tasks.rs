@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::{EventLoop, SharedEventLoop, group_commit, timers};
+use super::{EventLoop, SharedEventLoop, group_commit, searches, timers};
 use crate::lifecycle::FatalError;
 use crate::replica::snapshot::SnapshotPacer;
 
@@ -35,6 +35,7 @@ pub(crate) fn spawn(
     tasks.spawn_local(timers::run(Rc::clone(event_loop)));
     tasks.spawn_local(save_snapshots(Rc::clone(event_loop), snapshot_stepped));
     tasks.spawn_local(free_deleted(Rc::clone(event_loop)));
+    tasks.spawn_local(searches::run(Rc::clone(event_loop)));
 }
 
 /// Handles the Raft driver's events. All events that have arrived are handled in one iteration, up

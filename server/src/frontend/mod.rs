@@ -4,12 +4,15 @@
 
 mod access;
 mod admission;
+mod cursors;
 mod limits;
 
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::api::Status;
 
 pub(crate) use access::{Access, log_time};
 pub(crate) use admission::is_rejected;
+pub(crate) use cursors::{Cursor, Cursors};
 
 use crate::client::Clients;
 use crate::client::budget::Budget;
@@ -28,6 +31,7 @@ pub(crate) struct Frontend {
     pub(crate) clients: Clients,
     pub(crate) stats: Stats,
     pub(crate) tracking: Tracking,
+    pub(crate) cursors: Cursors,
 }
 
 impl Frontend {
@@ -35,7 +39,21 @@ impl Frontend {
         let client_bytes = env.config().memory_plan().map(MemoryPlan::client_bytes);
         let budget = Budget::new(client_bytes, env.config().data_limit_bytes());
         let (clients, stats) = (Clients::new(node, budget), Stats::new(&env));
-        Self { env, lifecycle: Lifecycle::default(), clients, stats, tracking: Tracking::default() }
+        Self {
+            env,
+            lifecycle: Lifecycle::default(),
+            clients,
+            stats,
+            tracking: Tracking::default(),
+            cursors: Cursors::default(),
+        }
+    }
+
+    /// Returns what is needed to admit and to authorize clients.
+    #[inline]
+    pub(crate) fn access<'a>(&'a self, status: &'a Status, state: &'a StateMachine) -> Access<'a> {
+        let Self { env, lifecycle, clients, stats, .. } = self;
+        Access { env, lifecycle, clients, status, state, acl_log: Some(&stats.acl_log) }
     }
 
     /// Returns the tracking table and the context for sending invalidation messages.

@@ -433,7 +433,9 @@ impl Copier {
             }
             RdbItem::Setting(text) => self.add_setting(&text).await?,
             RdbItem::Definition(line) => match Definition::parse(&line) {
-                Some(Definition::Index(command)) => self.create_index(&command).await?,
+                Some(Definition::Index(command) | Definition::IndexAlias(command)) => {
+                    self.create_index(&command).await?;
+                }
                 Some(Definition::QueueRule(db, command)) => self.send_in(db, &command).await?,
                 // A feed continues the numbers in its stream, which has not arrived yet.
                 Some(Definition::Feed(db, command)) => self.deferred.push((db, command)),
@@ -576,6 +578,9 @@ impl Copier {
                 let text =
                     format!("the definition of the index `{name}`, because that name is in use");
                 self.stats.skipped.insert(text);
+            }
+            Err(ImportError::Refused { error, .. }) if error.to_lowercase().contains("alias ") => {
+                self.stats.skipped.insert(format!("the alias `{name}`: {error}"));
             }
             Err(error) if error.is_out_of_memory() => {
                 self.stats.record_omitted("indexes that do not fit into memory".to_owned(), &name);

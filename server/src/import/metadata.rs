@@ -13,9 +13,10 @@ pub(super) fn split_setting(text: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), value.to_owned()))
 }
 
-/// The command that defines an index, or a queue rule or a feed in the given database.
+/// The command that defines an index or an alias, or a queue rule or a feed in the given database.
 pub(super) enum Definition {
     Index(Argv),
+    IndexAlias(Argv),
     QueueRule(u64, Argv),
     Feed(u64, Argv),
 }
@@ -27,6 +28,7 @@ impl Definition {
         let db = u64::try_from(parse_int(&args.remove(0))?).ok()?;
         match (&*args[0], &*args[1]) {
             (b"FT.CREATE", _) => Some(Self::Index(args)),
+            (b"FT.ALIASADD", _) => Some(Self::IndexAlias(args)),
             (b"QUEUE", b"SET") => Some(Self::QueueRule(db, args)),
             (b"FEED", b"SET") => Some(Self::Feed(db, args)),
             _ => None,

@@ -148,8 +148,10 @@ impl Selection for PastSelection {
         match item {
             // A flush drops the indexes along with the keys.
             RdbItem::Definition(line) => {
-                matches!(Definition::parse(line), Some(Definition::Index(_)))
-                    && self.filter.pattern.is_none()
+                matches!(
+                    Definition::parse(line),
+                    Some(Definition::Index(_) | Definition::IndexAlias(_))
+                ) && self.filter.pattern.is_none()
                     && self.filter.has_database(0)
             }
             item => matches!(item, RdbItem::FencingToken(_)),

@@ -52,9 +52,7 @@ impl<'a> NodeView<'a> {
     /// Returns the parts that decide what a client may do.
     #[inline]
     pub(crate) fn access(self) -> Access<'a> {
-        let Frontend { env, lifecycle, clients, stats, .. } = self.front;
-        let (status, acl_log) = (self.status(), Some(&stats.acl_log));
-        Access { env, lifecycle, clients, status, state: self.machine(), acl_log }
+        self.front.access(self.status(), self.machine())
     }
 
     /// Returns the number of clients that are blocked on a key, in WAIT or WAITAOF, or by CLIENT

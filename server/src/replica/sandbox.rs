@@ -4,10 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::ReadOutcome;
+use steadfast_core::machine::{ReadOutcome, SearchOutcome};
 use steadfast_core::script::ScriptEngine;
 use steadfast_core::txn::{Sandbox, ScriptMonitor};
 use steadfast_lua::LuaEngine;
+
+const READ_ABORTED: ReplyError =
+    ReplyError::from_static("ERR internal error: the read was aborted; nothing was changed");
 
 /// The [`Sandbox`] implementation used by both the server and the simulator.
 #[derive(Default)]
@@ -53,10 +56,12 @@ impl Sandbox for LuaSandbox {
 /// to undo.
 #[inline]
 pub(crate) fn contain_read<'m>(read: impl FnOnce() -> ReadOutcome<'m>) -> ReadOutcome<'m> {
-    catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| {
-        let text = "ERR internal error: the read was aborted; nothing was changed";
-        ReadOutcome::Reply(Reply::Error(ReplyError::from_static(text)))
-    })
+    catch_unwind(AssertUnwindSafe(read)).unwrap_or(ReadOutcome::Reply(Reply::Error(READ_ABORTED)))
+}
+
+/// Like [`contain_read`], for one step of a search.
+pub(crate) fn contain_search(step: impl FnOnce() -> SearchOutcome) -> SearchOutcome {
+    catch_unwind(AssertUnwindSafe(step)).unwrap_or(SearchOutcome::Failed(READ_ABORTED))
 }
 
 /// Runs `check`, which tests whether a write is a no-op. If the check panics, returns `None` so

@@ -43,6 +43,47 @@ def test_search_waits_for_the_backfill(cluster):
     assert found(reader, "@owner:{user1}")[0] == 10_000
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_cursor_returns_the_rows_of_one_state_to_one_user(node, protocol):
+    client = connect(node, protocol=protocol)
+    client.execute_command(*CREATE)
+    client.execute_command("ACL", "SETUSER", "bob", "on", ">secret", "+@all", "~*")
+    fill(client, 7)
+
+    def page(*command):
+        reply, cursor = client.execute_command(*command)
+        return [int(row[1]) for row in reply[1:]] if protocol == 2 else [int(row["extra_attributes"]["n"]) for row in reply["results"]], cursor
+
+    aggregate = "FT.AGGREGATE items * LOAD 1 n WITHCURSOR COUNT 2".split()
+    (rows, cursor), (_, deleted), (_, dropped) = (page(*aggregate) for _ in range(3))
+    client.delete("item:3")
+    with pytest.raises(redis.ResponseError, match="Cursor not found"):
+        connect(node, username="bob", password="secret").execute_command("FT.CURSOR", "READ", "items", cursor)
+    assert rows == [0, 1]
+    assert page("FT.CURSOR", "READ", "items", cursor, "COUNT", 3) == ([2, 3, 4], cursor)
+    assert page("FT.CURSOR", "READ", "items", cursor) == ([5, 6], 0)
+    assert client.execute_command("FT.CURSOR", "DEL", "items", deleted) == "OK"
+    for closed in (cursor, deleted, dropped):
+        if closed == dropped:
+            client.pipeline().execute_command("FT.DROPINDEX", "items").execute_command(*CREATE).execute()
+        with pytest.raises(redis.ResponseError, match="Cursor not found"):
+            page("FT.CURSOR", "READ", "items", closed)
+
+
+def test_writes_continue_during_a_long_search_and_do_not_change_its_result(node):
+    client, searcher = connect(node), redis.Connection(port=node.port, protocol=2, socket_timeout=None)
+    client.execute_command(*CREATE)
+    fill(client, 10_000)
+    slow = "+".join(["log(@n + 1000)"] * 200)
+    searcher.send_command("FT.AGGREGATE", "items", "*", "LOAD", 1, "n", "APPLY", slow, *"GROUPBY 0 REDUCE SUM 1 n AS sum".split())
+    transfers = 0
+    while not searcher.can_read():
+        client.pipeline().execute_command("JSON.NUMINCRBY", "item:0", "n", 1).execute_command("JSON.NUMINCRBY", "item:9999", "n", -1).execute()
+        transfers += 1
+    assert searcher.read_response() == [1, [b"sum", str(sum(range(10_000))).encode()]]
+    assert transfers > 2
+
+
 def test_search_finds_only_the_keys_that_the_user_may_read(cluster):
     admin = connect(cluster.leader())
     admin.execute_command(*CREATE)
@@ -61,6 +102,8 @@ def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node
     node, other = start_node(), start_node()
     client = connect(node)
     client.execute_command(*CREATE)
+    client.execute_command("FT.ALTER", "items", "SCHEMA", "ADD", "$.n", "AS", "added", "NUMERIC")
+    client.execute_command("FT.ALIASADD", "alias", "items")
     fill(client, 3)
     large = json.dumps({"n": 9, "text": "x" * 1_000_000}, separators=(",", ":"))
     client.execute_command("JSON.SET", "item:large", "$", large)
@@ -72,6 +115,7 @@ def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node
     tool(node, "backup", tmp_path / "backup.rdb")
     tool(other, "restore", tmp_path / "backup.rdb")
     assert found(connect(other)) == expected
+    assert connect(other).execute_command("FT.SEARCH", "alias", "@added:[9]", "NOCONTENT") == [1, "item:large"]
     assert connect(other).execute_command("JSON.GET", "item:large") == large
     assert "the definition of the index `items`" in tool(other, "import", tmp_path / "backup.rdb", "--keep")
 

@@ -775,6 +775,10 @@ pub const ALL: &[CanarySpec] = &[
     search::MISSES_EXPIRY,
     search::MISSES_ROLLBACK,
     search::BACKFILL_FORGETS_KEY,
+    search::TRUSTS_LATER_POSTINGS,
+    search::SEES_LATER_DOCUMENT,
+    search::RETURNS_LATER_VALUE,
+    search::RECOMPUTES_CENTER,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

@@ -27,3 +27,35 @@ pub(super) const BACKFILL_FORGETS_KEY: CanarySpec = CanarySpec::new(
     &["equal-state"],
 )
 .found_in("search", 100);
+
+pub(super) const TRUSTS_LATER_POSTINGS: CanarySpec = CanarySpec::new(
+    "search-trusts-later-postings",
+    InjectedBug::Product(Canary::SearchTrustsLaterPostings),
+    "a paused search uses the current postings of a changed document",
+    &["stale-read"],
+)
+.found_in("search", 100);
+
+pub(super) const SEES_LATER_DOCUMENT: CanarySpec = CanarySpec::new(
+    "search-sees-later-document",
+    InjectedBug::Product(Canary::SearchSeesLaterDocument),
+    "a paused search sees the second version of a document that has changed twice",
+    &["stale-read"],
+)
+.found_in("search", 100);
+
+pub(super) const RETURNS_LATER_VALUE: CanarySpec = CanarySpec::new(
+    "search-returns-later-value",
+    InjectedBug::Product(Canary::SearchReturnsLaterValue),
+    "a paused search returns the current value of a changed key",
+    &["stale-read"],
+)
+.found_in("search", 100);
+
+pub(super) const RECOMPUTES_CENTER: CanarySpec = CanarySpec::new(
+    "restore-recomputes-center",
+    InjectedBug::Product(Canary::RestoreRecomputesCenter),
+    "after a snapshot is loaded, a vector field gets a new center",
+    &["equal-state"],
+)
+.found_in("search", 100);

@@ -6,19 +6,16 @@ use crate::history::Request;
 use crate::history::value::{Argv, argv};
 use crate::model::fields::FIELDS;
 use crate::model::scripts;
-use crate::model::search::{
-    DOCUMENTS, HASHES, NEAREST, WITH_TAG, WITH_WORD, WITHOUT_TAG, search_call,
-};
+use crate::model::search::{DOCUMENTS, HASH_DIMENSIONS, HASHES, NUMBER_MAX, WORDS, search_call};
 
-const WORDS: [&str; 3] = ["red", "green", "blue"];
-/// Numbers and vectors are drawn below this, so that no two are equal, and an `f32` holds them.
-const NUMBER_MAX: u64 = 1 << 24;
-
-const DEFINITIONS: [&str; 2] = [
-    "FT.CREATE hashes PREFIX 1 hash: SCHEMA a TAG b NUMERIC d TEXT c",
-    "FT.CREATE documents ON JSON PREFIX 1 doc: SCHEMA $.a AS a TAG $.b AS b NUMERIC $.d AS d TEXT $.c AS c",
+/// Searches reach the hashes through an alias.
+const DEFINITIONS: [&str; 3] = [
+    "FT.CREATE hash-index PREFIX 1 hash: SCHEMA a TAG b NUMERIC d TEXT \
+     c VECTOR HNSW 8 TYPE FLOAT32 DIM 64 DISTANCE_METRIC L2 TRAINING_THRESHOLD 2",
+    "FT.ALIASADD hashes hash-index",
+    "FT.CREATE documents ON JSON PREFIX 1 doc: SCHEMA $.a AS a TAG $.b AS b NUMERIC $.d AS d TEXT \
+     $.c AS c VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
 ];
-const VECTOR: &str = "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
 
 pub(super) async fn use_indexes(client: &mut WorkloadClient) {
     if !std::mem::replace(&mut client.progress.has_created_indexes, true) {
@@ -72,7 +69,8 @@ fn write_call(client: &mut WorkloadClient) -> Argv {
             format!(r#"{{"a":"{tag}","b":{number},"c":[{component}],"d":"{first} {second}"}}"#);
         return argv([b"JSON.SET", client.rng.pick(&DOCUMENTS.1), b"$", json.as_bytes()]);
     }
-    let vector = (component as f32).to_le_bytes().into();
+    let mut vector = (component as f32).to_le_bytes().to_vec();
+    vector.resize(4 * HASH_DIMENSIONS, 0);
     let values =
         [tag.into(), number.to_string().into(), vector, format!("{first} {second}").into()];
     let pairs = FIELDS.into_iter().zip(values).flat_map(|(field, value)| [field.into(), value]);
@@ -81,15 +79,13 @@ fn write_call(client: &mut WorkloadClient) -> Argv {
 
 fn random_search(client: &mut WorkloadClient) -> Argv {
     let index = client.rng.pick(&[HASHES.0, DOCUMENTS.0]);
-    let query = client.rng.pick(&[WITH_TAG, WITHOUT_TAG, WITH_WORD, NEAREST]);
-    search_call(index, query, client.rng.pick(&WORDS).as_bytes(), client.rng.below(NUMBER_MAX / 2))
+    search_call(index, client.rng.below(NUMBER_MAX))
 }
 
 /// Drops and creates both indexes atomically, so that no search finds an index missing.
 fn recreate_indexes() -> Request {
-    let drops = [HASHES.0, DOCUMENTS.0].map(|index| argv([b"FT.DROPINDEX", index]));
-    let creates =
-        DEFINITIONS.map(|start| start.split(' ').chain(VECTOR.split(' ')).map(Vec::from).collect());
+    let drops = [b"hash-index", DOCUMENTS.0].map(|index| argv([b"FT.DROPINDEX", index]));
+    let creates = DEFINITIONS.map(|line| line.split(' ').map(Vec::from).collect());
     // A low instruction limit keeps the runaway script cheap.
     let limit = argv([b"CONFIG", b"SET", b"script-instructions-max", b"1000000"]);
     Request::Transaction(drops.into_iter().chain(creates).chain([limit]).collect())

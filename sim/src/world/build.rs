@@ -241,6 +241,13 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         held_log_bytes: held_log_bytes(header),
         snapshot_step_bytes: snapshot_step_bytes(header),
         snapshot_pace: snapshot_pace(header),
+        // A search of a few documents then takes several steps, with writes between them.
+        search_step_work: if header.mix.kinds.contains(&WorkloadKind::Search) {
+            4000 << (header.seed % 3)
+        } else {
+            100_000
+        },
+        search_pause: Duration::from_millis(2),
         scrub_pause: Duration::from_millis(header.scrub_pause_ms),
         request_timeout: Duration::from_millis(header.request_timeout_ms),
         failover_timeout: failover_timeout(header, id),

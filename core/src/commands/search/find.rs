@@ -1,221 +1,269 @@
-//! FT.SEARCH (<https://redis.io/docs/latest/commands/ft.search/>).
+//! FT.SEARCH (<https://redis.io/docs/latest/commands/ft.search/>), and FT.EXPLAIN, which has the
+//! same options.
 
 use alloc::collections::BTreeSet;
-use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec;
 use alloc::vec::Vec;
 
-use super::request::{
-    NamedField, PRINT_WORK, Request, ResultRow, Results, count, named_fields, print_number,
-    without_at,
-};
-use crate::base::cost::VISIT;
-use crate::base::cursor::excerpt;
-use crate::base::error::{ReplyError, Result};
-use crate::base::meter::Meter;
+use super::find_index;
+use super::highlight::Highlighting;
+use super::request::{Request, charge_options, limit, named_fields, without_at};
+use super::results::{Format, SearchResults};
+use crate::base::cost::{SEARCH, VISIT};
+use crate::base::error::Result;
 use crate::base::reply::Reply;
-use crate::search::document::Document;
-use crate::search::execute::{Searcher, keep_first};
-use crate::search::query::Query;
-use crate::search::scalar::Scalar;
-use crate::search::source::{FieldLocator, FieldValue};
+use crate::search::aggregate::{NamedField, Row, Sorter, unknown_property};
+use crate::search::execute::fields::{FieldLoader, ResultRow};
+use crate::search::execute::ranking::{Order, Ranked, Ranking};
+use crate::search::execute::score::Scoring;
+use crate::search::execute::select::Matches;
+use crate::search::execute::{Access, Searcher};
+use crate::search::index::DocumentId;
+use crate::search::query::{Query, QueryVector};
+use crate::search::scalar::{PRINT_WORK, Scalar, print_digits};
+use crate::search::source::Property;
 use crate::spec::args::{Args, keyword};
 use crate::txn::View;
 
 const DEFAULT_LIMIT: usize = 10;
-/// The memory that sorting needs per match, in bytes.
-const MATCH_BYTES: usize = 48;
 
+#[derive(Default)]
 struct Search<'r> {
     request: Request<'r>,
-    has_content: bool,
+    omits_content: bool,
     has_scores: bool,
-    /// `RETURN`. Without it, a result has its distances and all fields of its key.
+    has_sort_keys: bool,
+    /// `RETURN`. Without it, a result has its distances, its sort field and all fields of its key.
     returned: Option<Vec<NamedField<'r>>>,
+    highlighting: Highlighting<'r>,
     /// The name to sort by, and whether the order is descending.
     sort: Option<(&'r [u8], bool)>,
     offset: usize,
     limit: usize,
 }
 
-/// Where a returned field comes from.
-enum Origin<'s> {
-    /// See [`Query::distance`].
-    Distance(usize),
-    Key(FieldLocator<'s>),
+/// The named fields of a result.
+#[derive(Default)]
+struct Projection<'p> {
+    distances: Vec<(Rc<[u8]>, &'p QueryVector<'p>)>,
+    names: Vec<Rc<[u8]>>,
+    loaders: Vec<FieldLoader<'p>>,
 }
 
-pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
-    let search = Search::parse(view, args)?;
-    search.request.run(view, |searcher, query| search.run(view, searcher, query))
+pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<SearchResults> {
+    let (search, meter) = (Search::parse(args)?, searcher.meter());
+    let query = search.request.parse_query(searcher.schema(), meter)?;
+    search.highlighting.check(searcher.schema())?;
+    let (projection, matches) =
+        (search.projection(searcher, &query)?, searcher.find(&query).await?);
+    let (total, end) =
+        (matches.documents.len() as usize, search.offset.saturating_add(search.limit));
+    if search.limit == 0 {
+        return Ok(SearchResults::new(total, Vec::new(), Format::Rows));
+    }
+    let mut scoring = None;
+    if search.sort.is_none() || search.has_scores || search.highlighting.is_on() {
+        scoring = Some(Scoring::new(searcher, &matches, search.request.scorer, true).await?);
+    }
+    let first = match (search.sort, &scoring) {
+        (Some(sort), _) => sorted(searcher, (&query, &matches), sort, end).await?,
+        (None, Some(scoring)) => {
+            scoring.best(end).await?.iter().map(|it| (it.id, Scalar::Missing)).collect()
+        }
+        (None, None) => unreachable!("results without SORTBY are scored"),
+    };
+    let mut rows = Vec::new();
+    for (id, sort_value) in first.into_iter().skip(search.offset) {
+        searcher.spend(2 * SEARCH).await?;
+        let reserved = meter.reserved();
+        let mut row = ResultRow {
+            key: Some(Scalar::text(searcher.document(id).key(), meter)?),
+            score: scoring
+                .as_ref()
+                .filter(|_| search.has_scores)
+                .map(|it| it.score(id))
+                .transpose()?,
+            sort_key: search.has_sort_keys.then(|| sort_key(&sort_value, searcher)).transpose()?,
+            fields: None,
+        };
+        if !search.omits_content {
+            let fields =
+                row.fields.insert(search.fields(searcher, &projection, id, sort_value).await?);
+            if let Some(scoring) = scoring.as_ref().filter(|_| search.highlighting.is_on()) {
+                search.highlighting.apply(searcher, fields, &scoring.matched_words(id)?).await?;
+            }
+        }
+        meter.release_to(reserved);
+        meter.allocate(row.used_bytes())?;
+        rows.push(row);
+    }
+    Ok(SearchResults::new(total, rows, Format::Rows))
+}
+
+/// Returns the first `count` matches in the order of `SORTBY`, each with the value that it is sorted by.
+async fn sorted(
+    searcher: &Searcher<'_>,
+    (query, Matches { documents, .. }): (&Query<'_>, &Matches<'_>),
+    (name, is_descending): (&[u8], bool),
+    count: usize,
+) -> Result<Vec<(DocumentId, Scalar)>> {
+    let meter = searcher.meter();
+    let vector = query.distance_named(name, meter)?;
+    let number = match searcher.schema().field(name) {
+        _ if vector.is_some() => 0,
+        Some((number, field)) if field.is_numeric() => number,
+        Some((number, _)) => {
+            let (loaders, mut first) = ([searcher.sort_loader(number)?], Vec::new());
+            let mut sorter = Sorter::new(vec![(0, is_descending)], count);
+            for id in searcher.in_order(documents).await? {
+                let reserved = meter.reserved();
+                let cells = searcher.load(id, &loaders, Access::Examined).await?;
+                meter.release_to(reserved);
+                sorter.add(Row { document: Some(id), cells }, meter)?;
+            }
+            while let Some(Row { document, mut cells }) = sorter.pop(meter) {
+                searcher.spend(2 * VISIT).await?;
+                meter.allocate(Scalar::total_bytes(&cells))?;
+                first.extend(document.zip(cells.pop()));
+            }
+            return Ok(first);
+        }
+        None => return Err(unknown_property(name)),
+    };
+    let order = if is_descending { Order::Descending } else { Order::Ascending };
+    let mut ranking = Ranking::new(searcher, order, count, documents.len())?;
+    for id in &**documents {
+        let value = match vector {
+            Some(vector) => searcher.distance(vector, id).await?.unwrap_or(f64::NAN),
+            None => searcher.first_number(id, number)?,
+        };
+        ranking.add(Ranked { id, value }, 0).await?;
+    }
+    let scalar = |value: f64| if value.is_nan() { Scalar::Missing } else { Scalar::number(value) };
+    Ok(ranking.finish().await?.iter().map(|it| (it.id, scalar(it.value))).collect())
+}
+
+/// Returns the value of `WITHSORTKEYS`, whose first byte tells a number from a text.
+fn sort_key(value: &Scalar, searcher: &Searcher<'_>) -> Result<Scalar> {
+    searcher.meter().allocate(PRINT_WORK + value.used_bytes())?;
+    let text = match value {
+        Scalar::Number(number) => [b"#", print_digits(*number, 17).as_bytes()].concat(),
+        Scalar::Text(text) => [b"$", &**text].concat(),
+        _ => return Ok(Scalar::Null),
+    };
+    Scalar::text(&text, searcher.meter())
 }
 
 impl<'r> Search<'r> {
-    fn parse(view: &View<'_>, mut args: Args<'r>) -> Result<Self> {
-        let mut search = Self {
-            request: Request::begin(view, &mut args)?,
-            has_content: true,
-            has_scores: false,
-            returned: None,
-            sort: None,
-            offset: 0,
-            limit: DEFAULT_LIMIT,
-        };
+    /// Parses the arguments after the name of the index.
+    fn parse(mut args: Args<'r>) -> Result<Self> {
+        let request = Request::new(args.bytes()?, 1);
+        let mut search = Self { request, limit: DEFAULT_LIMIT, ..Self::default() };
         while let Some(option) = args.next_arg() {
             match keyword(option).as_slice() {
-                b"NOCONTENT" => search.has_content = false,
+                b"NOCONTENT" => search.omits_content = true,
                 b"WITHSCORES" => search.has_scores = true,
-                b"WITHCOUNT" => {} // the total is always exact
+                b"WITHSORTKEYS" => search.has_sort_keys = true,
                 b"RETURN" => {
                     search.returned.get_or_insert_default().extend(named_fields(&mut args)?);
                 }
+                b"HIGHLIGHT" => search.highlighting.parse_highlight(&mut args)?,
+                b"SUMMARIZE" => search.highlighting.parse_summarize(&mut args)?,
                 b"SORTBY" => {
                     let name = without_at(args.bytes()?);
                     search.sort = Some((name, !args.consume("ASC") && args.consume("DESC")));
                 }
-                b"LIMIT" => (search.offset, search.limit) = (count(&mut args)?, count(&mut args)?),
+                b"LIMIT" => (search.offset, search.limit) = limit(&mut args)?,
                 _ => search.request.parse_option(option, &mut args)?,
             }
         }
         if let Some(returned) = &mut search.returned {
             let mut names = BTreeSet::new();
             returned.retain(|field| names.insert(field.name));
-            search.has_content &= !returned.is_empty();
+            // RediSearch returns the sort field first.
+            let sorted =
+                returned.iter().position(|it| search.sort.is_some_and(|sort| sort.0 == it.name));
+            sorted.into_iter().for_each(|position| returned[..=position].rotate_right(1));
+            search.omits_content |= returned.is_empty();
+            search.highlighting.set_returned(returned);
         }
         Ok(search)
     }
 
-    fn run<'a>(
+    fn projection<'p>(
         &self,
-        view: &View<'a>,
-        searcher: &Searcher<'a, '_>,
-        query: &Query<'a>,
-    ) -> Result<Reply<'a>> {
-        let (mut documents, meter) = (searcher.find(query)?, searcher.meter);
-        let total = documents.len();
-        self.keep_page(&mut documents, searcher, query)?;
-        let scores = self
-            .has_scores
-            .then(|| searcher.scores(query, self.request.scorer, &documents))
-            .transpose()?;
-        let origins = self.origins(searcher, query)?;
-        let mut results = Results::default();
-        for (position, document) in documents.iter().enumerate() {
-            let read =
-                || meter.temporarily(|| self.fields(view, document, &origins, (query, meter)));
-            let row = ResultRow {
-                key: Some(&document.key),
-                score: scores.as_ref().map(|scores| scores[position]),
-                fields: self.has_content.then(read).transpose()?,
-            };
-            results.push(row, meter)?;
-        }
-        Ok(results.finish(total))
-    }
-
-    /// Sorts the matches, and keeps those that `LIMIT` selects.
-    fn keep_page<'a>(
-        &self,
-        documents: &mut Vec<&'a Document>,
-        searcher: &Searcher<'a, '_>,
-        query: &Query<'a>,
-    ) -> Result<()> {
-        let end = documents.len().min(self.offset.saturating_add(self.limit));
-        if self.limit > 0 && (self.sort.is_some() || !query.has_nearest()) {
-            searcher.meter.allocate(MATCH_BYTES * documents.len())?;
-            searcher.meter.spend(VISIT * (documents.len() + 16 * end))?;
-            let (values, is_descending) = self.sort_values(documents, searcher, query)?;
-            let mut positions: Vec<usize> = (0..documents.len()).collect();
-            keep_first(&mut positions, end, |one, other| {
-                let order = values[*one].compare(&values[*other], is_descending);
-                order.then_with(|| documents[*one].order().cmp(&documents[*other].order()))
-            });
-            *documents = positions.into_iter().map(|position| documents[position]).collect();
-        }
-        documents.truncate(end);
-        documents.drain(..self.offset.min(end));
-        Ok(())
-    }
-
-    /// Returns the value by which each document is sorted, and whether the order is descending.
-    fn sort_values<'a>(
-        &self,
-        documents: &[&'a Document],
-        searcher: &Searcher<'a, '_>,
-        query: &Query<'a>,
-    ) -> Result<(Vec<Scalar<'a>>, bool)> {
-        let Some((name, is_descending)) = self.sort else {
-            let scores = searcher.scores(query, self.request.scorer, documents)?;
-            return Ok((scores.into_iter().map(Scalar::number).collect(), true));
+        searcher: &Searcher<'p>,
+        query: &'p Query<'p>,
+    ) -> Result<Projection<'p>> {
+        let mut projection = Projection::default();
+        let copy =
+            |name: &[u8]| searcher.meter().allocate(VISIT + name.len()).map(|()| name.into());
+        let Some(returned) = &self.returned else {
+            let distances = query.distances().map(|(name, vector)| Ok((copy(name)?, vector)));
+            return Ok(Projection { distances: distances.collect::<Result<_>>()?, ..projection });
         };
-        let values = if let Some(number) = query.distance_named(name, searcher.meter)? {
-            let distance = |document: &&Document| query.distance(number, document, searcher.meter);
-            documents.iter().map(distance).collect::<Result<_>>()?
-        } else if let Some((field, _)) = searcher.index.schema().field(name) {
-            searcher.sort_values(field, documents)?
+        for NamedField { source, name } in returned {
+            if let Some(vector) = query.distance_named(source, searcher.meter())? {
+                projection.distances.push((copy(name)?, vector));
+            } else {
+                projection.names.push(copy(name)?);
+                projection.loaders.push(searcher.loader(source, self.request.returns_all_matches)?);
+            }
+        }
+        Ok(projection)
+    }
+
+    async fn fields(
+        &self,
+        searcher: &Searcher<'_>,
+        Projection { distances, names, loaders }: &Projection<'_>,
+        id: DocumentId,
+        sort_value: Scalar,
+    ) -> Result<Vec<Property>> {
+        let mut fields = Vec::new();
+        for (name, vector) in distances {
+            fields.extend(
+                searcher
+                    .distance(vector, id)
+                    .await?
+                    .map(|it| (Rc::clone(name), Scalar::number(it))),
+            );
+        }
+        if self.returned.is_some() {
+            fields.extend(
+                names.iter().cloned().zip(searcher.load(id, loaders, Access::Returned).await?),
+            );
         } else {
-            let name = excerpt(name);
-            return Err(ReplyError::new(format!("ERR Property `{name}` not loaded nor in schema")));
-        };
-        Ok((values, is_descending))
+            let all = searcher.load_all(id, self.request.returns_all_matches).await?;
+            fields.extend(self.sort.map(|(name, _)| {
+                all.iter()
+                    .find(|it| *it.0 == *name)
+                    .cloned()
+                    .unwrap_or_else(|| (name.into(), sort_value))
+            }));
+            fields.extend(all);
+        }
+        searcher.printed(fields)
     }
+}
 
-    /// Resolves the fields to return, except for the fields of the key when `RETURN` is absent.
-    fn origins<'s>(
-        &'s self,
-        searcher: &Searcher<'s, '_>,
-        query: &'s Query<'_>,
-    ) -> Result<Vec<(&'s [u8], Origin<'s>)>> {
-        let origin = |field: NamedField<'s>| {
-            let origin = match query.distance_named(field.source, searcher.meter)? {
-                Some(number) => Origin::Distance(number),
-                None => Origin::Key(FieldLocator::new(
-                    searcher.index.schema(),
-                    field.source,
-                    searcher.meter,
-                )?),
-            };
-            Ok((field.name, origin))
-        };
-        match &self.returned {
-            Some(returned) => returned.iter().copied().map(origin).collect(),
-            None => query
-                .distance_names()
-                .map(|name| origin(NamedField { source: name, name }))
-                .collect(),
-        }
-    }
+/// Returns the lines of the query's tree, followed by an empty one.
+fn explain_lines(view: &View<'_>, mut args: Args<'_>) -> Result<Vec<String>> {
+    let (schema, meter) = (find_index(view, args.bytes()?)?.1.schema(), &view.meter());
+    charge_options(args.argv(), meter)?;
+    let mut lines =
+        Search::parse(args)?.request.parse_query(schema, meter)?.explain(schema, meter)?;
+    lines.push(String::new());
+    Ok(lines)
+}
 
-    fn fields<'a>(
-        &self,
-        view: &View<'a>,
-        document: &Document,
-        origins: &[(&[u8], Origin<'_>)],
-        (query, meter): (&Query<'_>, &Meter<'_>),
-    ) -> Result<Vec<(Reply<'a>, Reply<'a>)>> {
-        let (source, mut fields) = (view.indexed_value(&document.key, meter)?, Vec::new());
-        for (name, origin) in origins {
-            meter.allocate(2 * size_of::<Reply<'_>>() + name.len())?;
-            let value = match origin {
-                Origin::Distance(number) => match query.distance(*number, document, meter)? {
-                    Scalar::Number(distance) => {
-                        meter.spend(PRINT_WORK)?;
-                        Reply::bulk_owned(print_number(distance))
-                    }
-                    _ => continue,
-                },
-                Origin::Key(locator) => {
-                    match source.field(locator, self.request.returns_all_matches, meter)? {
-                        FieldValue::Text(text) => Reply::Bulk(text),
-                        FieldValue::Null => Reply::Nil,
-                        FieldValue::Missing => continue,
-                    }
-                }
-            };
-            fields.push((Reply::bulk_owned(*name), value));
-        }
-        if self.returned.is_none() {
-            source.append_all_fields(&mut fields, self.request.returns_all_matches, meter)?;
-        }
-        Ok(fields)
-    }
+pub(super) fn explain<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
+    Ok(Reply::bulk_owned(explain_lines(view, args)?.join("\n")))
+}
+
+pub(super) fn explain_cli<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
+    let status = |line: String| Reply::Status(line.replace(['\r', '\n'], " ").into_bytes().into());
+    Ok(Reply::Array(explain_lines(view, args)?.into_iter().map(status).collect()))
 }

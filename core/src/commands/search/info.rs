@@ -4,15 +4,16 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::request::print_number;
-use super::{NO_INDEX, with_searcher};
+use super::{find_index, with_searcher};
 use crate::base::error::Result;
 use crate::base::key_hash::SLOTS;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::fields;
+use crate::search::scalar::print_number;
 use crate::search::schema::{Field, FieldKind, Schema, VectorField};
-use crate::search::text::StopWords;
+use crate::search::text::{Language, StopWords};
 use crate::search::vector::{Element, Metric};
+use crate::spec::KeyAccess;
 use crate::spec::args::Args;
 use crate::txn::View;
 
@@ -20,11 +21,10 @@ use crate::txn::View;
 const ATTRIBUTE_BYTES: usize = 2048;
 
 pub(super) fn run<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let name = args.bytes()?;
-    let index = view.indexes().get(name).ok_or(NO_INDEX)?;
-    with_searcher(view, args, index, |searcher| {
-        let (schema, totals) = (index.schema(), searcher.totals()?);
-        searcher.meter.allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
+    let (name, index) = find_index(view, args.bytes()?)?;
+    with_searcher(view, args, (index, KeyAccess::READ), |searcher| {
+        let (schema, totals) = (index.schema(), searcher.totals());
+        searcher.meter().allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
         let indexed = index.backfill().map_or(1.0, |it| f64::from(it.slot) / SLOTS as f64);
         let mut info = vec![
             ("index_name", Reply::bulk_owned(name)),
@@ -53,30 +53,30 @@ fn number(value: f64) -> Reply<'static> {
 }
 
 fn definition(schema: &Schema) -> Reply<'_> {
-    fields(vec![
-        ("key_type", Reply::bulk(if schema.is_on_json() { b"JSON" } else { b"HASH" })),
-        (
-            "prefixes",
-            Reply::Array(schema.prefixes.iter().map(|prefix| Reply::bulk(prefix)).collect()),
-        ),
-        ("default_score", number(schema.default_score)),
-    ])
+    let prefixes = schema.prefixes.iter().map(|prefix| Reply::bulk(prefix));
+    let language = Some(&schema.language).filter(|it| **it != Language::ENGLISH);
+    let parts = [
+        ("key_type", Some(text(if schema.is_on_json() { "JSON" } else { "HASH" }))),
+        ("prefixes", Some(Reply::Array(prefixes.collect()))),
+        ("filter", schema.filter.as_ref().map(|filter| Reply::bulk(&filter.text))),
+        ("default_language", language.map(|it| name_of(&Language::NAMES, it))),
+        ("default_score", Some(number(schema.default_score))),
+        ("score_field", schema.score_field.as_deref().map(Reply::bulk)),
+    ];
+    fields(parts.into_iter().filter_map(|(name, part)| Some((name, part?))).collect())
 }
 
 fn attribute(field: &Field) -> Reply<'_> {
-    let (type_name, details) = match &field.kind {
-        FieldKind::Text { weight } => ("TEXT", vec![("WEIGHT", number(*weight))]),
-        FieldKind::Tag { separator } => {
-            ("TAG", vec![("SEPARATOR", Reply::bulk(separator.as_slice()))])
-        }
-        FieldKind::Numeric => ("NUMERIC", Vec::new()),
-        FieldKind::Geo => ("GEO", Vec::new()),
-        FieldKind::Vector(vector) => ("VECTOR", vector_details(vector)),
+    let details = match &field.kind {
+        FieldKind::Text { weight } => vec![("WEIGHT", number(*weight))],
+        FieldKind::Tag { separator } => vec![("SEPARATOR", Reply::bulk(separator.as_slice()))],
+        FieldKind::Numeric | FieldKind::Geo => Vec::new(),
+        FieldKind::Vector(vector) => vector_details(vector),
     };
     let mut pairs = vec![
         ("identifier", Reply::bulk(&field.identifier)),
         ("attribute", Reply::bulk(&field.alias)),
-        ("type", text(type_name)),
+        ("type", text(field.kind.name())),
     ];
     pairs.extend(details);
     let flags = || field.flags.iter_names().map(|(name, _)| text(name));

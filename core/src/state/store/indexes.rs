@@ -1,12 +1,13 @@
 //! The changes to search indexes. `tables/indexes.rs` decides when they are made.
 
 use alloc::boxed::Box;
+use alloc::rc::Rc;
 
 use crate::base::canary::{Canary, is_injected};
 use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
-use crate::search::backfill::Backfill;
 use crate::search::index::Index;
+use crate::search::index::backfill::Backfill;
 use crate::search::limits::UpdateLimits;
 use crate::spec::Categories;
 use crate::state::tables::indexes::{IndexUndo, can_continue_backfill, put_index};
@@ -120,6 +121,13 @@ impl State {
         let row_bytes = progress.unfinished.as_ref().map_or(0, |(key, _)| 3 * key.len());
         let growth = self.held_bytes().saturating_sub(before) as usize;
         self.budget().try_reserve(growth + row_bytes).then_some(progress)
+    }
+
+    /// Gives a center to one vector field that needs it, and returns the name of its index.
+    /// This cannot be undone.
+    pub(crate) fn set_next_center(&mut self) -> Option<Rc<[u8]>> {
+        let Replicated { keyspace, indexes, .. } = &mut self.replicated;
+        indexes.set_next_center(keyspace, &self.pending.work)
     }
 
     /// Sets the progress of a backfill. This cannot be undone, except by dropping a new index.

@@ -192,6 +192,7 @@ impl State {
             replicated.revision >= pending.committed_revision,
             "a committed revision is never reused"
         );
+        replicated.indexes.remove_unused_words(true);
         let (keyspace, lazy_free) = (&mut replicated.keyspace, &mut local.lazy_free);
         let (mut has_removals, mut swapped) = (false, Vec::new());
         lazy_free.add_unfreed_bytes(pending.undo.bytes());

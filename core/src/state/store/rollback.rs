@@ -102,6 +102,7 @@ impl State {
                     state.undo(undo);
                 }
             }
+            state.replicated.indexes.remove_unused_words(false);
         });
         self.replicated.keyspace.take_changed_keys(); // the indexes have their own inverses
         self.local.tracking.roll_back(mark);

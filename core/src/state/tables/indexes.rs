@@ -2,7 +2,8 @@
 //!
 //! Each index has a row that holds its definition and the position of its backfill. While the
 //! backfill can continue, the leader proposes ticks and every entry indexes a few
-//! more keys. The contents of the index are derived from the row and the keys (`crate::search`).
+//! more keys. Aliases and the centers of vector fields have rows of their own. The contents of the
+//! index are derived from the rows and the keys (`crate::search`).
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
@@ -18,8 +19,8 @@ use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
-use crate::search::backfill::{BACKFILL_INSTRUCTIONS, Backfill, MemoryConditions};
 use crate::search::index::Index;
+use crate::search::index::backfill::{BACKFILL_INSTRUCTIONS, Backfill, MemoryConditions};
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
 use crate::state::{Replicated, State};
@@ -85,14 +86,70 @@ impl<'a> IndexRow<'a> {
     }
 }
 
+/// Returns the arguments of FT.CREATE for an index, starting with its name.
+pub(crate) fn index_definition<'s>(
+    state: &'s Replicated,
+    name: &'s [u8],
+) -> impl Iterator<Item = &'s [u8]> {
+    let row = state.tables.get(TableId::Indexes).get(name).and_then(IndexRow::decode);
+    [name].into_iter().chain(row.expect("every index has a valid row").arguments())
+}
+
 /// Returns the FT.CREATE command of each index.
 pub(crate) fn index_definitions(state: &Replicated) -> impl Iterator<Item = Vec<Vec<u8>>> {
-    let rows = state.tables.get(TableId::Indexes).rows.iter();
-    rows.filter_map(|(name, row)| {
-        let command =
-            [&b"FT.CREATE"[..], name].into_iter().chain(IndexRow::decode(row)?.arguments());
-        Some(command.map(<[u8]>::to_vec).collect())
+    state.tables.get(TableId::Indexes).keys().map(|name| {
+        [&b"FT.CREATE"[..]]
+            .into_iter()
+            .chain(index_definition(state, name))
+            .map(Vec::from)
+            .collect()
     })
+}
+
+/// Returns the FT.ALIASADD command of each alias.
+pub(crate) fn alias_definitions(state: &Replicated) -> impl Iterator<Item = Vec<Vec<u8>>> {
+    let rows = state.tables.get(TableId::IndexAliases).rows.iter();
+    rows.map(|(alias, row)| [&b"FT.ALIASADD"[..], alias, &row.value].map(Vec::from).into())
+}
+
+/// Returns the name of the index that has an alias.
+pub(crate) fn index_of_alias<'s>(state: &'s Replicated, alias: &[u8]) -> Option<&'s [u8]> {
+    state.tables.get(TableId::IndexAliases).get(alias).map(|row| &row.value[..])
+}
+
+/// Points an alias at an index, or removes it if `index` is `None`.
+pub(crate) fn set_alias(state: &mut State, alias: &[u8], index: Option<&[u8]>) {
+    match index {
+        Some(index) => put_row(state, TableId::IndexAliases, alias, NEVER, index.into()),
+        None => drop(delete_row(state, TableId::IndexAliases, alias)),
+    }
+}
+
+/// Writes the centers of an index to their row.
+pub(crate) fn save_centers(state: &mut State, name: &[u8]) {
+    let mut fields = FieldWriter::default();
+    for (field, center) in state.indexes.get(name).map(Index::centers).unwrap_or_default() {
+        state.work().add_bytes(16 * center.len());
+        fields.number(field as u64).bytes(&center);
+    }
+    put_row(state, TableId::IndexCenters, name, NEVER, fields.finish());
+}
+
+/// Gives an empty index the centers in a row of a snapshot. Returns `None` if the row is invalid.
+pub(crate) fn restore_centers(state: &mut Replicated, name: &[u8], row: &Row) -> Option<()> {
+    let mut fields = FieldReader::new(&row.value);
+    state.indexes.get(name)?;
+    while !fields.is_empty() {
+        let (field, center) = (fields.number()? as usize, fields.bytes()?);
+        state.indexes.change(name, |_, index| index.restore_center(field, center))?;
+    }
+    Some(())
+}
+
+/// Replaces the contents of an index with empty ones for `schema`, or removes them.
+fn reset_index(state: &mut State, name: &[u8], schema: Option<Rc<Schema>>) {
+    delete_row(state, TableId::IndexCenters, name);
+    state.replace_index(name, schema.map(|schema| Index::new(schema, Backfill::at_slot(0))));
 }
 
 /// Returns the current conditions for indexing the key at `location`.
@@ -174,11 +231,11 @@ pub(crate) fn index_restored_keys(state: &mut Replicated, budget: &Budget) {
     }
 }
 
-/// Creates an index, and starts its backfill. `definition` holds the arguments of FT.CREATE,
+/// Creates or replaces an index, and starts its backfill. `definition` holds the arguments of FT.CREATE,
 /// starting with the name, and `schema` is parsed from it.
 pub(crate) fn create_index(state: &mut State, definition: &[&[u8]], schema: Schema) {
     let (name, mut left) = (definition[0], BACKFILL_INSTRUCTIONS);
-    state.replace_index(name, Some(Index::new(Rc::new(schema), Backfill::at_slot(0))));
+    reset_index(state, name, Some(Rc::new(schema)));
     while state.seek_backfill(name, &mut left) {
         let start = state.work().mark();
         let Some(progress) = state.step_backfill(name) else { break };
@@ -190,10 +247,15 @@ pub(crate) fn create_index(state: &mut State, definition: &[&[u8]], schema: Sche
     put_row(state, TableId::Indexes, name, NEVER, row);
 }
 
-/// Drops an index, if it exists. The keys stay.
+/// Drops an index and its aliases, if it exists. The keys stay.
 pub(crate) fn drop_index(state: &mut State, name: &[u8]) {
     if delete_row(state, TableId::Indexes, name).is_some() {
-        state.replace_index(name, None);
+        reset_index(state, name, None);
+        let rows = state.tables.get(TableId::IndexAliases).rows.iter();
+        state.work().add_bytes(rows.len() * (32 + name.len() / 8));
+        let aliases: Vec<_> =
+            rows.filter(|(_, row)| *row.value == name).map(|it| Arc::clone(it.0)).collect();
+        aliases.iter().for_each(|alias| set_alias(state, alias, None));
     }
 }
 
@@ -211,7 +273,7 @@ pub(in crate::state) fn restart_indexes(state: &mut State) {
     for name in index_names(state) {
         let before = state.held_bytes();
         let schema = state.indexes.get(&name).map(|index| Rc::clone(index.schema()));
-        state.replace_index(&name, schema.map(|schema| Index::new(schema, Backfill::at_slot(0))));
+        reset_index(state, &name, schema);
         save_backfill(state, &name);
         if !state.budget().try_reserve(state.held_bytes().saturating_sub(before) as usize) {
             break;
@@ -228,8 +290,7 @@ pub(crate) fn paused_backfill(state: &State, name: &[u8]) -> Option<Backfill> {
 
 /// Writes the progress of a backfill to its row.
 pub(crate) fn save_backfill(state: &mut State, name: &[u8]) {
-    let row = state.tables.get(TableId::Indexes).get(name).and_then(IndexRow::decode);
-    let arguments = row.expect("every index has a valid row").arguments();
+    let arguments = index_definition(state, name).skip(1);
     let value = IndexRow::encode(state.indexes.get(name).and_then(Index::backfill), arguments);
     state.work().add_bytes(16 * (name.len() + value.len()));
     put_row(state, TableId::Indexes, name, NEVER, value);

@@ -49,10 +49,14 @@ pub(crate) enum TableId {
     SuspendedClients,
     /// The restore or import that is running, or was interrupted.
     Load,
+    /// The name of the search index behind each alias.
+    IndexAliases,
+    /// The centers of the quantized vector fields of each search index.
+    IndexCenters,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -62,6 +66,8 @@ impl TableId {
         Self::Indexes,
         Self::SuspendedClients,
         Self::Load,
+        Self::IndexAliases,
+        Self::IndexCenters,
     ];
 }
 

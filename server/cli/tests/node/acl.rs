@@ -178,7 +178,9 @@ fn get_is_in_the_read_category() {
 #[test]
 fn search_and_json_commands_have_their_own_categories() {
     for (name, categories) in categories_by_command(Server::Node) {
-        assert_eq!(categories.contains("search"), name.starts_with("ft."), "{name}");
+        // As in Redis, only the subcommands of a container have categories.
+        let is_search = name.starts_with("ft.") && name != "ft.cursor";
+        assert_eq!(categories.contains("search"), is_search, "{name}");
         assert_eq!(categories.contains("json"), name.starts_with("json."), "{name}");
     }
 }

@@ -61,6 +61,7 @@ mod reference;
 mod restore;
 mod runbook;
 mod script_reads;
+mod search;
 mod secrets;
 mod settings;
 mod slow_system;

@@ -63,6 +63,7 @@ pub(crate) struct Budget {
     /// The parts of `used` that are not charged to a specific client.
     queue_bytes: Cell<usize>,
     tracking_bytes: Cell<usize>,
+    search_bytes: Cell<usize>,
     /// The fixed cost of all connections.
     connection_bytes: Cell<usize>,
     /// The ID and input size of the only client whose input may grow into the second half of the
@@ -248,6 +249,11 @@ impl Budget {
         self.recharge(Pool::Budget, &self.tracking_bytes, bytes);
     }
 
+    /// Sets the charge for paused searches and for cursors.
+    pub(crate) fn set_search_bytes(&self, bytes: usize) {
+        self.recharge(Pool::Budget, &self.search_bytes, bytes);
+    }
+
     /// Records that the data set uses `bytes`. If it has grown into memory that clients borrowed,
     /// disconnects the clients that use the most memory.
     #[inline]
@@ -351,7 +357,10 @@ impl Budget {
     /// it only in debug assertions.
     pub(crate) fn is_balanced(&self) -> bool {
         self.used() + self.unauthenticated_bytes()
-            == self.sum_of(Account::charged) + self.queue_bytes.get() + self.tracking_bytes.get()
+            == self.sum_of(Account::charged)
+                + self.queue_bytes.get()
+                + self.tracking_bytes.get()
+                + self.search_bytes.get()
     }
 
     /// Returns true if a request that can wait may be granted now. `is_next` is true if no other

@@ -12,26 +12,25 @@
 //!
 //! `precedence.rs` decides where an operand ends.
 //!
-//! A part of a query that has only stop words is left out, which `None` stands for. A field that the
-//! schema lacks, or that has another type, matches nothing.
+//! A part of a query that has only stop words is left out, which `None` stands for.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::cell::Cell;
 
-use super::document::sortable_bits;
 use super::precedence::{Operator, Token};
-use super::query::{Filter, Proximity, Query, QueryOptions, QueryVector, Term};
-use super::schema::{FieldKind, Schema, parse_weight};
-use super::text::{FUZZY_BYTES_MAX, Pattern, is_in_word, lower_case, stem};
+use super::{Filter, Proximity, Query, QueryOptions, QueryVector, Term, TermKind};
 use crate::base::cursor::{Cursor, excerpt, unescape};
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::number::{parse_double, parse_int};
+use crate::search::scalar::sortable_bits;
+use crate::search::schema::{FieldFlags, Schema, parse_count, parse_weight};
+use crate::search::text::{FUZZY_LETTERS_MAX, Pattern, StopWords, is_in_word, lower_case};
 use crate::spec::args::{keyword, unsupported};
 use crate::types::geo::{Point, meters_per_unit};
 
@@ -39,10 +38,15 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of words, ranges and other clauses. A list of exact tags counts as one.
 const CLAUSES_MAX: usize = 4096;
 /// The estimated memory of a clause or a tag, without its text.
-const CLAUSE_BYTES: usize = 256;
+const CLAUSE_BYTES: usize = 512;
 /// The work of parsing a byte of a query or a parameter, and of creating and stemming a clause.
 const WORK_PER_BYTE: usize = 64;
-const WORK_PER_CLAUSE: usize = 2048;
+const WORK_PER_CLAUSE: usize = 4096;
+
+static NO_STOP_WORDS: StopWords = StopWords::Custom(BTreeSet::new());
+const NO_EMPTY_VALUES: ReplyError = ReplyError::from_static(
+    "ERR the field does not index empty values. Use `INDEXEMPTY` in field creation to search for them",
+);
 
 impl<'s> Query<'s> {
     /// Parses a query on an index.
@@ -62,6 +66,7 @@ impl<'s> Query<'s> {
             schema,
             options,
             meter,
+            stop_words: if options.keeps_stop_words { &NO_STOP_WORDS } else { &schema.stop_words },
             clauses: 0,
             peeked: None,
             vectors: Vec::new(),
@@ -71,13 +76,67 @@ impl<'s> Query<'s> {
         meter.spend(16 * schema.fields.len() * options.text_fields.map_or(1, <[_]>::len))?;
         let fields = parser.text_fields(is_searched);
         let mut filter = parser.operand(Operator::Group, &fields)?.unwrap_or(Filter::NOTHING);
-        if options.proximity != Proximity::default() {
-            filter.require_proximity(options.proximity, meter)?;
-        }
+        filter.expand(schema, options);
         let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
         parser.cursor.expect_end()?;
-        Ok(Self { schema, filter, vectors: parser.vectors, nearest })
+        let conditions = options.filters.iter().map(|arguments| parser.filter_option(arguments));
+        let mut conditions: Vec<_> = conditions.collect::<Result<_>>()?;
+        if let Some(keys) = options.keys {
+            meter.allocate(keys.iter().map(|key| CLAUSE_BYTES / 4 + key.len()).sum())?;
+            conditions.push(Filter::Keys(keys.iter().map(|key| key.to_vec()).collect()));
+        }
+        let filter = conditions.into_iter().map(Some).fold(Some(filter), intersection);
+        Ok(Self { filter: filter.unwrap_or(Filter::NOTHING), vectors: parser.vectors, nearest })
     }
+}
+
+impl<'s> QueryVector<'s> {
+    /// Decodes the value of `parameter` as a vector of the field `name`.
+    ///
+    /// # Errors
+    /// The field or the parameter is missing, the value does not fit, or `meter` is exhausted.
+    pub(crate) fn parse(
+        (name, parameter): (&[u8], &[u8]),
+        schema: &'s Schema,
+        options: &QueryOptions<'_>,
+        meter: &Meter<'_>,
+    ) -> Result<Self> {
+        let bytes = options.parameter(parameter)?;
+        let found = schema.field(name).and_then(|(number, it)| Some((number, it.vector()?)));
+        let (number, field) = found.ok_or_else(|| {
+            ReplyError::new(format!("ERR '{}' is not a vector field of the index", excerpt(name)))
+        })?;
+        let (actual, expected) = (bytes.len(), field.space.encoded_bytes());
+        meter.spend(WORK_PER_BYTE * field.space.dimensions)?;
+        meter.allocate(field.space.prepared_bytes() + parameter.len())?;
+        let prepared = field.space.prepare(bytes).ok_or_else(|| {
+            ReplyError::new(if actual == expected {
+                "ERR the query vector has a component that is not a finite number".into()
+            } else {
+                format!("ERR query vector blob size ({actual}) does not match index's expected size ({expected})")
+            })
+        })?;
+        let (parameter, candidates) = (parameter.into(), field.candidates);
+        Ok(Self { number, field, parameter, prepared, alias: None, candidates })
+    }
+}
+
+impl<'a> QueryOptions<'a> {
+    fn parameter(&self, name: &[u8]) -> Result<&'a [u8]> {
+        let missing = || ReplyError::new(format!("ERR No such parameter `{}`", excerpt(name)));
+        self.parameters.get(name).copied().ok_or_else(missing)
+    }
+}
+
+/// A bound of a numeric range, and whether the range excludes it.
+type Bound = (f64, bool);
+
+fn unknown_field(name: &[u8]) -> ReplyError {
+    ReplyError::new(format!("ERR Unknown field `{}`; FT.INFO lists the fields", excerpt(name)))
+}
+
+fn word_in(fields: &[usize], pattern: Pattern) -> Filter {
+    Filter::Term(Term { fields: fields.into(), pattern, kind: TermKind::Word })
 }
 
 struct Parser<'s, 'p> {
@@ -85,6 +144,7 @@ struct Parser<'s, 'p> {
     schema: &'s Schema,
     options: &'p QueryOptions<'p>,
     meter: &'p Meter<'p>,
+    stop_words: &'s StopWords,
     clauses: usize,
     /// The last result of [`Self::peek`], and the length of the text that was left at that point.
     peeked: Option<(Token, usize)>,
@@ -118,9 +178,7 @@ fn intersection(left: Option<Filter>, right: Option<Filter>) -> Option<Filter> {
 impl<'p> Parser<'_, 'p> {
     fn text_fields(&self, includes: impl Fn(&[u8]) -> bool) -> Vec<usize> {
         let fields = self.schema.fields.iter().enumerate().filter(|(_, field)| {
-            matches!(field.kind, FieldKind::Text { .. })
-                && field.is_searchable()
-                && includes(&field.alias)
+            field.is_text() && field.is_searchable() && includes(&field.alias)
         });
         fields.map(|(number, _)| number).collect()
     }
@@ -131,7 +189,7 @@ impl<'p> Parser<'_, 'p> {
             return Err(self.cursor.error(&format!("more than {CLAUSES_MAX} clauses")));
         }
         self.meter.spend(WORK_PER_CLAUSE + 32 * self.schema.fields.len())?;
-        self.meter.allocate(CLAUSE_BYTES + 8 * self.schema.fields.len())
+        self.meter.allocate(CLAUSE_BYTES + 24 * self.schema.fields.len())
     }
 
     /// Parses the operand that follows `operator`.
@@ -168,7 +226,7 @@ impl<'p> Parser<'_, 'p> {
             (b"", Some(b'%')) | (_, Some(b'*')) | (b"w", Some(b'\'')) => Token::Pattern,
             (b"", _) | (b"ismissing", Some(b'(')) => Token::Other,
             (word, _) if word.iter().all(u8::is_ascii_digit) => Token::Number,
-            (word, _) if self.schema.stop_words.contains(&lower_case(word)) => Token::StopWord,
+            (word, _) if self.stop_words.contains(&lower_case(word)) => Token::StopWord,
             _ => Token::Word,
         };
         self.peeked = Some((token, self.cursor.rest().len()));
@@ -231,11 +289,8 @@ impl<'p> Parser<'_, 'p> {
         if self.cursor.eat("ismissing(") {
             let name = self.field_name()?;
             self.cursor.expect(")")?;
-            return Ok(Some(
-                self.schema
-                    .field(&name)
-                    .map_or(Filter::NOTHING, |(field, _)| Filter::Missing { field }),
-            ));
+            let (field, _) = self.schema.field(&name).ok_or_else(|| unknown_field(&name))?;
+            return Ok(Some(Filter::Missing { field }));
         }
         match self.cursor.rest() {
             [b'@', ..] => self.field_clause(fields),
@@ -247,33 +302,25 @@ impl<'p> Parser<'_, 'p> {
         }
     }
 
-    fn term(&mut self, fields: &[usize], pattern: Pattern, bytes: usize) -> Result<Term> {
-        self.meter.allocate(2 * bytes)?;
-        Ok(Term { fields: fields.to_vec(), pattern, rarity: Cell::new(0.0) })
-    }
-
     fn phrase(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
         let text = self.cursor.quoted()?.unwrap_or_default();
         if text.is_empty() {
-            let is_empty = |field: &usize| Filter::Tags {
-                field: *field,
-                exact: BTreeSet::from([Vec::new()]),
-                patterns: Vec::new(),
-            };
-            self.meter.allocate(CLAUSE_BYTES * fields.len())?;
-            return Ok(Some(Filter::Or(fields.iter().map(is_empty).collect())));
+            self.check_empty_values(fields)?;
+            return Ok(Some(word_in(fields, Pattern::Exact(Vec::new()))));
         }
+        self.meter.allocate(2 * text.len())?;
         let mut terms = Vec::new();
-        for word in self.schema.stop_words.words(text) {
+        for (_, word) in self.stop_words.words(text) {
             self.count_clause()?;
-            terms.push(self.term(fields, Pattern::Exact(word.to_vec()), word.len())?);
+            terms.push(word_in(fields, Pattern::Exact(word.into())));
         }
-        let adjacent = Proximity { slop: Some(0), is_ordered: true };
-        Ok(if terms.len() > 1 {
-            Some(Filter::Near(terms, adjacent))
-        } else {
-            terms.pop().map(Filter::Term)
-        })
+        Ok((!terms.is_empty()).then_some(Filter::Phrase(terms)))
+    }
+
+    /// Checks that a search for an empty value in these fields can find anything.
+    fn check_empty_values(&self, fields: &[usize]) -> Result<()> {
+        let has_them = |it: &usize| self.schema.fields[*it].flags.contains(FieldFlags::INDEXEMPTY);
+        if fields.is_empty() || fields.iter().any(has_them) { Ok(()) } else { Err(NO_EMPTY_VALUES) }
     }
 
     fn word(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
@@ -285,12 +332,12 @@ impl<'p> Parser<'_, 'p> {
         };
         if text.is_empty() && !is_parameter {
             return if has_star_before {
-                Ok(Some(Filter::EVERYTHING))
+                Ok(Some(Filter::Everything))
             } else {
                 Err(self.cursor.error("expected a word"))
             };
         }
-        self.meter.allocate(2 * text.len())?;
+        self.meter.allocate(3 * text.len())?;
         let word = if is_parameter {
             lower_case(text).into_owned()
         } else {
@@ -299,25 +346,23 @@ impl<'p> Parser<'_, 'p> {
         let has_star_after = self.cursor.eat("*");
         let pattern = if distance > 0 {
             if distance > 3
-                || word.len() > FUZZY_BYTES_MAX
+                || String::from_utf8_lossy(&word).chars().count() > FUZZY_LETTERS_MAX
                 || !(0..distance).all(|_| self.cursor.eat("%"))
             {
                 let problem = format!(
-                    "a fuzzy word needs 1 to 3 '%' on each side, and at most {FUZZY_BYTES_MAX} bytes"
+                    "a fuzzy word needs 1 to 3 '%' on each side, and at most {FUZZY_LETTERS_MAX} letters"
                 );
                 return Err(self.cursor.error(&problem));
             }
-            Pattern::Fuzzy(word, distance)
+            Pattern::Fuzzy(String::from_utf8_lossy(&word).into(), distance)
         } else if has_star_before || has_star_after {
             Pattern::with_stars(has_star_before, word, has_star_after)
-        } else if self.schema.stop_words.contains(&word) {
+        } else if self.stop_words.contains(&word) {
             return Ok(None);
-        } else if self.options.is_verbatim {
-            Pattern::Exact(word)
         } else {
-            Pattern::Stem { stem: stem(&word).into_owned(), word }
+            Pattern::Exact(word)
         };
-        self.term(fields, pattern, 0).map(|term| Some(Filter::Term(term)))
+        Ok(Some(word_in(fields, pattern)))
     }
 
     /// If `$name` comes next, returns the value of that parameter.
@@ -326,8 +371,7 @@ impl<'p> Parser<'_, 'p> {
             return Ok(None);
         }
         let name = self.cursor.take_while(is_in_word);
-        let missing = || ReplyError::new(format!("ERR No such parameter `{}`", excerpt(name)));
-        let value = self.options.parameters.get(name).copied().ok_or_else(missing)?;
+        let value = self.options.parameter(name)?;
         // A query can use a long parameter many times.
         self.meter.spend(WORK_PER_BYTE * value.len()).map(|()| Some(value))
     }
@@ -357,24 +401,35 @@ impl<'p> Parser<'_, 'p> {
         unescape(self.cursor.take_escaped(|byte| !b":|=!<> )".contains(&byte)))
     }
 
-    /// Returns the number of the field `name`, if it exists and `has_kind` accepts its type.
-    fn searchable(&self, name: &[u8], has_kind: fn(&FieldKind) -> bool) -> Option<usize> {
-        let (number, field) = self.schema.field(name)?;
-        (has_kind(&field.kind) && field.is_searchable()).then_some(number)
+    /// Returns the number of the field `name`, or `None` if a condition on it is always false.
+    ///
+    /// # Errors
+    /// From dialect 2 on, the field is unknown or does not have the type `wanted`.
+    fn searchable(&self, name: &[u8], wanted: &str) -> Result<Option<usize>> {
+        match self.schema.field(name) {
+            Some((number, it)) if it.kind.name() == wanted => {
+                Ok(it.is_searchable().then_some(number))
+            }
+            _ if self.options.is_dialect_1 => Ok(None),
+            Some((_, it)) => Err(ReplyError::new(format!(
+                "ERR Expected a {wanted} field, but `{}` is a {} field",
+                excerpt(name),
+                it.kind.name()
+            ))),
+            None => Err(unknown_field(name)),
+        }
     }
 
     /// Parses a clause that starts with `@`. Its words are searched only in those of its fields that
     /// are also among the `enclosing` ones.
     fn field_clause(&mut self, enclosing: &[usize]) -> Result<Option<Filter>> {
         let name = self.field_name()?;
-        let mut fields = self.text_fields(|alias| alias == name);
+        let mut fields = BTreeSet::new();
         let has_several = self.cursor.peek() == Some(b'|');
         while self.cursor.eat("|") {
             self.count_clause()?;
             let other = self.name();
-            fields.extend(self.text_fields(|alias| alias == other));
-            fields.sort_unstable();
-            fields.dedup();
+            fields.extend(self.searchable(&other, "TEXT")?);
         }
         let has_colon = self.cursor.eat_token(":");
         self.cursor.skip_spaces();
@@ -388,14 +443,48 @@ impl<'p> Parser<'_, 'p> {
             let filter = self.bracket(&name)?;
             self.cursor.expect("]").map(|()| Some(filter))
         } else {
+            fields.extend(self.searchable(&name, "TEXT")?);
             fields.retain(|field| enclosing.binary_search(field).is_ok());
-            self.operand(Operator::Field, &fields)
+            self.operand(Operator::Field, &Vec::from_iter(fields))
         }
     }
 
-    fn range(&self, name: &[u8], low: u64, high: u64) -> Filter {
-        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Numeric));
-        field.map_or(Filter::NOTHING, |field| Filter::Range { field, bounds: low..=high })
+    fn range(&self, name: &[u8], low: Bound, high: Bound) -> Result<Filter> {
+        let bounds =
+            sortable_bits(low.0) + u64::from(low.1)..=sortable_bits(high.0) - u64::from(high.1);
+        let (field, is_open) = (self.searchable(name, "NUMERIC")?, [low.1, high.1]);
+        Ok(field.map_or(Filter::NOTHING, |field| Filter::Range { field, bounds, is_open }))
+    }
+
+    fn circle(&self, name: &[u8], [x, y, radius]: [f64; 3], unit: &[u8]) -> Result<Filter> {
+        let (Some(center), Some(unit), true) =
+            (Point::new(x, y), meters_per_unit(unit), radius >= 0.0)
+        else {
+            return Err(ReplyError::from_static(
+                "ERR a circle needs a valid longitude, latitude, radius and unit (m, km, mi or ft)",
+            ));
+        };
+        let (field, meters) = (self.searchable(name, "GEO")?, radius * unit);
+        Ok(field.map_or(Filter::NOTHING, |field| Filter::Radius { field, center, meters }))
+    }
+
+    /// Parses the arguments of `FILTER` or `GEOFILTER`.
+    fn filter_option(&mut self, arguments: &[&[u8]]) -> Result<Filter> {
+        self.count_clause()?;
+        let number = |text: &[u8]| {
+            let invalid = || format!("ERR '{}' in a filter is not a number", excerpt(text));
+            parse_double(text).ok_or_else(|| ReplyError::new(invalid()))
+        };
+        let bound = |text: &[u8]| {
+            number(text.strip_prefix(b"(").unwrap_or(text)).map(|it| (it, text.starts_with(b"(")))
+        };
+        match arguments {
+            [name, low, high] => self.range(name, bound(low)?, bound(high)?),
+            [name, x, y, radius, unit] => {
+                self.circle(name, [number(x)?, number(y)?, number(radius)?], unit)
+            }
+            _ => Err(ReplyError::SYNTAX),
+        }
     }
 
     fn comparison(&mut self, name: &[u8]) -> Result<Filter> {
@@ -403,18 +492,13 @@ impl<'p> Parser<'_, 'p> {
         if !matches!(operator, b"==" | b"!=" | b"<" | b"<=" | b">" | b">=") {
             return Err(self.cursor.error("expected ':' after the name of a field"));
         }
-        let bits = sortable_bits(self.number()?);
-        Ok(match operator {
-            b"==" => self.range(name, bits, bits),
-            b"!=" => Filter::Or(vec![
-                self.range(name, 0, bits - 1),
-                self.range(name, bits + 1, u64::MAX),
-            ]),
-            b"<" => self.range(name, 0, bits - 1),
-            b"<=" => self.range(name, 0, bits),
-            b">" => self.range(name, bits + 1, u64::MAX),
-            _ => self.range(name, bits, u64::MAX),
-        })
+        let bound = (self.number()?, operator.len() == 1);
+        match operator[0] {
+            b'=' => self.range(name, bound, bound),
+            b'!' => self.range(name, bound, bound).map(|equal| Filter::Not(Box::new(equal))),
+            b'<' => self.range(name, (f64::NEG_INFINITY, false), bound),
+            _ => self.range(name, bound, (f64::INFINITY, false)),
+        }
     }
 
     /// Parses a numeric range, a circle or a vector range, after its `[`.
@@ -435,28 +519,19 @@ impl<'p> Parser<'_, 'p> {
         };
         self.cursor.skip_spaces();
         if self.cursor.peek() == Some(b']') {
-            let low = sortable_bits(low) + u64::from(is_low_open);
-            return Ok(self.range(name, low, sortable_bits(high) - u64::from(is_high_open)));
+            return self.range(name, (low, is_low_open), (high, is_high_open));
         }
-        let (radius, unit) = (self.number()?, meters_per_unit(self.value()?));
-        let (Some(center), Some(unit), true) = (Point::new(low, high), unit, radius >= 0.0) else {
-            return Err(self.cursor.error("expected a longitude, a latitude, a radius and a unit"));
-        };
-        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Geo));
-        Ok(field.map_or(Filter::NOTHING, |field| Filter::Radius {
-            field,
-            center,
-            meters: radius * unit,
-        }))
+        let (radius, unit) = (self.number()?, self.value()?);
+        self.circle(name, [low, high, radius], unit)
     }
 
     /// Parses a list of tags, after its `{`.
     fn tags(&mut self, name: &[u8]) -> Result<Filter> {
-        let field = self.searchable(name, |kind| matches!(kind, FieldKind::Tag { .. }));
+        let field = self.searchable(name, "TAG")?;
         let (mut exact, mut patterns) = (BTreeSet::new(), Vec::new());
         loop {
             let (has_star_before, tag, has_star_after) = self.tag()?;
-            self.meter.allocate(CLAUSE_BYTES / 2 + tag.len())?;
+            self.meter.allocate(CLAUSE_BYTES / 4 + tag.len())?;
             let tag = field.map(|field| self.schema.fields[field].comparable(&tag).into_owned());
             match Pattern::with_stars(has_star_before, tag.unwrap_or_default(), has_star_after) {
                 Pattern::Exact(tag) => drop(exact.insert(tag)),
@@ -467,7 +542,15 @@ impl<'p> Parser<'_, 'p> {
             }
         }
         self.cursor.expect("}")?;
-        Ok(field.map_or(Filter::NOTHING, |field| Filter::Tags { field, exact, patterns }))
+        let Some(field) = field else { return Ok(Filter::NOTHING) };
+        if exact.contains(&Vec::new()) {
+            self.check_empty_values(&[field])?;
+        }
+        let patterns =
+            (!exact.is_empty()).then_some(Pattern::OneOf(exact)).into_iter().chain(patterns);
+        let term =
+            |pattern| Filter::Term(Term { fields: vec![field], pattern, kind: TermKind::Tag });
+        Ok(patterns.map(term).map(Some).fold(None, union).unwrap_or(Filter::NOTHING))
     }
 
     /// Parses one tag, and returns whether there is a `*` before it and after it.
@@ -506,25 +589,9 @@ impl<'p> Parser<'_, 'p> {
     /// Parses the parameter that holds a vector for the field `name`. Returns the position of the
     /// vector in `self.vectors`.
     fn vector(&mut self, name: &[u8]) -> Result<usize> {
-        self.cursor.skip_spaces();
-        let bytes = self.parameter()?.ok_or_else(|| self.cursor.error("expected a $parameter"))?;
-        let Some(FieldKind::Vector(field)) = self.schema.field(name).map(|(_, field)| &field.kind)
-        else {
-            return Err(ReplyError::new(format!(
-                "ERR '{}' is not a vector field of the index",
-                excerpt(name)
-            )));
-        };
-        let (actual, expected) = (bytes.len(), field.space.encoded_bytes());
-        self.meter.allocate(size_of::<f32>() * field.space.dimensions)?;
-        let components = field.space.decode(bytes).ok_or_else(|| {
-            ReplyError::new(if actual == expected {
-                "ERR the query vector has a component that is not a finite number".into()
-            } else {
-                format!("ERR query vector blob size ({actual}) does not match index's expected size ({expected})")
-            })
-        })?;
-        self.vectors.push(QueryVector { field, components, alias: None });
+        self.cursor.expect("$")?;
+        let names = (name, self.cursor.take_while(is_in_word));
+        self.vectors.push(QueryVector::parse(names, self.schema, self.options, self.meter)?);
         Ok(self.vectors.len() - 1)
     }
 
@@ -556,8 +623,9 @@ impl<'p> Parser<'_, 'p> {
                 self.meter.allocate(value.len())?;
                 self.vectors[vector].alias = Some(value.into());
             }
-            // These tune speed and accuracy, and an exact search has nothing to tune.
-            b"EF_RUNTIME" | b"EPSILON" | b"HYBRID_POLICY" | b"BATCH_SIZE" => {}
+            b"EF_RUNTIME" => self.vectors[vector].candidates = parse_count(value)?,
+            // These tune the search in a graph.
+            b"EPSILON" | b"HYBRID_POLICY" | b"BATCH_SIZE" => {}
             _ => return Err(unsupported("attribute", name)),
         }
         Ok(())
@@ -570,7 +638,7 @@ impl<'p> Parser<'_, 'p> {
             return Ok(filter);
         }
         self.cursor.expect("=>").and_then(|()| self.cursor.expect("{"))?;
-        let (mut weight, mut proximity) = (None, self.options.proximity);
+        let (mut weight, mut proximity) = (None, Proximity::default());
         while !self.cursor.eat_token("}") {
             self.cursor.expect("$")?;
             let name = self.cursor.take_while(is_in_word);
@@ -595,12 +663,12 @@ impl<'p> Parser<'_, 'p> {
                 _ => return Err(unsupported("attribute", name)),
             }
         }
-        if let Some(filter) = filter.as_mut().filter(|_| proximity != self.options.proximity) {
-            filter.require_proximity(proximity, self.meter)?;
-        }
-        Ok(filter.map(|inner| match weight {
-            Some(weight) => Filter::Weighted(weight, Box::new(inner)),
-            None => inner,
+        filter.iter_mut().for_each(|filter| filter.require_proximity(proximity));
+        Ok(filter.map(|inner| match (weight, inner) {
+            // As in RediSearch, a second weight of the same clause replaces the first.
+            (Some(weight), Filter::Weighted(_, inner)) => Filter::Weighted(weight, inner),
+            (Some(weight), inner) => Filter::Weighted(weight, Box::new(inner)),
+            (None, inner) => inner,
         }))
     }
 }

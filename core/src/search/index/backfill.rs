@@ -2,14 +2,14 @@
 
 use alloc::rc::Rc;
 
-use super::index::{DocumentUndo, Index};
-use super::limits::UpdateLimits;
-use super::source::Source;
+use super::{DocumentUndo, Index};
 use crate::base::cost::{BYTES_PER_INSTRUCTION, INSTRUCTIONS_PER_SECOND, Work};
 use crate::base::error::Result;
 use crate::base::key_hash::SLOTS;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::{Keyspace, Location};
+use crate::search::limits::UpdateLimits;
+use crate::search::source::Source;
 
 /// The work that one entry spends on backfills, about two milliseconds.
 pub(crate) const BACKFILL_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
@@ -67,7 +67,7 @@ impl Backfill {
         Self { slot, keys_left, unfinished: None, shortage: None }
     }
 
-    pub(super) const fn has_passed(&self, Location { slot, position, .. }: Location) -> bool {
+    pub(crate) const fn has_passed(&self, Location { slot, position, .. }: Location) -> bool {
         slot < self.slot || slot == self.slot && position >= self.keys_left
     }
 
@@ -78,7 +78,7 @@ impl Backfill {
 
 impl Index {
     /// Returns how many fields, from the start of the schema, are indexed for a covered key.
-    pub(super) fn indexed_fields(&self, key: &[u8]) -> usize {
+    pub(crate) fn indexed_fields(&self, key: &[u8]) -> usize {
         match self.backfill().and_then(|it| it.unfinished.as_ref()) {
             Some((name, done)) if **name == *key => *done,
             _ => self.schema().fields.len(),
@@ -157,7 +157,7 @@ impl Index {
             Ok(reads)
         })?;
         if done < self.schema().fields.len() {
-            next.unfinished = self.document(item.key).map(|it| (Rc::clone(&it.key), done));
+            next.unfinished = Some((item.key.into(), done));
         }
         Ok(Some((undo, next)))
     }

@@ -1,0 +1,109 @@
+//! The results of a search, and their replies.
+
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use crate::base::reply::Reply;
+use crate::commands::options::definition::fields;
+use crate::search::execute::fields::ResultRow;
+use crate::search::scalar::Scalar;
+
+/// The options of `WITHCURSOR`.
+#[derive(Clone, Copy, Debug)]
+pub struct CursorOptions {
+    /// The number of rows in one reply.
+    pub count: usize,
+    /// How long an unused cursor is kept, in milliseconds.
+    pub idle_ms: u64,
+}
+
+/// The shape of a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Format {
+    Rows,
+    Cursor(CursorOptions),
+    Hybrid,
+}
+
+/// The results of FT.SEARCH, FT.AGGREGATE or FT.HYBRID. They do not borrow from the state.
+#[derive(Debug)]
+pub struct SearchResults {
+    /// The number of results, including those that `LIMIT` has left out.
+    total: usize,
+    rows: VecDeque<ResultRow>,
+    format: Format,
+}
+
+impl SearchResults {
+    pub(super) fn new(total: usize, rows: Vec<ResultRow>, format: Format) -> Self {
+        Self { total, rows: rows.into(), format }
+    }
+
+    /// Returns the options of `WITHCURSOR`, if the command had it.
+    pub const fn cursor(&self) -> Option<CursorOptions> {
+        if let Format::Cursor(options) = self.format { Some(options) } else { None }
+    }
+
+    /// Returns the number of rows that have not been removed.
+    pub fn row_count(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Estimates the memory of the first `count` rows and of their reply, in bytes.
+    pub fn used_bytes(&self, count: usize) -> usize {
+        self.rows.iter().take(count).map(ResultRow::used_bytes).sum()
+    }
+
+    /// Removes the first `count` rows, or all if there are fewer.
+    pub fn remove_rows(&mut self, count: usize) {
+        self.rows.drain(..count.min(self.rows.len()));
+        self.rows.shrink_to((2 * self.rows.len()).next_power_of_two());
+    }
+
+    /// Returns the reply with the first `count` rows. With `WITHCURSOR`, it also has the id `cursor`.
+    pub fn reply(&self, is_resp3: bool, count: usize, cursor: u64) -> Reply<'_> {
+        let (total, rows) = (Reply::Int(self.total as i64), self.rows.iter().take(count));
+        let empty = || Reply::Array(Vec::new());
+        let flat = rows.clone().flat_map(parts).map(|(_, part)| part);
+        let reply = match self.format {
+            Format::Hybrid => fields(vec![
+                ("total_results", total),
+                ("results", Reply::Array(flat.collect())),
+                ("warnings", empty()),
+                ("execution_time", Reply::Double(0.0)), // the reply must be equal on all replicas
+            ]),
+            _ if is_resp3 => {
+                let rows =
+                    rows.map(|row| fields(parts(row).chain([("values", empty())]).collect()));
+                fields(vec![
+                    ("attributes", empty()),
+                    ("total_results", total),
+                    ("format", Reply::status("STRING")),
+                    ("results", Reply::Array(rows.collect())),
+                    ("warning", empty()),
+                ])
+            }
+            _ => Reply::Array([total].into_iter().chain(flat).collect()),
+        };
+        if self.cursor().is_some() {
+            Reply::Array(vec![reply, Reply::Int(cursor as i64)])
+        } else {
+            reply
+        }
+    }
+}
+
+fn parts(row: &ResultRow) -> impl Iterator<Item = (&'static str, Reply<'_>)> {
+    let properties = row
+        .fields
+        .as_ref()
+        .map(|all| all.iter().map(|(name, value)| (Reply::bulk(name), value.to_reply())));
+    let parts = [
+        ("id", row.key.as_ref().map(Scalar::to_reply)),
+        ("score", row.score.map(Reply::Double)),
+        ("sortkey", row.sort_key.as_ref().map(Scalar::to_reply)),
+        ("extra_attributes", properties.map(|all| Reply::Map(all.collect()))),
+    ];
+    parts.into_iter().filter_map(|(name, part)| Some((name, part?)))
+}

@@ -1,0 +1,185 @@
+//! Runs FT.SEARCH, FT.AGGREGATE and FT.HYBRID, either at once or in steps between other commands.
+//! Both ways use the same code, and give the results of the state in which the search began.
+
+use alloc::boxed::Box;
+use alloc::rc::{Rc, Weak};
+use alloc::vec::Vec;
+use core::pin::Pin;
+use core::task::Poll;
+
+use super::request::charge_options;
+use super::results::SearchResults;
+use super::{aggregate, find, find_index, hybrid, permissions};
+use crate::base::budget::Budget;
+use crate::base::cost::{EXCESS_MAX, Work};
+use crate::base::error::Result;
+use crate::base::meter::Meter;
+use crate::base::reply::Reply;
+use crate::search::execute::{SearchContext, Searcher};
+use crate::search::schema::Schema;
+use crate::spec::KeyAccess;
+use crate::spec::args::{Args, keyword};
+use crate::txn::{SearchUser, View, temporary_bytes};
+
+/// Other commands run between the steps of a search, so it may do ten times as much work as other commands.
+const STEPPED_WORK_MAX: u64 = 10 * EXCESS_MAX;
+/// A search that had to start again this often runs without pausing.
+const RESTARTS_MAX: u32 = 2;
+
+/// The index and the permissions with which a search has begun.
+#[derive(Clone, Debug)]
+pub struct SearchOrigin {
+    schema: Weak<Schema>,
+    user: SearchUser,
+}
+
+impl SearchOrigin {
+    /// Returns whether a search of `index` by the user of `view` would have the same origin.
+    pub(crate) fn is_current(&self, view: &View<'_>, index: &[u8]) -> bool {
+        find_index(view, index).is_ok_and(|(_, it)| Rc::as_ptr(it.schema()) == self.schema.as_ptr())
+            && view.search_user() == self.user
+    }
+}
+
+/// The limits of one step of a search.
+#[derive(Clone, Copy, Debug)]
+pub struct StepLimits {
+    /// The work after which the search pauses, in the units of [`crate::base::cost`].
+    pub work: u64,
+    /// The memory that the search may hold, in bytes.
+    pub bytes: u64,
+    /// The part of the unused memory that old versions of changed keys may take until the next
+    /// step, as a divisor.
+    pub retention_divisor: u64,
+}
+
+/// A search that a node runs in steps, with [`crate::machine::StateMachine::step_search`].
+#[derive(Default)]
+pub struct SteppedSearch {
+    running: Option<Running>,
+    restarts: u32,
+}
+
+struct Running {
+    origin: SearchOrigin,
+    context: Rc<SearchContext>,
+    budget: Rc<Budget>,
+    future: Pin<Box<dyn Future<Output = Result<SearchResults>>>>,
+}
+
+impl SteppedSearch {
+    /// Returns the memory that the search holds between two steps, in bytes.
+    pub fn used_bytes(&self) -> u64 {
+        self.running
+            .as_ref()
+            .map_or(0, |it| it.budget.reserved() + it.retained_bytes().unwrap_or(0))
+    }
+
+    /// Runs one step. Returns `None` if the search needs more.
+    pub(crate) fn step(
+        &mut self,
+        view: &View<'_>,
+        argv: &[&[u8]],
+        limits: StepLimits,
+    ) -> Result<Option<(SearchResults, SearchOrigin)>> {
+        let is_stale = |it: &mut Running| {
+            it.retained_bytes().is_none() || !it.origin.is_current(view, argv[1])
+        };
+        self.restarts += u32::from(self.running.take_if(is_stale).is_some());
+        if self.restarts >= RESTARTS_MAX {
+            return run_at_once(view, argv).map(Some);
+        }
+        let mut running = self.running.take().map_or_else(|| Running::new(view, argv), Ok)?;
+        let retained = running.retained_bytes().unwrap_or(0);
+        running.budget.set_limit(limits.bytes.saturating_sub(retained));
+        running.context.pause_after(limits.work);
+        match view.poll_search(&running.context, running.future.as_mut()) {
+            Poll::Ready(Ok(results)) => Ok(Some((results, running.origin))),
+            // A search that does not pause may also use the memory for applying entries.
+            _ if running.budget.reserve(0).is_err() => {
+                drop(running);
+                run_at_once(view, argv).map(Some)
+            }
+            Poll::Ready(Err(error)) => Err(error),
+            Poll::Pending => {
+                let bytes_max = retained + running.budget.available() / limits.retention_divisor;
+                view.keep_old_versions(running.context.reader(), bytes_max as usize);
+                self.running = Some(running);
+                Ok(None)
+            }
+        }
+    }
+}
+
+impl Running {
+    fn new(view: &View<'_>, argv: &[&[u8]]) -> Result<Self> {
+        let (origin, context) = begin(view, argv)?;
+        let (context, budget) = (Rc::new(context), Rc::new(Budget::default()));
+        let bytes = temporary_bytes(argv) + argv.iter().map(|arg| arg.len()).sum::<usize>();
+        view.meter().temporarily(|| view.budget().reserve(bytes))?;
+        let future = Box::pin({
+            let (context, budget, user) =
+                (Rc::clone(&context), Rc::clone(&budget), origin.user.clone());
+            let (arguments, seed) =
+                (argv.iter().map(|arg| arg.to_vec()).collect::<Vec<_>>(), view.seed());
+            async move {
+                budget.reserve(bytes)?;
+                let (argv, work) =
+                    (arguments.iter().map(Vec::as_slice).collect::<Vec<_>>(), Work::default());
+                let meter = Meter::with_limit(&budget, &work, STEPPED_WORK_MAX);
+                search(&context, &user, (&argv, seed), &meter).await
+            }
+        });
+        Ok(Self { origin, context, budget, future })
+    }
+
+    fn retained_bytes(&self) -> Option<u64> {
+        self.context.reader().retained_bytes().map(|bytes| bytes as u64)
+    }
+}
+
+fn begin(view: &View<'_>, argv: &[&[u8]]) -> Result<(SearchOrigin, SearchContext)> {
+    charge_options(argv, &view.meter())?;
+    let (_, index) = find_index(view, argv[1])?;
+    view.await_index(index)?;
+    let origin = SearchOrigin { schema: Rc::downgrade(index.schema()), user: view.search_user() };
+    Ok((origin, view.begin_search(index)))
+}
+
+async fn search(
+    context: &SearchContext,
+    user: &SearchUser,
+    (argv, seed): (&[&[u8]], u64),
+    meter: &Meter<'_>,
+) -> Result<SearchResults> {
+    let permissions = permissions(user, argv, KeyAccess::READ, context.reader().schema(), meter)?;
+    let searcher = &Searcher::new(context, permissions.as_ref(), meter).await?;
+    let args = Args::new(&argv[1..]);
+    match keyword(argv[0]).as_slice() {
+        b"FT.SEARCH" => Box::pin(find::run(searcher, args)).await,
+        b"FT.HYBRID" => Box::pin(hybrid::run(searcher, args, seed)).await,
+        _ => Box::pin(aggregate::run(searcher, args, seed)).await,
+    }
+}
+
+fn run_at_once(view: &View<'_>, argv: &[&[u8]]) -> Result<(SearchResults, SearchOrigin)> {
+    let (origin, context) = begin(view, argv)?;
+    let results = view.finish_search(
+        &context,
+        search(&context, &origin.user, (argv, view.seed()), &view.meter()),
+    );
+    Ok((results?, origin))
+}
+
+/// The handler for scripts, transactions and the log. No node keeps a cursor for those, so the
+/// reply has all rows.
+pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
+    let meter = view.meter();
+    let (results, _) = meter.temporarily(|| run_at_once(view, args.argv()))?;
+    meter.allocate(results.used_bytes(usize::MAX))?;
+    let [resp2, resp3] = [false, true].map(|is_resp3| {
+        let reply = results.reply(is_resp3, usize::MAX, 0);
+        meter.allocate(reply.borrowed_bytes()).map(|()| reply.into_owned())
+    });
+    Ok(Reply::by_protocol(resp2?, resp3?))
+}

@@ -1,0 +1,241 @@
+//! One index, and how it follows the changes of its keys.
+//!
+//! `contents.rs` holds the data: a document per key (`document.rs`), a dictionary (`words.rs`) and
+//! compressed posting lists (`postings.rs`). `update.rs` builds a document. Searches use `reader.rs`.
+
+pub(crate) mod backfill;
+mod centers;
+mod contents;
+mod document;
+mod field_reader;
+mod postings;
+mod reader;
+mod sparse;
+mod update;
+mod versions;
+mod words;
+
+use alloc::boxed::Box;
+use alloc::rc::Rc;
+use core::cell::RefCell;
+
+pub(crate) use contents::Totals;
+pub(crate) use document::{Document, FieldContent, Norms, SharedKey};
+pub(crate) use postings::{Posting, Word};
+pub(crate) use reader::{IndexReader, NumberScan};
+pub(crate) use words::WordScan;
+
+use backfill::Backfill;
+use contents::Contents;
+use document::{DOCUMENT_BYTES, Status};
+use update::{FieldChoice, Update};
+use words::RetainedWords;
+
+use super::limits::UpdateLimits;
+use super::schema::Schema;
+use super::source::Source;
+use crate::base::cost::Work;
+use crate::base::error::Result;
+use crate::keyspace::Location;
+use crate::types::FreeQueue;
+use crate::types::value::ItemRef;
+
+/// Identifies a document within its index. It is reused after the document is removed.
+pub(crate) type DocumentId = u32;
+/// Identifies a word or a tag of one field. It is reused after the word is removed.
+pub(crate) type WordId = u32;
+
+/// The inverse of a change to a document. Applying it costs as much as the change did.
+#[derive(Debug)]
+pub(crate) struct DocumentUndo {
+    inverse: Inverse,
+    /// The memory of `inverse`, in bytes.
+    bytes: usize,
+    words: Option<Box<RetainedWords>>,
+}
+
+#[derive(Debug)]
+enum Inverse {
+    Remove(Box<[u8]>),
+    Restore(Document),
+    Metadata { key: Box<[u8]>, revision: u64, expires_at: u64 },
+    Nothing,
+}
+
+impl DocumentUndo {
+    /// Returns the bytes that the inverse retains. A removal releases at least as many.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.words.as_ref().map_or(0, |words| words.bytes())
+    }
+
+    /// Returns the part that a rollback of all revisions from `first_revision` on needs. It does not
+    /// need data that one of those revisions wrote, because that has recorded an earlier inverse.
+    pub(crate) fn needed_part(self, first_revision: u64) -> Option<Self> {
+        let is_needed = match &self.inverse {
+            Inverse::Remove(_) | Inverse::Nothing => true,
+            Inverse::Restore(old) => old.content_revision < first_revision,
+            Inverse::Metadata { revision, .. } => *revision < first_revision,
+        };
+        if is_needed {
+            return Some(self);
+        }
+        Some(Self { inverse: Inverse::Nothing, bytes: DOCUMENT_BYTES, words: Some(self.words?) })
+    }
+}
+
+/// One index.
+#[derive(Debug)]
+pub(crate) struct Index {
+    schema: Rc<Schema>,
+    /// While the backfill runs, the index covers only the keys that it has passed.
+    backfill: Option<Backfill>,
+    /// Shared with the readers, which borrow it only within a step.
+    contents: Rc<RefCell<Contents>>,
+}
+
+impl Index {
+    /// Creates an index without documents.
+    pub(crate) fn new(schema: Rc<Schema>, backfill: Option<Backfill>) -> Self {
+        Self { contents: Rc::new(RefCell::new(Contents::new(&schema))), schema, backfill }
+    }
+
+    pub(crate) const fn schema(&self) -> &Rc<Schema> {
+        &self.schema
+    }
+
+    /// Returns the progress of the backfill, or `None` if it is complete.
+    pub(crate) const fn backfill(&self) -> Option<&Backfill> {
+        self.backfill.as_ref()
+    }
+
+    pub(crate) fn set_backfill(&mut self, progress: Option<Backfill>) {
+        self.backfill = progress;
+    }
+
+    /// Returns a view of the current contents.
+    pub(crate) fn reader(&self) -> IndexReader {
+        IndexReader::new(&self.schema, &self.contents)
+    }
+
+    /// Makes the paused searches start again, because the index no longer follows the keys.
+    pub(super) fn invalidate_readers(&self) {
+        self.contents.borrow().readers().for_each(|reader| reader.discard());
+    }
+
+    /// Returns the estimated memory of the index, in bytes.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.schema.used_bytes as u64 + self.contents.borrow().totals().used_bytes
+    }
+
+    /// Estimates the memory that removing a key would free, in bytes. This includes a share of the
+    /// dictionary, because finding the words that only this key has would be slow.
+    pub(super) fn bytes_of(&self, key: &[u8]) -> u64 {
+        let contents = self.contents.borrow();
+        contents.find(key).map_or(0, |(_, document)| {
+            let (own, all) = (document.charge(&self.schema).total(), contents.totals().used_bytes);
+            (own as u128 * u128::from(all) / u128::from(all - contents.words().used_bytes())) as u64
+        })
+    }
+
+    /// Returns whether the document of a key has all fields that the key had when it last changed.
+    pub(super) fn has_fields_of(&self, key: &[u8]) -> bool {
+        self.schema.filter.is_none()
+            || self.contents.borrow().find(key).is_none_or(|it| it.1.status() != Status::Excluded)
+    }
+
+    /// Returns whether the index must have a document for the item at `location`.
+    pub(super) fn covers(&self, item: &ItemRef<'_>, location: Location) -> bool {
+        self.schema.covers(item) && self.backfill().is_none_or(|it| it.has_passed(location))
+    }
+
+    /// Sets the revision and the deadline of a key's document, if it has one.
+    pub(super) fn set_metadata(
+        &mut self,
+        key: &[u8],
+        metadata: (u64, u64),
+        work: &Work,
+    ) -> Option<DocumentUndo> {
+        let mut contents = self.contents.borrow_mut();
+        let mut document = contents.find(key)?.1.clone();
+        let Document { revision, expires_at, .. } = document;
+        (document.revision, document.expires_at) = metadata;
+        contents.set(&self.schema, key, Some(&document), work);
+        let inverse = Inverse::Metadata { key: key.into(), revision, expires_at };
+        Some(DocumentUndo { inverse, bytes: DOCUMENT_BYTES + key.len(), words: None })
+    }
+
+    /// Adds or updates the document for an item, whose value is `source`.
+    ///
+    /// # Errors
+    /// The memory budget is exceeded, or `reads` fails. No document has changed.
+    pub(super) fn put(
+        &mut self,
+        item @ ItemRef { key, record }: &ItemRef<'_>,
+        source: &Source<'_>,
+        limits: &UpdateLimits<'_>,
+        reads: FieldChoice<'_>,
+    ) -> Result<DocumentUndo> {
+        let UpdateLimits { budget, work, .. } = limits;
+        source.prepare(limits)?; // the tree outlives the temporary reservations below
+        work.write(4 * key.len());
+        let new = budget.temporarily(|| {
+            let contents = &mut self.contents.borrow_mut();
+            Update { schema: &self.schema, contents, item, source, limits }.build(reads)
+        })?;
+        let before = self.used_bytes();
+        let undo = match new {
+            None => self.set_metadata(key, (record.fencing_token, record.expires_at), work),
+            // If removing its postings counted, the largest document could never be replaced.
+            Some(new) => limits.exempt(|| self.set(key, Some(&new), work)),
+        };
+        let undo = undo.expect("the key has a document");
+        // If this fails, the caller rolls the change back.
+        budget
+            .try_reserve((self.used_bytes() + undo.bytes() as u64).saturating_sub(before) as usize);
+        Ok(undo)
+    }
+
+    /// Removes the document of a key, if there is one.
+    pub(super) fn remove(&mut self, key: &[u8], work: &Work) -> Option<DocumentUndo> {
+        self.set(key, None, work)
+    }
+
+    fn set(&mut self, key: &[u8], new: Option<&Document>, work: &Work) -> Option<DocumentUndo> {
+        let (old, words) = self.contents.borrow_mut().set(&self.schema, key, new, work);
+        let (bytes, inverse) = match old {
+            Some(old) => (old.charge(&self.schema).document, Inverse::Restore(old)),
+            None => new.map(|_| (DOCUMENT_BYTES + key.len(), Inverse::Remove(key.into())))?,
+        };
+        Some(DocumentUndo { inverse, bytes, words: (words.bytes() > 0).then(|| Box::new(words)) })
+    }
+
+    pub(crate) fn undo(&mut self, undo: DocumentUndo, work: &Work) {
+        let redo = match undo.inverse {
+            Inverse::Remove(key) => self.remove(&key, work),
+            Inverse::Restore(old) => self.set(old.key(), Some(&old), work),
+            // The document is missing if the inverse of its removal was not needed.
+            Inverse::Metadata { key, revision, expires_at } => {
+                self.set_metadata(&key, (revision, expires_at), work)
+            }
+            Inverse::Nothing => None,
+        };
+        for words in [undo.words, redo.and_then(|it| it.words)].into_iter().flatten() {
+            self.contents.borrow_mut().words_mut().release(&words);
+        }
+    }
+
+    pub(super) fn has_unused_words(&self) -> bool {
+        self.contents.borrow().words().has_unused()
+    }
+
+    /// Removes the words that neither a document nor the undo list needs.
+    pub(super) fn remove_unused_words(&mut self, is_commit: bool) {
+        self.contents.borrow_mut().remove_unused_words(is_commit);
+    }
+
+    /// Frees about `documents` documents of a dropped index, and subtracts them from `documents`.
+    /// Returns true when everything is freed.
+    pub(crate) fn free_step(&mut self, documents: &mut usize, queue: &mut FreeQueue) -> bool {
+        self.contents.borrow_mut().free_step(documents, queue)
+    }
+}

@@ -1,0 +1,27 @@
+//! The cursors of FT.AGGREGATE, which a node keeps outside the state machine.
+
+use crate::harness::{Node, TempDir, query, wait_for};
+
+#[test]
+fn cursor_ends_after_its_rows_when_it_is_deleted_and_when_it_is_idle() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    let mut call = |line: &str| query(&mut client, line);
+    for line in ["FT.CREATE i SCHEMA n NUMERIC", "HSET a n 1", "HSET b n 2"] {
+        call(line);
+    }
+    let [read, deleted, idle] = [300_000, 300_000, 1].map(|idle| {
+        let reply = call(&format!("FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT 1 MAXIDLE {idle}"));
+        reply.strip_prefix("[[2 [n 1]] ").expect("one row").trim_end_matches(']').to_owned()
+    });
+    assert_eq!(call(&format!("FT.CURSOR READ i {read}")), format!("[[2 [n 2]] {read}]"));
+    assert_eq!(call(&format!("FT.CURSOR READ i {read}")), "[[2] 0]");
+    assert_eq!(call(&format!("FT.CURSOR DEL i {deleted}")), "OK");
+    for id in [read, deleted, idle] {
+        // The invalid option keeps an open cursor from being used.
+        let line = format!("FT.CURSOR READ i {id} INVALID");
+        wait_for("the cursor is closed", || call(&line).contains("Cursor not found").then_some(()));
+    }
+    assert!(call("FT.CURSOR HELP").contains("READ index cursor"));
+}

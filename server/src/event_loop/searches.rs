@@ -1,0 +1,289 @@
+//! Runs searches in short steps, so that other commands need not wait for them.
+//!
+//! A search is a read. Its first step runs when its read index has been applied, and most searches
+//! need no other. A longer one stays at the head of its client's reply queue, and a task continues
+//! it between other work. Its results are those of the state in which it began, or began again.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::machine::{
+    SearchOrigin, SearchOutcome, SearchResults, StepLimits, SteppedSearch,
+};
+use tokio::sync::Notify;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use super::auth::reauthorize_read;
+use super::{EventLoop, SharedEventLoop};
+use crate::client::{Client, ReplyTo};
+use crate::frontend::{Cursor, Frontend};
+use crate::replica::Replica;
+use crate::replica::sandbox::contain_search;
+use crate::resp::Protocol;
+
+/// The number of searches that take turns. Further ones wait, and hold no memory meanwhile.
+const RUNNING_MAX: usize = 8;
+/// Only half of them may have run for longer than this, so that short searches need not wait
+/// until a long one ends.
+const LONG_SEARCH: Duration = Duration::from_millis(50);
+/// Searches run for half as long as the other work since their last turn, but at most this long.
+const TURN_MAX: Duration = Duration::from_millis(1);
+
+const NO_CURSOR: ReplyError = ReplyError::from_static(
+    "OOM this node has too many cursors, or no memory for the rows of another one. Close cursors \
+     with FT.CURSOR DEL, load fewer fields, or read the rows in parts with LIMIT",
+);
+
+/// A search whose read is at the head of its client's reply queue. That read has no read index
+/// while the search exists, so that nothing else runs it.
+struct Search {
+    to: ReplyTo,
+    read_index: Option<u64>,
+    /// The log time at which the read runs.
+    clock: UnixMillis,
+    steps: SteppedSearch,
+    /// The total time of the steps.
+    took: Duration,
+}
+
+/// How a step has ended.
+#[derive(PartialEq, Eq)]
+enum Progress {
+    Paused,
+    Answered,
+    /// The read is gone, or waits for something else and then starts again.
+    Abandoned,
+}
+
+/// The searches that need more steps.
+#[derive(Default)]
+pub(super) struct Searches {
+    running: VecDeque<Search>,
+    waiting: VecDeque<Search>,
+    added: Rc<Notify>,
+    /// Advances by twice the time of each step that runs outside the task.
+    busy_until: Duration,
+}
+
+impl Searches {
+    pub(super) const fn runner<'a>(
+        &'a mut self,
+        front: &'a mut Frontend,
+        replica: &'a mut Replica,
+    ) -> SearchRunner<'a> {
+        SearchRunner { front, replica, searches: self }
+    }
+
+    fn has_room_for(&self, search: &Search) -> bool {
+        let long = self.running.iter().filter(|it| it.took > LONG_SEARCH).count();
+        self.running.len() < RUNNING_MAX && (search.took <= LONG_SEARCH || long < RUNNING_MAX / 2)
+    }
+
+    /// Queues a search for its next step. One that has to wait starts again later.
+    fn push(&mut self, search: Search) {
+        if self.has_room_for(&search) {
+            self.running.push_back(search);
+        } else {
+            self.waiting.push_back(Search { steps: SteppedSearch::default(), ..search });
+        }
+    }
+
+    fn start_waiting(&mut self) {
+        if self.running.len() < RUNNING_MAX {
+            let next = self.waiting.iter().position(|search| self.has_room_for(search));
+            self.running.extend(next.and_then(|position| self.waiting.remove(position)));
+        }
+    }
+
+    /// Returns whether a new search may take its first step at once. Many short searches in a row,
+    /// as in a pipeline, would also block other clients, so the task runs those.
+    fn may_run_now(&mut self, now: Duration) -> bool {
+        self.busy_until = self.busy_until.clamp(now, now + TURN_MAX);
+        self.busy_until < now + TURN_MAX / 2
+    }
+}
+
+/// Continues searches for as long as the node runs.
+pub(super) async fn run(event_loop: SharedEventLoop) {
+    let added = Rc::clone(&event_loop.borrow().searches.added);
+    let now = || event_loop.borrow().front.env.now();
+    loop {
+        added.notified().await;
+        while !event_loop.borrow().searches.running.is_empty() {
+            let (paused_at, pause) = (now(), event_loop.borrow().config().search_pause);
+            if pause.is_zero() {
+                yield_now().await;
+            } else {
+                sleep(pause).await;
+            }
+            let others =
+                if pause.is_zero() { now().saturating_sub(paused_at) } else { Duration::ZERO };
+            let until = now() + TURN_MAX.min(others / 2);
+            while continue_search(&mut event_loop.borrow_mut()) && now() < until {}
+        }
+    }
+}
+
+/// Runs one step of the next search. Returns false if there is none.
+fn continue_search(event_loop: &mut EventLoop) -> bool {
+    let Some(mut search) = event_loop.searches.running.pop_front() else { return false };
+    let client = Rc::clone(&search.to.client);
+    let progress = event_loop.search_runner().step_search(&mut search);
+    if progress == Progress::Paused {
+        event_loop.searches.push(search);
+    }
+    event_loop.searches.start_waiting();
+    if progress == Progress::Answered {
+        event_loop.run_reads(&client);
+    }
+    event_loop.search_runner().charge_searches();
+    true
+}
+
+/// The parts of a node that a search uses.
+pub(super) struct SearchRunner<'a> {
+    front: &'a mut Frontend,
+    replica: &'a mut Replica,
+    searches: &'a mut Searches,
+}
+
+impl SearchRunner<'_> {
+    /// Starts the search at the head of a client's reply queue at log time `clock`. Returns true if
+    /// it was answered.
+    pub(super) fn begin_search(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
+        let mut replies = client.replies.borrow_mut();
+        let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else {
+            return false;
+        };
+        let (to, read_index) = (ReplyTo::new(client, ticket), read.index.take());
+        drop(replies);
+        let mut search =
+            Search { to, read_index, clock, steps: SteppedSearch::default(), took: Duration::ZERO };
+        if self.searches.may_run_now(self.front.env.now()) {
+            let outcome = self.step_search(&mut search);
+            self.searches.busy_until += 2 * search.took;
+            if outcome != Progress::Paused {
+                return outcome == Progress::Answered;
+            }
+        }
+        self.searches.push(search);
+        self.searches.added.notify_one();
+        self.charge_searches();
+        false
+    }
+
+    /// Charges the paused searches and the cursors to the memory for clients.
+    pub(super) fn charge_searches(&self) {
+        let paused: u64 = self.searches.running.iter().map(|it| it.steps.used_bytes()).sum();
+        self.front
+            .clients
+            .budget()
+            .set_search_bytes(paused as usize + self.front.cursors.used_bytes());
+    }
+
+    fn step_search(&mut self, search: &mut Search) -> Progress {
+        self.charge_searches();
+        let client = Rc::clone(&search.to.client);
+        let mut replies = client.replies.borrow_mut();
+        // A later write may have taken the read into the log.
+        let is_wanted =
+            replies.is_head(search.to.ticket) && self.front.clients.get(client.id).is_some();
+        let Some(read) = replies.head_read().filter(|_| is_wanted) else {
+            return Progress::Abandoned;
+        };
+        if self.replica.readable_index() < search.read_index {
+            read.index = search.read_index;
+            self.replica.await_read_index(
+                &self.front.env,
+                read.index,
+                ReplyTo::new(&client, search.to.ticket),
+            );
+            return Progress::Abandoned;
+        }
+        let (argv, began, machine) =
+            (read.command.first(), self.front.env.now(), self.replica.machine());
+        let limits = StepLimits {
+            work: self.front.env.config().search_step_work,
+            bytes: self.front.clients.budget().available() as u64 / 4 * 3,
+            retention_divisor: 2 + self.searches.running.len() as u64,
+        };
+        machine.limit_reads(self.front.clients.budget().read_bytes());
+        machine.set_no_touch(client.session.borrow().no_touch);
+        let outcome = reauthorize_read(self.front, self.replica, read, &argv).map_or_else(
+            SearchOutcome::Failed,
+            |()| {
+                let (command, seed) = ((read.login.name(), &argv[..]), self.replica.read_seed());
+                contain_search(|| {
+                    machine.step_search(&mut search.steps, command, search.clock, seed, limits)
+                })
+            },
+        );
+        machine.set_no_touch(false);
+        search.took += self.front.env.now().saturating_sub(began);
+        let is_resp3 = read.protocol == Protocol::Resp3;
+        read.index = search.read_index.filter(|_| !matches!(outcome, SearchOutcome::Paused));
+        drop(replies);
+        match outcome {
+            SearchOutcome::Paused => {
+                coverage::reached(Mark::SearchPaused);
+                Progress::Paused
+            }
+            SearchOutcome::AwaitStamp(stamp) => {
+                self.replica.await_tick(&self.front.env, &client, stamp, search.clock);
+                Progress::Abandoned
+            }
+            SearchOutcome::Failed(error) => self.answer_search(search, Reply::Error(error)),
+            SearchOutcome::Done(results, origin) => {
+                self.send_results(search, results, origin, is_resp3)
+            }
+        }
+    }
+
+    fn send_results(
+        &mut self,
+        search: &Search,
+        results: SearchResults,
+        origin: SearchOrigin,
+        is_resp3: bool,
+    ) -> Progress {
+        let Some(options) = results.cursor().filter(|it| it.count <= results.row_count()) else {
+            return self.answer_search(search, results.reply(is_resp3, usize::MAX, 0));
+        };
+        let cursor = Cursor::new(results, origin, options);
+        let unique = [search.to.client.id, search.to.ticket, self.front.env.wall_ms()];
+        let Some(id) =
+            self.front.cursors.new_id(&cursor, unique, self.front.clients.budget().available())
+        else {
+            return self.answer_search(search, Reply::Error(NO_CURSOR));
+        };
+        let progress =
+            self.answer_search(search, cursor.results().reply(is_resp3, options.count, id));
+        if progress == Progress::Answered {
+            self.front.cursors.insert_after_page(id, cursor, options.count, self.front.env.now());
+            self.charge_searches();
+        }
+        progress
+    }
+
+    /// Abandons the search if its reply has to wait for memory.
+    fn answer_search(&mut self, Search { to, took, .. }: &Search, reply: Reply<'_>) -> Progress {
+        let (env, activity, mut finished) = (&self.front.env, &mut self.front.stats.activity, None);
+        let mut replies = to.client.replies.borrow_mut();
+        let is_answered = replies.run_head(self.replica.machine().applied_index(), |read| {
+            let began = env.now().saturating_sub(*took);
+            finished =
+                activity.measure_late_read(env, read.db, &read.command.first(), &reply, began);
+            Some(reply)
+        });
+        replies.wake_after_reads(Some(to.ticket));
+        drop(replies);
+        finished.iter().for_each(|read| activity.record_late_read(env, &to.client, read));
+        if is_answered { Progress::Answered } else { Progress::Abandoned }
+    }
+}
