@@ -417,3 +417,27 @@ fn stored_values_need_little_more_than_their_estimate() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
+
+#[test]
+fn script_is_charged_for_the_elements_that_it_replaces() {
+    for (fill, replace) in [
+        ("'RPUSH', 'k', v", "'RPOPLPUSH', 'k', 'k'"),
+        ("'RPUSH', 'k', v", "'LSET', 'k', i - 1, v"),
+        ("'HSET', 'k', i, 'a' .. v", "'HSET', 'k', i, 'b' .. v"),
+        ("'ZADD', 'k', i, v .. i", "'ZINCRBY', 'k', 100, v .. i"),
+        ("'XADD', 'k', '*', 'f', v", "'XADD', 'k', 'MAXLEN', 100, '*', 'f', v"),
+    ] {
+        let mut world = crate::search::world();
+        let [_, peak] = [fill, replace].map(|call| {
+            let script = format!(
+                "local v = ('v'):rep(40000) for i = 1, 100 do redis.call({call}) end return 1"
+            );
+            peak_of(|| assert_eq!(world.script(&script), ":1")).1
+        });
+        let charged = world.machine.last_charge();
+        assert!(
+            peak > 4_000_000 && peak < charged * 5 / 2,
+            "{replace}: {peak} and {charged} bytes"
+        );
+    }
+}

@@ -49,13 +49,25 @@ struct ValueSize {
     entries: usize,
     bytes: usize,
     trees: lazy_free::TreeStats,
+    /// After an edit, the bytes of the entries that it has removed or replaced.
+    removed_bytes: usize,
 }
 
 impl ValueSize {
     #[inline]
     fn of(value: &Value) -> Self {
         let (entries, bytes) = value.content().tree_size();
-        Self { entries, bytes, trees: lazy_free::tree_stats(value) }
+        Self { entries, bytes, trees: lazy_free::tree_stats(value), removed_bytes: 0 }
+    }
+
+    /// Runs an edit, and returns the new size if the value has changed.
+    #[inline]
+    fn after(edit: &mut dyn FnMut(&mut Value) -> bool, value: &mut Value) -> Option<Self> {
+        let take_removed_bytes = |value: &mut Value| {
+            value.trees_mut().into_iter().flatten().map(Tree::take_removed_bytes).sum()
+        };
+        take_removed_bytes(value); // earlier rollbacks differ between replicas
+        edit(value).then(|| Self { removed_bytes: take_removed_bytes(value), ..Self::of(value) })
     }
 }
 
@@ -135,11 +147,8 @@ impl State {
             self.work().add_bytes(SMALL_EDIT_PASSES * value.flat_bytes().len());
             let mut value = value.to_value();
             let before = ValueSize::of(&value);
-            if !edit(&mut value) {
-                return;
-            }
+            let Some(after) = ValueSize::after(edit, &mut value) else { return };
             self.mutate(|state| {
-                let after = ValueSize::of(&value);
                 let (modified_revision, fencing_token) = revisions(state.touch());
                 let old = state.replace(
                     location,
@@ -174,7 +183,9 @@ impl State {
         self.work().write(before.bytes.abs_diff(after.bytes));
         if before.entries > 0 {
             self.work().update_tree();
-            self.pending.undo.record_copied_bytes(before.bytes.saturating_sub(after.bytes));
+            // The undo list keeps a removed entry even if the edit adds another one.
+            let removed_bytes = before.bytes.saturating_sub(after.bytes).max(after.removed_bytes);
+            self.pending.undo.record_copied_bytes(removed_bytes);
         } else {
             self.work().search(after.entries); // a small collection may have become a tree
         }
@@ -197,7 +208,7 @@ impl State {
         let value =
             replicated.keyspace.value_mut(location).expect("trees are stored outside the arena");
         let mut guard = EditGuard::begin(value, &pending.journal, local.lazy_free.queue());
-        let after = edit(guard.value).then(|| ValueSize::of(guard.value));
+        let after = ValueSize::after(edit, guard.value);
         let changed = after.and_then(|after| Some((guard.placeholder.take()?, after)));
         drop(guard);
         pending.edit_in_progress = None;

@@ -48,7 +48,9 @@ impl Tree {
         let is_end = rank == 0 || rank + 1 >= self.count;
         // Each end gets spare capacity of up to 1/16 of the tree's size, or 1/8 in total.
         let spare = SpareCapacity { bytes: if is_end { self.bytes / 16 } else { 0 }, size_max };
-        self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - old.map_or(0, <[u8]>::len);
+        let removed_bytes = old.map_or(0, <[u8]>::len);
+        self.bytes = self.bytes + new.map_or(0, <[u8]>::len) - removed_bytes;
+        self.removed_bytes = self.removed_bytes.saturating_add(removed_bytes as u32);
         self.record_change();
         self.update_path(path, count_delta, head).splice(start..end, new, spare);
         self.debug_check_path(rank);

@@ -70,7 +70,7 @@ impl Tree {
     /// Increments the edit counter and invalidates the finger. Every mutation must call this.
     #[inline]
     pub(super) fn record_change(&mut self) {
-        self.edits += 1;
+        self.edits = self.edits.wrapping_add(1);
         self.finger.set(None);
     }
 

@@ -62,8 +62,11 @@ pub(crate) struct Tree {
     root: Node,
     count: usize,
     bytes: usize,
-    /// The number of changes since the tree was created.
-    edits: u64,
+    /// The number of changes since the tree was created. It wraps around.
+    edits: u32,
+    /// The size of the entries that were removed or replaced since [`Self::take_removed_bytes`].
+    /// Both counters are short, because every large collection has them.
+    removed_bytes: u32,
     /// The link to the undo journal, if the tree is attached.
     attachment: Option<Attachment>,
     /// Where the last search ended. The next change is usually at that position.
@@ -245,7 +248,12 @@ impl Tree {
     /// Returns the number of changes since the tree was created. This is not part of the replicated
     /// state.
     pub(crate) const fn edits(&self) -> u64 {
-        self.edits
+        self.edits as u64
+    }
+
+    /// Returns the total size of the entries that were removed or replaced since the last call.
+    pub(crate) const fn take_removed_bytes(&mut self) -> usize {
+        core::mem::replace(&mut self.removed_bytes, 0) as usize
     }
 
     /// Returns an estimated upper bound on the number of nodes.

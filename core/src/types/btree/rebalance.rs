@@ -49,6 +49,7 @@ impl Tree {
         remove(&mut self.root, from, to, &mut |entry| {
             removed += 1;
             self.bytes -= entry.len();
+            self.removed_bytes = self.removed_bytes.saturating_add(entry.len() as u32);
             visit(entry);
         });
         assert_eq!(removed, to - from, "the leaves hold as many entries as their parents count");
