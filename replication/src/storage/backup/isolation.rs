@@ -8,6 +8,9 @@
 //! alone. The log's file then has the requested name in this view, but a temporary name on disk. It
 //! is removed at the next startup.
 //!
+//! A file cannot be checked and renamed in one step, and two files can have the same creation time.
+//! A file that will be renamed therefore gets a random name on disk, which no earlier backup has.
+//!
 //! Some file systems change a file's creation time when it is first opened for writing (container
 //! image layers), or when it is given a recently used name (Windows). The creation time is
 //! therefore read again after these operations.
@@ -23,7 +26,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::ports::{Disk, File, LocalBoxFuture};
-use crate::storage::format::names::{META_NAME, ORIGIN_NAME, is_log_file};
+use crate::storage::format::names::{
+    META_NAME, ORIGIN_NAME, SPARE_NAME, is_log_file, is_temporary,
+};
 
 /// A `Disk` wrapper that hides and protects files that other processes put into the data directory.
 pub(crate) struct IsolatedDisk {
@@ -138,6 +143,14 @@ impl Disk for IsolatedDisk {
         let already_exists = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
         let mut files = self.files();
         let (mut disk_name, mut number) = (name.to_owned(), 0);
+        if (name == SPARE_NAME || is_temporary(name))
+            && let Some(id) = self.disk.random_id()
+        {
+            if self.find(&files, name).is_ok() {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            disk_name = format!("{name}.{:016x}.part", id as u64);
+        }
         let file = loop {
             match self.disk.create(&disk_name) {
                 Err(error) if already_exists(&error) && !self.owns_name(&files, name)? => {

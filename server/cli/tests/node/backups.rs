@@ -198,6 +198,33 @@ fn backup_unpacked_under_running_node_is_restored() {
     }
 }
 
+/// An archive also has the temporary files of its node. If `tar` replaces one just before the node
+/// renames it, the node must not make the unpacked file part of its log.
+#[test]
+fn unpacked_temporary_files_do_not_become_part_of_the_log() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &FLAGS);
+    let (mut client, write) = (node.client(), format!("SET k {}", "v".repeat(10_000)));
+    let spare = wait_for("the node prepares a segment", || {
+        query(&mut client, &write);
+        let mut files = fs::read_dir(dir.path()).expect("list files").flatten();
+        files.find(|it| it.file_name().to_string_lossy().starts_with("spare")).map(|it| it.path())
+    });
+    let mut fill = |writes| (0..writes).for_each(|_| assert_eq!(query(&mut client, &write), "OK"));
+    fill(20);
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| fill(300));
+        while !writer.is_finished() {
+            _ = fs::remove_file(&spare);
+            _ = fs::File::create_new(&spare);
+        }
+    });
+    node.signal("TERM");
+    node.exit_code();
+    node.restart();
+    assert_eq!(query(&mut node.client(), "STRLEN k"), "10000");
+}
+
 /// `steadfast check` reports a directory's contents and modifies nothing. It fails if a file is
 /// damaged or a node is running.
 #[test]

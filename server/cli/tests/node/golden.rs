@@ -137,7 +137,9 @@ const EXPECTED: &[(&str, &str)] = &[
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("create directory");
     for file in fs::read_dir(from).expect("list directory").flatten() {
-        let is_state = !["lock", "spare", "reserve"].iter().any(|name| file.file_name() == *name);
+        let is_state = !["lock", "spare", "reserve"]
+            .iter()
+            .any(|name| file.file_name().to_string_lossy().starts_with(name));
         if is_state && file.path().is_file() {
             fs::copy(file.path(), to.join(file.file_name())).expect("copy file");
         }
