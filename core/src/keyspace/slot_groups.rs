@@ -85,7 +85,8 @@ impl Slots {
 
     /// Compacts one segment of a slot's arena if enough of the arena is dead space. This takes at
     /// most tens of microseconds.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs on every write, and usually only tests a flag
     pub(crate) fn compact(&mut self, number: u16, hash_key: [u64; 2]) {
         let group = self.groups.get_mut(usize::from(number) / GROUP_SLOTS).and_then(Option::as_mut);
         let Some(group) = group else { return };

@@ -110,7 +110,8 @@ pub(super) fn is_local_node(state: &State, node: u64, sink: &dyn Sink) -> bool {
 }
 
 /// Queues the newly published messages for the local clients that are currently subscribed.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs on every write, and usually only tests a flag
 pub(super) fn gather_deliveries(state: &mut State, sink: &dyn Sink) {
     if has_published(state) {
         let gateways = state.gateways.states();

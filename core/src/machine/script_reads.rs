@@ -73,7 +73,8 @@ pub struct FinishedScript {
 
 /// Returns whether a logged command is read-only, in which case only the client's node has to run
 /// it.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs on every write, and usually only tests a flag
 pub(super) fn is_logged_read(
     state: &Replicated,
     spec: &CommandSpec<Handler>,

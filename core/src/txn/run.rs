@@ -108,7 +108,8 @@ impl Txn<'_> {
     }
 
     /// Records the keys of a read for client-side caching.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs on every write, and usually only tests a flag
     pub(super) fn track_reads(&mut self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
         if self.state.local.tracking.is_enabled() && !spec.handler.is_write() {
             spec.keys.extract(argv).for_each(|key| self.state.local.tracking.read(key));

@@ -649,7 +649,8 @@ fn set_value_or_lock(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Exp
 
 /// Emits the keyspace notification `event`. Also emits `expire` if the write sets a deadline, and
 /// then `expired` if the deadline has already passed.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs on every write, and usually only tests a flag
 pub(super) fn notify_write(tx: &mut Txn<'_>, event: &'static str, key: &[u8], expiry: Expiry) {
     tx.notify(EventClass::String, event, key);
     if let Expiry::At(at) = expiry {

@@ -287,7 +287,8 @@ impl Lru {
     }
 
     /// Counts a change of a key as a use.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs on every write
     pub(in crate::state) fn record_write(&self, keyspace: &mut Keyspace, location: Location) {
         match keyspace.lru_word(location) {
             Some(word) => word.set(self.word_after_use(location, word.get())),
@@ -296,7 +297,8 @@ impl Lru {
     }
 
     /// Counts a read of a key's value as a use.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs on every read
     pub(crate) fn record_read(&self, keyspace: &Keyspace, location: Location, key: &[u8]) {
         let Some(word) = keyspace.lru_word(location) else { return };
         if self.reports_reads {
