@@ -137,6 +137,19 @@ impl Index {
         })
     }
 
+    /// Passes each word and tag of a key to `visit`, with its part of [`Self::used_bytes`].
+    pub(crate) fn visit_words(&self, key: &[u8], visit: &mut dyn FnMut(Word<'_>, u64)) {
+        let contents = self.contents.borrow();
+        let Some((_, document)) = contents.find(key) else { return };
+        let fields = self.schema.fields.iter().zip(document.encoded_fields());
+        let fields =
+            fields.filter(|it| it.0.has_words()).filter_map(|it| FieldContent::decode(it.1));
+        for (id, _) in fields.flat_map(FieldContent::frequencies) {
+            let word = contents.words().postings().word(id);
+            visit(word, word.used_bytes() as u64);
+        }
+    }
+
     /// Returns whether the document of a key has all fields that the key had when it last changed.
     pub(super) fn has_fields_of(&self, key: &[u8]) -> bool {
         self.schema.filter.is_none()

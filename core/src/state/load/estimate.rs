@@ -2,10 +2,13 @@
 
 use alloc::collections::BTreeSet;
 
+use roaring::RoaringBitmap;
+
 use super::KeyHeader;
 use crate::base::key_hash::slot_of;
 use crate::base::meter::Meter;
 use crate::base::stamp::{NEVER, WallOffset};
+use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::slot::GROUP_SLOTS;
 use crate::keyspace::{is_charged, slot_table_bytes};
@@ -16,6 +19,9 @@ use crate::state::State;
 use crate::state::tables::indexes::create_index;
 use crate::types::value::{ItemRef, Record, TypeName, Value};
 
+/// The number of distinct hashes of words. Their set takes at most 2 MB.
+const WORD_HASHES: u64 = 1 << 24;
+
 /// Computes how many bytes keys will count against a node's memory limit, including their share of
 /// the search indexes. It is for tools, and has no memory budget.
 #[derive(Debug, Default)]
@@ -24,6 +30,8 @@ pub struct SizeEstimator {
     state: State,
     /// Each `(database, slot group)` whose table counts against a node's capacity.
     groups: BTreeSet<(usize, usize)>,
+    /// The hashes of the words so far. The keys of an index share its dictionary.
+    words: RoaringBitmap,
 }
 
 impl SizeEstimator {
@@ -82,7 +90,20 @@ impl SizeEstimator {
         let (savepoint, before) = (state.savepoint(), state.indexes.used_bytes());
         state.set(INDEXED_DB, key, value, NEVER);
         state.update_indexes_for_command(Categories::empty(), &[]);
-        let bytes = state.indexes.used_bytes() - before;
+        let mut bytes = state.indexes.used_bytes() - before;
+        // A word with a new hash also stands for the new words whose hash was taken (Whang et al.,
+        // "A linear-time probabilistic counting algorithm for database applications", 1990).
+        let factor = WORD_HASHES as f64 / (WORD_HASHES - self.words.len()).max(1) as f64;
+        for (name, index) in state.indexes.iter() {
+            let seed = xxh3_64(name);
+            index.visit_words(key, &mut |word, word_bytes| {
+                let hash = xxh3_128_with_seed(word.text, seed ^ word.field as u64) as u64;
+                bytes -= word_bytes;
+                if self.words.insert((hash % WORD_HASHES) as u32) {
+                    bytes += libm::round(factor * word_bytes as f64) as u64;
+                }
+            });
+        }
         state.rewind(savepoint);
         state.commit();
         bytes

@@ -162,6 +162,18 @@ fn memory_of_an_index_counts_in_the_check() {
 }
 
 #[test]
+fn word_that_many_keys_share_counts_once_in_the_check() {
+    let (source, target) = (Site::new(&[]), Site::new(&["--maxmemory", "1mb"]));
+    let text: Vec<_> = (0..100).map(|number| format!("w{number}")).collect();
+    source.run("FT.CREATE i SCHEMA text TEXT");
+    source.run(&format!(
+        "EVAL for\ti=1,500\tdo\tredis.call('HSET',i,'text','{}')end 0",
+        text.join(",")
+    ));
+    tool(&target.node, "restore", &source.backup(), 0);
+}
+
+#[test]
 fn restore_needs_an_administrator_but_no_dangerous_command() {
     let disabled = ["FLUSHALL", "FLUSHDB", "CONFIG"].map(|name| ["--rename-command", name, ""]);
     let site = Site::new(disabled.as_flattened());
