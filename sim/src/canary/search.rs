@@ -32,7 +32,7 @@ pub(super) const TRUSTS_LATER_POSTINGS: CanarySpec = CanarySpec::new(
     "search-trusts-later-postings",
     InjectedBug::Product(Canary::SearchTrustsLaterPostings),
     "a paused search uses the current postings of a changed document",
-    &["stale-read"],
+    &["replies", "stale-read"],
 )
 .found_in("search", 100);
 
@@ -40,7 +40,7 @@ pub(super) const SEES_LATER_DOCUMENT: CanarySpec = CanarySpec::new(
     "search-sees-later-document",
     InjectedBug::Product(Canary::SearchSeesLaterDocument),
     "a paused search sees the second version of a document that has changed twice",
-    &["stale-read"],
+    &["replies", "stale-read"],
 )
 .found_in("search", 100);
 
@@ -48,7 +48,7 @@ pub(super) const RETURNS_LATER_VALUE: CanarySpec = CanarySpec::new(
     "search-returns-later-value",
     InjectedBug::Product(Canary::SearchReturnsLaterValue),
     "a paused search returns the current value of a changed key",
-    &["stale-read"],
+    &["replies", "stale-read"],
 )
 .found_in("search", 100);
 
