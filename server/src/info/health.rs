@@ -133,6 +133,8 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
         None if waited >= UNAVAILABLE_AFTER && progress.awaits_disk => {
             ("no-progress", "the log is waiting for the disk of this node. Check the disk")
         }
+        // Rebuilding the search indexes of a snapshot can take minutes.
+        None if node.replica.is_restoring() => return None,
         None if waited >= UNAVAILABLE_AFTER && has_started => (
             "no-progress",
             "requests are waiting, but the cluster commits none of them. Check the disks of all \
