@@ -265,6 +265,9 @@ pub struct ProgressReport {
     /// Whether the sender's process was paused just before this report.
     #[prost(bool, tag = "8")]
     pub was_paused: bool,
+    /// The last index that the sender has applied.
+    #[prost(uint64, tag = "9")]
+    pub applied_index: u64,
 }
 
 /// Confirms the latest `ProgressReport` of a node, and tells it which of its proposals are committed.

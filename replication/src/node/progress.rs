@@ -59,6 +59,9 @@ struct PeerProgress {
     contact_at: Option<Duration>,
     /// Since when the peer has reported the same leader.
     leader_since: Duration,
+    /// Set if the peer has not applied the commit index of its previous report. Holds the last time
+    /// that it applied anything.
+    lagging_at: Option<Duration>,
 }
 
 /// Tracks contact with peers and the lag of the local log. Times are measured from the node's
@@ -98,8 +101,18 @@ impl ProgressTracker {
         let contact_at = contact_at.or_else(|| before?.contact_at);
         let same_leader = before.filter(|it| it.report.leader == report.leader);
         let leader_since = same_leader.map_or(now, |it| it.leader_since);
-        self.peers
-            .insert(peer, PeerProgress { report, received_at: now, contact_at, leader_since });
+        let lagging_at =
+            before.filter(|it| report.applied_index < it.report.commit_index).and_then(|it| {
+                if report.applied_index > it.report.applied_index {
+                    Some(now)
+                } else {
+                    it.lagging_at
+                }
+            });
+        self.peers.insert(
+            peer,
+            PeerProgress { report, received_at: now, contact_at, leader_since, lagging_at },
+        );
     }
 
     /// Records whether the state may still have waiters of connections that this node has closed.
@@ -129,6 +142,15 @@ impl ProgressTracker {
 
     pub(super) fn is_peer_unavailable(&self, peer: u64) -> bool {
         self.contacts().any(|(id, it)| id == peer && it.report.is_unavailable)
+    }
+
+    /// Waiting would not help a peer that has stopped applying entries, so it does not count.
+    fn lagging_peers(&self) -> Vec<u64> {
+        let is_recent = |at| self.now < at + UNAVAILABLE_AFTER;
+        self.contacts()
+            .filter(|(_, it)| it.lagging_at.is_some_and(is_recent) && !it.report.is_unavailable)
+            .map(|it| it.0)
+            .collect()
     }
 
     pub(super) fn is_disk_stalled(&self) -> bool {
@@ -292,6 +314,7 @@ impl ProgressTracker {
                 .fold(proposals.committed_sequence(own.0, own.1), |last, echo| {
                     last.max(echo.committed_sequence)
                 }),
+            lagging_peers: self.lagging_peers(),
             silent_peers: peers.iter().copied().filter(is_silent).collect(),
             unavailable_peers: peers
                 .into_iter()
@@ -343,6 +366,7 @@ impl ProgressTracker {
             is_unavailable: self.unavailability.is_some(),
             echoes: self.peers.iter().map(echo).collect(),
             was_paused: self.was_paused,
+            applied_index: raft.applied_index(),
         }
     }
 }
@@ -405,6 +429,20 @@ mod tests {
         });
         assert_unavailable(Unavailability::CutOff, |_, _, reports| drop(reports.remove(&2)));
         assert!(after(9000, |_, _, reports| drop(reports.remove(&3))).serves_clients());
+    }
+
+    #[test]
+    fn peer_lags_if_it_applies_slowly_but_not_if_it_has_stopped() {
+        let lagging = |applied: fn(u64) -> u64| {
+            let tracker = after(5000, |since, _, reports| {
+                reports.get_mut(&3).unwrap().applied_index =
+                    10_000 + applied(since.as_millis() as u64);
+            });
+            tracker.lagging_peers()
+        };
+        assert_eq!(lagging(|committed| committed / 2), [3]);
+        assert!(lagging(|committed| committed.saturating_sub(10)).is_empty());
+        assert!(lagging(|committed| committed.min(1000) / 2).is_empty());
     }
 
     #[test]

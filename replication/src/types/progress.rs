@@ -38,4 +38,6 @@ pub struct Progress {
     pub silent_peers: Vec<u64>,
     /// The members that report that they are unavailable, sorted by id.
     pub unavailable_peers: Vec<u64>,
+    /// The members that apply entries, but more slowly than they are committed, sorted by id.
+    pub lagging_peers: Vec<u64>,
 }

@@ -122,10 +122,8 @@ impl EventLoop {
         self.run_ready_reads();
         self.run_reached_reads();
         self.replica.take_ticked_reads().for_each(|to| self.run_reads(&to.client));
-        if self.machine().next_deadline().is_some_and(|due| due <= self.machine().last_stamp().time)
-        {
-            // a single entry deletes only a limited number of expired keys
-            self.replica.request_tick();
+        if self.replica.has_due_work() {
+            self.replica.request_tick(&self.front.env);
         }
         self.replica.begin_freeing();
         self.update_budget();

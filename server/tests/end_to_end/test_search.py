@@ -1,6 +1,7 @@
 """JSON and search with redis-py on real nodes: both protocols, reads on other nodes, permissions, backups and restarts."""
 
 import json
+import statistics
 import subprocess
 
 import pytest
@@ -118,6 +119,16 @@ def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node
     assert connect(other).execute_command("FT.SEARCH", "alias", "@added:[9]", "NOCONTENT") == [1, "item:large"]
     assert connect(other).execute_command("JSON.GET", "item:large") == large
     assert "the definition of the index `items`" in tool(other, "import", tmp_path / "backup.rdb", "--keep")
+
+
+def test_backfill_does_not_queue_entries_before_those_of_clients(start_node):
+    client, backlogs = connect(start_node("--appendfsync", "no")), []
+    client.eval("for i = 1, 300 do redis.call('HSET', i, 'text', ARGV[1]) end", 0, " ".join(f"w{number}" for number in range(4000)))
+    client.execute_command(*"FT.CREATE i SCHEMA text TEXT".split())
+    while int(client.ft("i").info()["indexing"]):
+        for info in (client.info("all") for _ in range(20)):
+            backlogs.append(info["raft_commit_index"] - info["raft_applied_index"])
+    assert statistics.median(backlogs) <= 4, backlogs
 
 
 def test_restore_accepts_a_value_of_redis_stack(node):

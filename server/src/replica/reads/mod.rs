@@ -30,6 +30,9 @@ use crate::env::Env;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
+/// The least time between two ticks while a follower lags. Timeouts still need log time to advance.
+const SLOW_TICK_MS: u64 = 250;
+
 /// Reads that are waiting for a read index or a tick.
 pub(super) struct PendingReads {
     rounds: ReadRounds<ReplyTo>,
@@ -176,7 +179,7 @@ impl Replica {
         if let Some((ticket, deadline)) = new_wait {
             self.reads.rounds.await_stamp(stamp, deadline, ReplyTo::new(client, ticket));
         }
-        self.request_tick();
+        self.request_tick(env);
     }
 
     /// Takes the reads whose wait for a tick is over.
@@ -191,12 +194,30 @@ impl Replica {
 
     /// On the leader, requests an entry that advances log time. Sends at most one request per
     /// applied index.
-    pub(crate) fn request_tick(&mut self) {
+    pub(crate) fn request_tick(&mut self, env: &Env) {
         let at = Some(self.machine.applied_index());
-        if self.status().role() == Role::Leader && self.reads.tick_requested_at != at {
+        if self.status().role() == Role::Leader
+            && self.reads.tick_requested_at != at
+            && !self.would_tick_delay_requests(env)
+        {
             self.reads.tick_requested_at = at;
             self.raft.send(DriverRequest::Tick);
         }
+    }
+
+    /// Returns whether the last entry has left work for the next one, such as expired keys or a
+    /// backfill.
+    pub(crate) fn has_due_work(&self) -> bool {
+        self.machine.next_deadline().is_some_and(|due| due <= self.machine.last_stamp().time)
+    }
+
+    /// While work is due, applying a tick takes milliseconds. If ticks came faster than a node applies
+    /// them, the requests of its clients would wait for all that work.
+    fn would_tick_delay_requests(&self, env: &Env) -> bool {
+        self.has_due_work()
+            && (self.machine.applied_index() < self.status().commit_index()
+                || self.log_time(env).0 < self.machine.last_stamp().time.0 + SLOW_TICK_MS
+                    && !self.status().progress().lagging_peers.is_empty())
     }
 
     /// Requests a tick if a key is due to expire. Always sends a new request, because an earlier
@@ -204,7 +225,7 @@ impl Replica {
     pub(crate) fn request_tick_if_due(&mut self, env: &Env) {
         if self.machine.next_deadline().is_some_and(|due| due <= self.log_time(env)) {
             self.reads.tick_requested_at = None;
-            self.request_tick();
+            self.request_tick(env);
         }
     }
 }
