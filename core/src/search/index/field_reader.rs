@@ -24,7 +24,7 @@ use crate::types::json::Node;
 use crate::types::packed::put_length;
 
 /// Marks a value that does not fit its field. No client sees this error.
-const INVALID: ReplyError = ReplyError::from_static("a value does not fit its field");
+pub(super) const INVALID: ReplyError = ReplyError::from_static("a value does not fit its field");
 /// Deleting a document copies its words, and has no memory budget.
 const WORD_BYTES_MAX: usize = 64 << 10;
 /// A shorter text in a JSON document is stored for sorting. A longer one gets a hash instead.

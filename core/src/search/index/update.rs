@@ -1,13 +1,19 @@
 //! Builds the document of a key from its value.
+//!
+//! A key is left out if evaluating a path or a filter for it panics. A backfill belongs to no request
+//! that could be cancelled, so the panic would stop every node again at each start.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
+use core::panic::AssertUnwindSafe;
+
+use steadfast_base::unwind::catch_panic;
 
 use super::contents::Contents;
 use super::document::{
     Charge, Document, FieldContent, INVALID_FIELD, Norms, Status, TEMPORARY_BYTES_PER_POSTING,
 };
-use super::field_reader::FieldValues;
+use super::field_reader::{FieldValues, INVALID};
 use crate::base::budget::Budget;
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
@@ -55,7 +61,8 @@ impl Update<'_> {
         fields.resize(schema.fields.len(), Cow::default());
         limits.work.visit(fields.len());
         let path_work_max = self.path_work_max()?;
-        let (mut status, score) = self.apply_rules();
+        let (mut status, score) =
+            catch_panic(AssertUnwindSafe(|| self.apply_rules())).unwrap_or((Status::Invalid, 0.0));
         // A key with expiring fields may come to pass the filter when it cannot be indexed.
         let needs_fields = status != Status::Excluded || record.value.as_ttl_hash().is_some();
         let (mut has_changed, mut has_new_text) = (false, false);
@@ -131,7 +138,9 @@ impl Update<'_> {
         let (field, limits, mut word_bytes) = (&self.schema.fields[number], self.limits, 0);
         let read = || -> Result<Option<Vec<u8>>> {
             let meter = Meter::with_limit(limits.budget, limits.work, work_max);
-            let Some(values) = FieldValues::read(field, self.source, &meter)? else {
+            let values =
+                catch_panic(AssertUnwindSafe(|| FieldValues::read(field, self.source, &meter)));
+            let Some(values) = values.ok_or(INVALID)?? else {
                 return Ok(Some(Vec::new()));
             };
             let meter = &limits.meter();
@@ -193,5 +202,43 @@ impl Update<'_> {
         let highest = groups.map(|group| group.iter().map(|it| it.1).sum()).max().unwrap_or(0);
         let [length, max_frequency] = [length, highest].map(|it| it.try_into().unwrap_or(u32::MAX));
         Ok(Norms { length, max_frequency, score: 0.0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::cost::Work;
+    use crate::base::stamp::NEVER;
+    use crate::types::value::{InlineValue, RecordRef, ValueRef};
+
+    #[test]
+    fn key_is_left_out_if_reading_it_panics() {
+        let (budget, work) = (Budget::unlimited(), Work::default());
+        let limits = &UpdateLimits::new(&budget, &work);
+        let record = RecordRef {
+            value: ValueRef::Inline(InlineValue::Hash(b"\x01a\x041234")),
+            expires_at: NEVER,
+            modified_revision: 1,
+            fencing_token: 1,
+            lock_ttl: None,
+        };
+        let (item, source) = (&ItemRef { key: b"k", record }, &Source::of(record.value).unwrap());
+        let status = |damage: fn(&mut Schema)| {
+            let line = "i FILTER @a>0 SCHEMA a VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
+            let definition: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            let schema = &mut Schema::parse(&definition, &limits.meter()).unwrap();
+            let contents = &mut Contents::new(schema);
+            damage(schema);
+            let update = Update { schema, contents, item, source, limits };
+            update.build(&mut |_, _| Ok(true)).unwrap().unwrap().status()
+        };
+        let lose_column = |it: &mut Schema| it.filter.as_mut().unwrap().names.clear();
+        let overflow_length = |it: &mut Schema| {
+            let FieldKind::Vector(vector) = &mut it.fields[0].kind else { unreachable!() };
+            vector.space.dimensions = usize::MAX;
+        };
+        assert_eq!(status(|_| {}), Status::Searchable);
+        assert_eq!([status(lose_column), status(overflow_length)], [Status::Invalid; 2]);
     }
 }
