@@ -73,8 +73,9 @@ impl Budget {
         "OOM the command needs more memory than is available; it was not applied",
     );
 
-    /// Creates a budget for loading a snapshot or converting a file. Code that applies log entries must
-    /// not use this. A test in `.ci/style/src/lib.rs` lists the callers.
+    /// Creates a budget for loading a snapshot or converting a file. Code that applies log entries may
+    /// use it only to count memory that is [`reserved_in_advance`]. A test in `.ci/style/src/lib.rs`
+    /// lists the callers.
     pub(crate) fn unlimited() -> Self {
         let budget = Self::default();
         budget.start(0, u64::MAX);

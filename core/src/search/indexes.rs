@@ -7,7 +7,7 @@ use core::ops::Bound::Included;
 use super::index::{DocumentUndo, Index};
 use super::limits::UpdateLimits;
 use super::source::Source;
-use crate::base::budget::Budget;
+use crate::base::budget::{Budget, reserved_in_advance};
 use crate::base::cost::{SEARCH, VISIT, Work};
 use crate::base::error::Result;
 use crate::keyspace::changed_keys::{INDEXED_DB, KeyChange};
@@ -212,27 +212,28 @@ impl Indexes {
     }
 
     /// Makes every index agree with an item that has lost hash fields, or has become a type that no
-    /// index covers. This cannot be undone. Returns the bytes that it has needed temporarily,
-    /// which were charged in advance.
+    /// index covers. This cannot fail or be undone. Returns the bytes that it has needed temporarily,
+    /// which the charge of the document includes.
     pub(crate) fn shrink(
         &mut self,
         (location, item): (Location, &ItemRef<'_>),
         work: &Work,
     ) -> usize {
-        let (budget, source) = (Budget::default(), Source::of(item.record.value));
-        budget.start(0, u64::MAX);
+        let (source, mut peak) = (Source::of(item.record.value), 0);
         self.change_each(item.key, work, |_, index| {
             let Some(source) = source.as_ref().filter(|_| index.covers(item, location)) else {
                 return drop(index.remove(item.key, work));
             };
+            let (budget, charged) = (Budget::unlimited(), index.bytes_of(item.key) as usize);
             let (schema, limits) = (Rc::clone(index.schema()), UpdateLimits::new(&budget, work));
             let mut is_lost = |field: usize, was_present: bool| {
                 Ok(was_present && source.lacks_field(&schema.fields[field].identifier, work))
             };
-            let outcome = budget.temporarily(|| index.put(item, source, &limits, &mut is_lost));
-            outcome.expect("removing fields has no limits");
+            index.put(item, source, &limits, &mut is_lost).expect("removing fields has no limits");
+            debug_assert!(reserved_in_advance(budget.peak() as usize) <= charged);
+            peak = peak.max(budget.peak() as usize);
         });
-        budget.peak() as usize
+        peak
     }
 
     /// Adds an item of a snapshot. It may have taken many entries to index, so only the limits of
