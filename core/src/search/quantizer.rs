@@ -32,8 +32,19 @@ const TOLERANCE: f32 = 1e-5;
 const FACTOR_BYTES: usize = 12;
 /// The factors of a document that every search must examine.
 const UNBOUNDED: [f32; 3] = [f32::NEG_INFINITY, 0.0, 0.0];
-/// How many codes ahead a scan prefetches.
-const PREFETCH_DISTANCE: usize = 32;
+/// The most codes that [`QuantizedQuery::scan`] compares with one word of the query in a row.
+pub(super) const GROUP_CODES: usize = 64;
+const CACHE_LINE_BYTES: usize = 64;
+/// One word of a full group takes eight cache lines, and the factors take the others. A CPU cannot
+/// prefetch many more at once.
+const PREFETCHED_LINES_PER_WORD: usize = 10;
+
+/// A document, and a lower bound on its distance from a query. The bound is never NaN.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    pub(super) id: u32,
+    pub(super) bound: f32,
+}
 
 /// Encodes the vectors of one field.
 #[derive(Debug)]
@@ -142,43 +153,58 @@ pub(super) struct QuantizedQuery {
 impl QuantizedQuery {
     /// Returns the work of computing one bound.
     pub(super) const fn work(&self) -> usize {
-        24 + 8 * self.planes.len()
+        32 + 8 * self.planes.len()
     }
 
-    /// Appends a lower bound on the distance of each code to `out`. It is infinite for an empty
-    /// code, and never NaN.
-    pub(super) fn lower_bounds(&self, codes: &[&[u8]], out: &mut Vec<f32>) {
+    /// Appends the documents whose lower bound is at most `limit` to `out`. A group has the codes of
+    /// up to 64 documents with consecutive ids, and the first of those ids.
+    pub(super) fn scan(&self, groups: &[(u32, &[u8])], limit: f32, out: &mut Vec<Candidate>) {
+        // A batch with many groups has small ones, so its prefetches must be more groups ahead.
+        let mut later = groups.iter().skip(1 + groups.len() / 64).map(|(_, codes)| *codes);
         with_population_count(
             #[inline(always)]
             || {
-                for (position, code) in codes.iter().enumerate() {
-                    if let Some(later) =
-                        codes.get(position + PREFETCH_DISTANCE).and_then(|it| it.last())
-                    {
-                        prefetch(later);
-                    }
-                    out.push(self.lower_bound(code));
+                for group in groups {
+                    self.scan_group(*group, later.next().unwrap_or_default(), limit, out);
                 }
             },
         );
     }
 
+    /// Also prefetches `later`.
     #[inline(always)]
     #[allow(clippy::inline_always)] // see `with_population_count`
-    fn lower_bound(&self, code: &[u8]) -> f32 {
-        let Some((signs, factors)) = code.split_last_chunk::<FACTOR_BYTES>() else {
-            return f32::INFINITY;
-        };
-        let mut different = 0;
-        for (signs, planes) in signs.as_chunks().0.iter().zip(&self.planes) {
-            let count = |bit: usize| (u64::from_le_bytes(*signs) ^ planes[bit]).count_ones() << bit;
-            different += count(0) + count(1) + count(2);
+    fn scan_group(
+        &self,
+        (first, codes): (u32, &[u8]),
+        later: &[u8],
+        limit: f32,
+        out: &mut Vec<Candidate>,
+    ) {
+        let codes = codes.chunks_exact(8 * self.planes.len() + FACTOR_BYTES);
+        let differences = &mut [0; GROUP_CODES][..codes.len()];
+        let mut lines = later.iter().step_by(CACHE_LINE_BYTES);
+        // With the words in the outer loop, the query stays in registers.
+        for (word, &planes) in self.planes.iter().enumerate() {
+            lines.by_ref().take(PREFETCHED_LINES_PER_WORD).for_each(prefetch);
+            for (code, different) in codes.clone().zip(&mut *differences) {
+                let signs = u64::from_le_bytes(code.as_chunks().0[word]);
+                let count = |bit: usize| (signs ^ planes[bit]).count_ones() << bit;
+                *different += count(0) + count(1) + count(2);
+            }
         }
+        let Self { offset, scale, error, .. } = *self;
         let highest = LEVEL_MAX as i32 * (WORD_BITS * self.planes.len()) as i32;
-        let product = self.scale * (highest - 2 * different as i32) as f32;
-        let factor = |number: usize| f32::from_le_bytes(factors.as_chunks().0[number]);
-        let bound = self.offset + factor(0) - factor(1) * product - factor(2) * self.error;
-        if bound < f32::INFINITY { bound } else { f32::NEG_INFINITY }
+        for (position, (code, different)) in codes.zip(&*differences).enumerate() {
+            let factors: &[u8; FACTOR_BYTES] = code.last_chunk().expect("a code has its factors");
+            let factor = |number: usize| f32::from_le_bytes(factors.as_chunks().0[number]);
+            let product = scale * (highest - 2 * *different as i32) as f32;
+            let bound = offset + factor(0) - factor(1) * product - factor(2) * error;
+            let bound = if bound < f32::INFINITY { bound } else { f32::NEG_INFINITY };
+            if bound <= limit {
+                out.push(Candidate { id: first + position as u32, bound });
+            }
+        }
     }
 }
 
@@ -250,9 +276,10 @@ mod tests {
                 (quantizer.query(&vectors[0], 2.0), Vec::new(), 0);
             for vector in &vectors {
                 let code = quantizer.encode(vector);
-                query.lower_bounds(&[&code], &mut bounds);
-                let bound = bounds.pop().unwrap();
-                assert_eq!(bound.to_bits(), query.lower_bound(&code).to_bits());
+                query.scan(&[(0, &code)], f32::MAX, &mut bounds);
+                query.scan_group((0, &code), &[], f32::MAX, &mut bounds);
+                let [portable, bound] = [(); 2].map(|()| bounds.pop().unwrap().bound);
+                assert_eq!(bound.to_bits(), portable.to_bits());
                 failures += usize::from(Some(bound.into()) > space.distance(&vectors[0], vector));
                 all.extend(code.into_iter().chain(bound.to_le_bytes()));
             }

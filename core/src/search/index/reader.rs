@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::rc::{Rc, Weak};
 use alloc::vec::Vec;
 use core::cell::RefCell;
-use core::ops::RangeInclusive;
+use core::ops::{Range, RangeInclusive};
 
 use roaring::RoaringBitmap;
 
@@ -19,7 +19,7 @@ use super::versions::OldVersions;
 use super::words::WordScan;
 use super::{DocumentId, WordId};
 use crate::keyspace::Keyspace;
-use crate::search::quantizer::{QuantizedQuery, Quantizer};
+use crate::search::quantizer::{Candidate, QuantizedQuery, Quantizer};
 use crate::search::schema::Schema;
 use crate::types::value::Value;
 
@@ -178,22 +178,24 @@ impl IndexReader {
         self.quantizers.get(&field).map(|it| &**it)
     }
 
-    /// Appends a lower bound on the distance of each document to `out`. `ids` must be sorted.
-    pub(in crate::search) fn lower_bounds(
+    /// Of the documents in `ranges`, appends those whose lower bound is at most `limit` to `out`.
+    pub(in crate::search) fn scan_codes(
         &self,
         (field, query): (usize, &QuantizedQuery),
-        ids: &[DocumentId],
-        out: &mut Vec<f32>,
+        ranges: &[Range<DocumentId>],
+        limit: f32,
+        out: &mut Vec<Candidate>,
     ) {
-        let Some((first, last)) = ids.first().zip(ids.last()) else { return };
         let (replaced, contents) = (self.old.replaced(), self.contents.borrow());
-        let current = &contents.codes()[&field].codes;
-        let mut codes: Vec<_> = ids.iter().map(|id| current.get(*id).unwrap_or_default()).collect();
-        for (id, old) in replaced.documents.range(first..=last) {
-            if let Ok(position) = ids.binary_search(id) {
-                codes[position] = old.field(field).unwrap_or_default().code;
+        let (current, mut groups) = (&contents.codes()[&field].codes, Vec::with_capacity(32));
+        for mut ids in ranges.iter().cloned() {
+            for (&id, old) in replaced.documents.range(ids.clone()) {
+                current.groups(ids.start..id, &mut groups);
+                groups.push((id, old.field(field).unwrap_or_default().code));
+                ids.start = id + 1;
             }
+            current.groups(ids, &mut groups);
         }
-        query.lower_bounds(&codes, out);
+        query.scan(&groups, limit, out);
     }
 }

@@ -1,10 +1,15 @@
 //! Small ids, and arrays that are indexed by them.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use roaring::RoaringBitmap;
 
+use crate::search::quantizer::GROUP_CODES;
+
 const CHUNK_IDS: u32 = u64::BITS;
+const _: () =
+    assert!(CHUNK_IDS as usize <= GROUP_CODES, "a scan takes the codes of a chunk at once");
 /// The capacity of a chunk is a multiple of this many entries.
 const CAPACITY_STEP: usize = 8;
 
@@ -67,6 +72,22 @@ impl<T: Clone> SparseArray<T> {
         let chunk = self.chunks.get((id / CHUNK_IDS) as usize)?;
         let (bit, rank) = chunk.locate(id);
         (chunk.present & bit != 0).then(|| &chunk.items[rank * self.width..][..self.width])
+    }
+
+    /// Appends the entries of some ids to `out`, in groups of at most 64 consecutive ids. Each group
+    /// comes with its first id.
+    pub(super) fn groups<'a>(&'a self, mut ids: Range<u32>, out: &mut Vec<(u32, &'a [T])>) {
+        while !ids.is_empty()
+            && let Some(chunk) = self.chunks.get((ids.start / CHUNK_IDS) as usize)
+        {
+            let present = (chunk.present >> (ids.start % CHUNK_IDS)).trailing_ones() as usize;
+            let count = present.min(ids.len());
+            if count > 0 {
+                let (_, rank) = chunk.locate(ids.start);
+                out.push((ids.start, &chunk.items[rank * self.width..][..count * self.width]));
+            }
+            ids.start += count.max(1) as u32;
+        }
     }
 
     /// Sets the entry of an id, or removes it if `entry` is empty.
