@@ -96,10 +96,15 @@ class Loop(common.Repeater):
 
 def get_latency(options, title, node, searches, writes):
     """Measures GET while two clients search without a pause, and a third rewrites about 200 indexed keys per second."""
+    client = redis.Redis(port=node.port)
+    wait_for_snapshot(node)
+    client.config_set("latency-monitor-threshold", 1)
+    client.latency_reset()
     with Loop(node, searches), Loop(node, searches[::-1]), Loop(node, writes, 0.004):
         flags = ["--rate", 1000, "--seconds", 10, "--connections", 4]
         result = common.run_load(options.load, node.port, common.GET, *flags, core=common.LOAD_CORE)
-    print(f"  GET during {title}: {common.format_latency(result)}")
+    longest = max((millis for _, millis in client.latency_history("search-step")), default=0)
+    print(f"  GET during {title}: {common.format_latency(result)}; every step took less than {longest + 1} ms")
 
 
 def text(options, processes):

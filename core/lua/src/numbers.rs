@@ -2,7 +2,7 @@
 //! gives the same results.
 
 use smallvec::SmallVec;
-use steadfast_core::base::number::print_double;
+use steadfast_core::base::number::{print_digits, print_double};
 
 use crate::meter::{Meter, VALUE_INSTRUCTIONS};
 
@@ -61,37 +61,7 @@ pub(crate) fn print_score(value: f64, meter: &Meter<'_>) -> Digits {
 /// Prints like `printf("%.{precision}g")`, for a precision from 1 to 14. NaN is printed without a
 /// sign.
 pub(crate) fn print_general(value: f64, precision: usize, meter: &Meter<'_>) -> Digits {
-    print(value, 10_u64.pow(precision as u32) as f64, meter, || {
-        general(canonical(value), precision)
-    })
-}
-
-fn general(value: f64, precision: usize) -> String {
-    if value == 0.0 {
-        return if value.is_sign_negative() { "-0" } else { "0" }.to_owned();
-    }
-    if !value.is_finite() {
-        let sign = if value.is_sign_negative() { "-" } else { "" };
-        return format!("{sign}{}", if value.is_nan() { "nan" } else { "inf" });
-    }
-    let text = format!("{value:.*e}", precision - 1);
-    let (digits, exponent) = text.split_once('e').expect("a finite number has an exponent");
-    let exponent: i32 = exponent.parse().expect("the exponent is a small integer");
-    let trim = |text: &str| {
-        let trimmed = if text.contains('.') {
-            text.trim_end_matches('0').trim_end_matches('.')
-        } else {
-            text
-        };
-        trimmed.to_owned()
-    };
-    let precision = precision as i32;
-    if (-4..precision).contains(&exponent) {
-        trim(&format!("{value:.*}", usize::try_from(precision - 1 - exponent).unwrap_or(0)))
-    } else {
-        let sign = if exponent < 0 { '-' } else { '+' };
-        format!("{}e{sign}{:02}", trim(digits), exponent.abs())
-    }
+    print(value, 10_u64.pow(precision as u32) as f64, meter, || print_digits(value, precision))
 }
 
 /// Compares two numbers exactly, like `==` in C.
@@ -240,33 +210,6 @@ fn scaled(mut value: f64, mut power: i32) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn formats_numbers_like_printf() {
-        for (value, text) in [
-            (1.0, "1"),
-            (-3.0, "-3"),
-            (0.1, "0.10000000000000001"),
-            (1.5, "1.5"),
-            (1e20, "1e+20"),
-            (0.0, "0"),
-            (-0.0, "-0"),
-            (1e16, "10000000000000000"),
-            (1e17, "1e+17"),
-            (9_223_372_036_854_775_808.0, "9.2233720368547758e+18"),
-            (123_456_789_012_345_678.0, "1.2345678901234568e+17"),
-            (0.0001, "0.0001"),
-            (0.000_01, "1.0000000000000001e-05"),
-            (1e-7, "9.9999999999999995e-08"),
-            (f64::INFINITY, "inf"),
-        ] {
-            assert_eq!(general(value, 17), text);
-        }
-        for (value, text) in [(0.1, "0.1"), (1e14, "1e+14"), (1.0 / 3.0, "0.33333333333333")] {
-            assert_eq!(general(value, 14), text);
-        }
-        assert_eq!(general(99.0, 1), "1e+02");
-    }
 
     #[test]
     fn parses_numbers_like_strtod() {

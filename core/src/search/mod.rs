@@ -22,6 +22,7 @@ pub(crate) mod indexes;
 pub(crate) mod limits;
 mod quantizer;
 pub(crate) mod query;
+pub(crate) mod rows;
 pub(crate) mod scalar;
 pub(crate) mod schema;
 pub(crate) mod source;

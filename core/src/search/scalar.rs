@@ -11,8 +11,7 @@ use crate::base::budget::ALLOCATION_BYTES;
 use crate::base::cost::VISIT;
 use crate::base::error::Result;
 use crate::base::meter::Meter;
-use crate::base::number::parse_double;
-use crate::base::reply::Reply;
+use crate::base::number::{parse_double, print_digits};
 use crate::types::geo::Point;
 
 /// The work of [`print_number`].
@@ -122,14 +121,6 @@ impl Scalar {
             Self::Null | Self::Text(_) | Self::Missing => Ok(self.clone()),
         }
     }
-
-    /// Converts a result of [`Self::printed`].
-    pub(crate) fn to_reply(&self) -> Reply<'_> {
-        match self {
-            Self::List(elements) => Reply::Array(elements.iter().map(Self::to_reply).collect()),
-            other => other.as_text().map_or(Reply::Nil, Reply::bulk),
-        }
-    }
 }
 
 impl Ord for Scalar {
@@ -189,19 +180,4 @@ pub(crate) fn print_number(number: f64) -> String {
         return format!("{}", number as i64);
     }
     print_digits(number, 12)
-}
-
-/// Prints a number with at most `digits` significant digits, like `%g` in C.
-pub(crate) fn print_digits(number: f64, digits: usize) -> String {
-    let scientific = format!("{number:.*e}", digits - 1);
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        return scientific.to_ascii_lowercase();
-    };
-    let trim = |text: &str| String::from(text.trim_end_matches('0').trim_end_matches('.'));
-    let exponent: isize = exponent.parse().expect("an exponent is an integer");
-    match (digits - 1).checked_add_signed(-exponent).filter(|_| exponent >= -4) {
-        Some(0) => format!("{number:.0}"),
-        Some(decimals) => trim(&format!("{number:.decimals$}")),
-        None => format!("{}e{exponent:+03}", trim(mantissa)),
-    }
 }

@@ -13,7 +13,8 @@ use crate::world::{World, show};
 
 const CREATE: &str = "FT.CREATE i SCHEMA title TEXT WEIGHT 2 body TEXT tag TAG n NUMERIC \
     v VECTOR HNSW 8 TYPE UINT8 DIM 64 DISTANCE_METRIC L2 TRAINING_THRESHOLD 16";
-const SMALL_STEPS: StepLimits = StepLimits { work: 10_000, bytes: 1 << 30, retention_divisor: 1 };
+const SMALL_STEPS: StepLimits =
+    StepLimits { work: 10_000, bytes: 1 << 30, retention_divisor: 1, shares_memory: false };
 
 #[derive(Clone)]
 struct Passage {
@@ -116,6 +117,9 @@ impl Corpus {
         loop {
             match self.world.machine.step_search(&mut search, (b"default", &argv), clock, 0, limits)
             {
+                SearchOutcome::Paused if search.awaits_memory() => {
+                    return ("awaits memory".into(), pauses);
+                }
                 SearchOutcome::Paused => between(self),
                 SearchOutcome::Done(results, _) => {
                     return (show(&results.reply(false, usize::MAX, 0)), pauses);
@@ -298,4 +302,38 @@ fn deleting_all_keys_frees_the_dictionary_and_the_center_goes_with_its_index() {
     corpus.world.query("FT.DROPINDEX i");
     corpus.world.query("FT.CREATE i SCHEMA t TEXT");
     finish_backfill(&mut corpus.world.restored(5000));
+}
+
+/// Equal vectors have equal bounds, and more of them than the shortlist holds need a second scan.
+#[test]
+fn oldest_of_many_equal_vectors_are_found() {
+    let mut corpus = Corpus::new(1500);
+    for copies in [3, 30, 1200] {
+        let vector = corpus.vector();
+        // The oldest copy has the highest id. Keys without a vector leave gaps between the codes.
+        for key in (0..copies).rev() {
+            corpus.world.query(&format!("HSET k{key} v {vector}"));
+        }
+        corpus.world.query(&format!("HDEL k{} v", copies - 2));
+        let line = format!("FT.SEARCH i *=>[KNN~2~@v~$p] NOCONTENT PARAMS 2 p {vector}");
+        let expected = format!("[:2 k{} k{}]", copies - 1, copies - 3);
+        assert_eq!(read(&corpus.world.restored(5000), &line), expected);
+        let exact = line.replace("$p]", "$p~EF_RUNTIME~1500]");
+        let [work, exact_work] = [&line, &exact].map(|line| cost(&corpus.world, line).1);
+        assert!(work < exact_work * (500 + copies) / 1500, "{copies}: {work} and {exact_work}");
+        let mut delete = |it: &mut Corpus| drop(it.world.query(&format!("DEL k{}", copies - 1)));
+        assert_eq!(corpus.in_steps(&line, SMALL_STEPS, &mut delete).0, expected);
+    }
+}
+
+#[test]
+fn search_that_lacks_memory_waits_for_others_and_a_cursor_needs_little() {
+    let mut corpus = Corpus::new(1000);
+    let limits = StepLimits { bytes: 60_000, shares_memory: true, ..SMALL_STEPS };
+    let line = "FT.AGGREGATE i * LOAD 1 @__key";
+    assert_eq!(corpus.in_steps(line, limits, &mut |_| {}).0, "awaits memory");
+    let alone = corpus.in_steps(line, StepLimits { shares_memory: false, ..limits }, &mut |_| {}).0;
+    assert_eq!(alone, read(&corpus.world, line));
+    let (paged, _) = corpus.in_steps(&format!("{line} WITHCURSOR COUNT 10"), limits, &mut |_| {});
+    assert_eq!(paged, format!("[{alone} :0]"));
 }

@@ -76,6 +76,7 @@ pub(crate) struct Client {
     scripts_suspended_until: Cell<u64>,
     may_run_load: Cell<bool>,
     is_subscriber: Cell<bool>,
+    has_input_ended: Cell<bool>,
     is_closed: Cell<bool>,
     /// The RDB file that is being streamed to the client, if any. No replies are sent during the
     /// transfer.
@@ -97,9 +98,19 @@ impl Client {
             scripts_suspended_until: Cell::new(0),
             may_run_load: Cell::new(false),
             is_subscriber: Cell::new(false),
+            has_input_ended: Cell::new(false),
             is_closed: Cell::new(false),
             dump: RefCell::new(None),
         }
+    }
+
+    /// Returns whether the peer has closed its sending side.
+    pub(crate) const fn has_input_ended(&self) -> bool {
+        self.has_input_ended.get()
+    }
+
+    pub(crate) fn end_input(&self) {
+        self.has_input_ended.set(true);
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -83,7 +83,7 @@ fn read(session: &mut Session, cx: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
     if cursor.results().used_bytes(count) > cx.front.clients.budget().available() {
         return Err(errors::NO_MEMORY_FOR_REPLY);
     }
-    let next = if cursor.continues_after(count) { id } else { 0 };
+    let next = if cursor.results().continues_after(count) { id } else { 0 };
     let reply =
         cursor.results().reply(session.protocol == Protocol::Resp3, count, next).into_owned();
     if let Some(cursor) = cx.front.cursors.remove(id) {

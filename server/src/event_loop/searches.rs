@@ -29,9 +29,11 @@ use crate::resp::Protocol;
 
 /// The number of searches that take turns. Further ones wait, and hold no memory meanwhile.
 const RUNNING_MAX: usize = 8;
-/// Only half of them may have run for longer than this, so that short searches need not wait
-/// until a long one ends.
-const LONG_SEARCH: Duration = Duration::from_millis(50);
+/// Only this many of them may be long, so that short searches need not wait until a long one ends.
+const LONG_RUNNING_MAX: usize = 4;
+/// The work after which a search is long, about 30 ms. Its duration would also depend on the load
+/// of the machine.
+const LONG_WORK: u64 = 100_000_000;
 /// Searches run for half as long as the other work since their last turn, but at most this long.
 const TURN_MAX: Duration = Duration::from_millis(1);
 
@@ -39,6 +41,31 @@ const NO_CURSOR: ReplyError = ReplyError::from_static(
     "OOM this node has too many cursors, or no memory for the rows of another one. Close cursors \
      with FT.CURSOR DEL, load fewer fields, or read the rows in parts with LIMIT",
 );
+
+const CLIENT_GONE: ReplyError = ReplyError::from_static(
+    "ERR the search was stopped, because its client has closed its side of the connection, and it \
+     delays other long searches. Keep the connection open until the reply has arrived",
+);
+
+/// What a search has proven to need.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SearchSize {
+    Short,
+    Long,
+    /// The search has run out of memory while others were running. Only short ones may run with it.
+    Large,
+}
+
+impl SearchSize {
+    /// Returns how much the search counts toward [`LONG_RUNNING_MAX`].
+    const fn weight(self) -> usize {
+        match self {
+            Self::Short => 0,
+            Self::Long => 1,
+            Self::Large => LONG_RUNNING_MAX,
+        }
+    }
+}
 
 /// A search whose read is at the head of its client's reply queue. That read has no read index
 /// while the search exists, so that nothing else runs it.
@@ -48,8 +75,22 @@ struct Search {
     /// The log time at which the read runs.
     clock: UnixMillis,
     steps: SteppedSearch,
-    /// The total time of the steps.
+    /// The total time and work of the steps.
     took: Duration,
+    work: u64,
+    size: SearchSize,
+}
+
+impl Search {
+    fn record_pause(&mut self, work: u64) {
+        coverage::reached(Mark::SearchPaused);
+        self.work += work;
+        if self.steps.awaits_memory() {
+            self.size = SearchSize::Large;
+        } else if self.work > LONG_WORK {
+            self.size = self.size.max(SearchSize::Long);
+        }
+    }
 }
 
 /// How a step has ended.
@@ -65,7 +106,9 @@ enum Progress {
 #[derive(Default)]
 pub(super) struct Searches {
     running: VecDeque<Search>,
-    waiting: VecDeque<Search>,
+    waiting_short: VecDeque<Search>,
+    /// Also has the large searches.
+    waiting_long: VecDeque<Search>,
     added: Rc<Notify>,
     /// Advances by twice the time of each step that runs outside the task.
     busy_until: Duration,
@@ -80,25 +123,37 @@ impl Searches {
         SearchRunner { front, replica, searches: self }
     }
 
-    fn has_room_for(&self, search: &Search) -> bool {
-        let long = self.running.iter().filter(|it| it.took > LONG_SEARCH).count();
-        self.running.len() < RUNNING_MAX && (search.took <= LONG_SEARCH || long < RUNNING_MAX / 2)
+    fn has_room_for(&self, size: SearchSize) -> bool {
+        let weight: usize = self.running.iter().map(|it| it.size.weight()).sum();
+        self.running.len() < RUNNING_MAX && weight + size.weight() <= LONG_RUNNING_MAX
     }
 
-    /// Queues a search for its next step. One that has to wait starts again later.
-    fn push(&mut self, search: Search) {
-        if self.has_room_for(&search) {
+    /// Queues a search that is new, or whose size has changed. One that has to wait starts again later.
+    fn admit(&mut self, search: Search) {
+        let has_room = self.has_room_for(search.size);
+        let waiting = if search.size == SearchSize::Short {
+            &mut self.waiting_short
+        } else {
+            &mut self.waiting_long
+        };
+        if has_room && waiting.is_empty() {
             self.running.push_back(search);
         } else {
-            self.waiting.push_back(Search { steps: SteppedSearch::default(), ..search });
+            waiting.push_back(Search { steps: SteppedSearch::default(), ..search });
         }
     }
 
+    /// Long searches come first, because their own limit leaves room for short ones.
     fn start_waiting(&mut self) {
-        if self.running.len() < RUNNING_MAX {
-            let next = self.waiting.iter().position(|search| self.has_room_for(search));
-            self.running.extend(next.and_then(|position| self.waiting.remove(position)));
+        while self.waiting_long.front().is_some_and(|next| self.has_room_for(next.size)) {
+            self.running.extend(self.waiting_long.pop_front());
         }
+        let count = self.waiting_short.len().min(RUNNING_MAX - self.running.len());
+        self.running.extend(self.waiting_short.drain(..count));
+    }
+
+    fn has_long_search(&self) -> bool {
+        !self.waiting_long.is_empty() || self.running.iter().any(|it| it.size != SearchSize::Short)
     }
 
     /// Returns whether a new search may take its first step at once. Many short searches in a row,
@@ -133,10 +188,12 @@ pub(super) async fn run(event_loop: SharedEventLoop) {
 /// Runs one step of the next search. Returns false if there is none.
 fn continue_search(event_loop: &mut EventLoop) -> bool {
     let Some(mut search) = event_loop.searches.running.pop_front() else { return false };
-    let client = Rc::clone(&search.to.client);
+    let (client, size) = (Rc::clone(&search.to.client), search.size);
     let progress = event_loop.search_runner().step_search(&mut search);
-    if progress == Progress::Paused {
-        event_loop.searches.push(search);
+    match progress {
+        Progress::Paused if search.size == size => event_loop.searches.running.push_back(search),
+        Progress::Paused => event_loop.searches.admit(search),
+        _ => drop(search),
     }
     event_loop.searches.start_waiting();
     if progress == Progress::Answered {
@@ -163,8 +220,9 @@ impl SearchRunner<'_> {
         };
         let (to, read_index) = (ReplyTo::new(client, ticket), read.index.take());
         drop(replies);
+        let (steps, took, work) = Default::default();
         let mut search =
-            Search { to, read_index, clock, steps: SteppedSearch::default(), took: Duration::ZERO };
+            Search { to, read_index, clock, steps, took, work, size: SearchSize::Short };
         if self.searches.may_run_now(self.front.env.now()) {
             let outcome = self.step_search(&mut search);
             self.searches.busy_until += 2 * search.took;
@@ -172,7 +230,7 @@ impl SearchRunner<'_> {
                 return outcome == Progress::Answered;
             }
         }
-        self.searches.push(search);
+        self.searches.admit(search);
         self.searches.added.notify_one();
         self.charge_searches();
         false
@@ -185,6 +243,13 @@ impl SearchRunner<'_> {
             .clients
             .budget()
             .set_search_bytes(paused as usize + self.front.cursors.used_bytes());
+    }
+
+    /// A client that times out closes its connection and sends its search again, so such searches
+    /// would accumulate. A tool such as `nc` looks the same to the node, but still reads the reply.
+    fn check_client(&self, search: &Search) -> Result<(), ReplyError> {
+        let delays_others = search.size != SearchSize::Short && self.searches.has_long_search();
+        if delays_others && search.to.client.has_input_ended() { Err(CLIENT_GONE) } else { Ok(()) }
     }
 
     fn step_search(&mut self, search: &mut Search) -> Progress {
@@ -212,26 +277,29 @@ impl SearchRunner<'_> {
             work: self.front.env.config().search_step_work,
             bytes: self.front.clients.budget().available() as u64 / 4 * 3,
             retention_divisor: 2 + self.searches.running.len() as u64,
+            shares_memory: search.size != SearchSize::Large && !self.searches.running.is_empty(),
         };
         machine.limit_reads(self.front.clients.budget().read_bytes());
         machine.set_no_touch(client.session.borrow().no_touch);
-        let outcome = reauthorize_read(self.front, self.replica, read, &argv).map_or_else(
-            SearchOutcome::Failed,
-            |()| {
-                let (command, seed) = ((read.login.name(), &argv[..]), self.replica.read_seed());
-                contain_search(|| {
-                    machine.step_search(&mut search.steps, command, search.clock, seed, limits)
-                })
-            },
-        );
+        let checked = self
+            .check_client(search)
+            .and_then(|()| reauthorize_read(self.front, self.replica, read, &argv));
+        let outcome = checked.map_or_else(SearchOutcome::Failed, |()| {
+            let (command, seed) = ((read.login.name(), &argv[..]), self.replica.read_seed());
+            contain_search(|| {
+                machine.step_search(&mut search.steps, command, search.clock, seed, limits)
+            })
+        });
         machine.set_no_touch(false);
-        search.took += self.front.env.now().saturating_sub(began);
+        let took = self.front.env.now().saturating_sub(began);
+        self.front.stats.activity.record_event("search-step", took, began + took);
+        search.took += took;
         let is_resp3 = read.protocol == Protocol::Resp3;
         read.index = search.read_index.filter(|_| !matches!(outcome, SearchOutcome::Paused));
         drop(replies);
         match outcome {
             SearchOutcome::Paused => {
-                coverage::reached(Mark::SearchPaused);
+                search.record_pause(limits.work);
                 Progress::Paused
             }
             SearchOutcome::AwaitStamp(stamp) => {
@@ -252,7 +320,7 @@ impl SearchRunner<'_> {
         origin: SearchOrigin,
         is_resp3: bool,
     ) -> Progress {
-        let Some(options) = results.cursor().filter(|it| it.count <= results.row_count()) else {
+        let Some(options) = results.cursor().filter(|it| results.continues_after(it.count)) else {
             return self.answer_search(search, results.reply(is_resp3, usize::MAX, 0));
         };
         let cursor = Cursor::new(results, origin, options);

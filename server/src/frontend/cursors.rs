@@ -25,7 +25,7 @@ impl Cursor {
         options: CursorOptions,
     ) -> Self {
         Self {
-            bytes: results.used_bytes(usize::MAX),
+            bytes: results.stored_bytes(usize::MAX),
             results,
             origin,
             options,
@@ -44,12 +44,6 @@ impl Cursor {
     /// Returns the number of rows in the last page.
     pub(crate) const fn page_rows(&self) -> usize {
         self.options.count
-    }
-
-    /// Returns whether the cursor stays open after a page of `count` rows. As in RediSearch, a full
-    /// page is never the last one.
-    pub(crate) fn continues_after(&self, count: usize) -> bool {
-        count <= self.results.row_count()
     }
 
     fn has_expired(&self, now: Duration) -> bool {
@@ -99,8 +93,8 @@ impl Cursors {
         count: usize,
         now: Duration,
     ) {
-        if cursor.continues_after(count) {
-            cursor.bytes -= cursor.results.used_bytes(count);
+        if cursor.results.continues_after(count) {
+            cursor.bytes -= cursor.results.stored_bytes(count);
             cursor.results.remove_rows(count);
             (cursor.options.count, cursor.used_at) = (count, now);
             self.bytes += cursor.bytes;

@@ -129,6 +129,22 @@ pub fn print_double(value: f64) -> String {
     format!("{sign}{first}{point}{rest}e{exponent_sign}{}", exponent.abs())
 }
 
+/// Prints a number with at most `digits` significant digits, like `%g` in C. `digits` must not be 0.
+/// NaN is printed without a sign.
+pub fn print_digits(number: f64, digits: usize) -> String {
+    let scientific = format!("{number:.*e}", digits - 1);
+    let Some((mantissa, exponent)) = scientific.split_once('e') else {
+        return scientific.to_ascii_lowercase();
+    };
+    let trim = |text: &str| String::from(text.trim_end_matches('0').trim_end_matches('.'));
+    let exponent: isize = exponent.parse().expect("an exponent is an integer");
+    match (digits - 1).checked_add_signed(-exponent).filter(|_| exponent >= -4) {
+        Some(0) => format!("{number:.0}"),
+        Some(decimals) => trim(&format!("{number:.decimals$}")),
+        None => format!("{}e{exponent:+03}", trim(mantissa)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -220,5 +236,32 @@ mod tests {
                 assert_eq!(parse_double(print_double(value).as_bytes()), Some(value));
             }
         }
+    }
+
+    #[test]
+    fn formats_numbers_like_printf() {
+        for (value, text) in [
+            (1.0, "1"),
+            (-3.0, "-3"),
+            (0.1, "0.10000000000000001"),
+            (1.5, "1.5"),
+            (1e20, "1e+20"),
+            (0.0, "0"),
+            (-0.0, "-0"),
+            (1e16, "10000000000000000"),
+            (1e17, "1e+17"),
+            (9_223_372_036_854_775_808.0, "9.2233720368547758e+18"),
+            (123_456_789_012_345_678.0, "1.2345678901234568e+17"),
+            (0.0001, "0.0001"),
+            (0.000_01, "1.0000000000000001e-05"),
+            (1e-7, "9.9999999999999995e-08"),
+            (f64::INFINITY, "inf"),
+        ] {
+            assert_eq!(print_digits(value, 17), text);
+        }
+        for (value, text) in [(0.1, "0.1"), (1e14, "1e+14"), (1.0 / 3.0, "0.33333333333333")] {
+            assert_eq!(print_digits(value, 14), text);
+        }
+        assert_eq!(print_digits(99.0, 1), "1e+02");
     }
 }

@@ -6,7 +6,7 @@ mod extended;
 
 use alloc::vec::Vec;
 
-pub use double::{parse_double, parse_double_loosely, print_double, printed_as_int};
+pub use double::{parse_double, parse_double_loosely, print_digits, print_double, printed_as_int};
 pub use extended::Extended;
 
 /// The unit suffixes of a memory size, and their multipliers in bytes.

@@ -47,6 +47,9 @@ pub(super) async fn run(
             _ => request.parse_option(option, &mut args)?,
         }
     }
+    if let Format::Cursor(cursor) = format {
+        steps.page_rows = Some(cursor.count);
+    }
     let query = request.parse_query(searcher.schema(), meter)?;
     let mut properties: Vec<_> =
         query.distances().map(|(name, _)| (name, PropertyKind::Explicit)).collect();

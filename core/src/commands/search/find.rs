@@ -13,16 +13,18 @@ use super::request::{Request, charge_options, limit, named_fields, without_at};
 use super::results::{Format, SearchResults};
 use crate::base::cost::{SEARCH, VISIT};
 use crate::base::error::Result;
+use crate::base::number::print_digits;
 use crate::base::reply::Reply;
 use crate::search::aggregate::{NamedField, Row, Sorter, unknown_property};
-use crate::search::execute::fields::{FieldLoader, ResultRow};
+use crate::search::execute::fields::FieldLoader;
 use crate::search::execute::ranking::{Order, Ranked, Ranking};
 use crate::search::execute::score::Scoring;
 use crate::search::execute::select::Matches;
 use crate::search::execute::{Access, Searcher};
 use crate::search::index::DocumentId;
 use crate::search::query::{Query, QueryVector};
-use crate::search::scalar::{PRINT_WORK, Scalar, print_digits};
+use crate::search::rows::{ResultRow, ResultRows};
+use crate::search::scalar::{PRINT_WORK, Scalar};
 use crate::search::source::Property;
 use crate::spec::args::{Args, keyword};
 use crate::txn::View;
@@ -61,7 +63,7 @@ pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<Searc
     let (total, end) =
         (matches.documents.len() as usize, search.offset.saturating_add(search.limit));
     if search.limit == 0 {
-        return Ok(SearchResults::new(total, Vec::new(), Format::Rows));
+        return Ok(SearchResults::new(total, ResultRows::default(), Format::Rows));
     }
     let mut scoring = None;
     if search.sort.is_none() || search.has_scores || search.highlighting.is_on() {
@@ -74,7 +76,7 @@ pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<Searc
         }
         (None, None) => unreachable!("results without SORTBY are scored"),
     };
-    let mut rows = Vec::new();
+    let mut rows = ResultRows::default();
     for (id, sort_value) in first.into_iter().skip(search.offset) {
         searcher.spend(2 * SEARCH).await?;
         let reserved = meter.reserved();
@@ -96,8 +98,7 @@ pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<Searc
             }
         }
         meter.release_to(reserved);
-        meter.allocate(row.used_bytes())?;
-        rows.push(row);
+        rows.push(row, false, meter)?;
     }
     Ok(SearchResults::new(total, rows, Format::Rows))
 }

@@ -1,13 +1,11 @@
 //! The results of a search, and their replies.
 
-use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::base::reply::Reply;
 use crate::commands::options::definition::fields;
-use crate::search::execute::fields::ResultRow;
-use crate::search::scalar::Scalar;
+use crate::search::rows::ResultRows;
 
 /// The options of `WITHCURSOR`.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +29,13 @@ pub(super) enum Format {
 pub struct SearchResults {
     /// The number of results, including those that `LIMIT` has left out.
     total: usize,
-    rows: VecDeque<ResultRow>,
+    rows: ResultRows,
     format: Format,
 }
 
 impl SearchResults {
-    pub(super) fn new(total: usize, rows: Vec<ResultRow>, format: Format) -> Self {
-        Self { total, rows: rows.into(), format }
+    pub(super) const fn new(total: usize, rows: ResultRows, format: Format) -> Self {
+        Self { total, rows, format }
     }
 
     /// Returns the options of `WITHCURSOR`, if the command had it.
@@ -45,27 +43,32 @@ impl SearchResults {
         if let Format::Cursor(options) = self.format { Some(options) } else { None }
     }
 
-    /// Returns the number of rows that have not been removed.
-    pub fn row_count(&self) -> usize {
-        self.rows.len()
+    /// Returns whether a cursor stays open after a page of `count` rows. As in RediSearch, a full
+    /// page is never the last one.
+    pub fn continues_after(&self, count: usize) -> bool {
+        count <= self.rows.len()
+    }
+
+    /// Estimates the memory of the first `count` rows, in bytes.
+    pub fn stored_bytes(&self, count: usize) -> usize {
+        self.rows.stored_bytes(count)
     }
 
     /// Estimates the memory of the first `count` rows and of their reply, in bytes.
     pub fn used_bytes(&self, count: usize) -> usize {
-        self.rows.iter().take(count).map(ResultRow::used_bytes).sum()
+        self.rows.stored_bytes(count) + self.rows.reply_bytes(count)
     }
 
     /// Removes the first `count` rows, or all if there are fewer.
     pub fn remove_rows(&mut self, count: usize) {
-        self.rows.drain(..count.min(self.rows.len()));
-        self.rows.shrink_to((2 * self.rows.len()).next_power_of_two());
+        self.rows.remove(count);
     }
 
     /// Returns the reply with the first `count` rows. With `WITHCURSOR`, it also has the id `cursor`.
     pub fn reply(&self, is_resp3: bool, count: usize, cursor: u64) -> Reply<'_> {
-        let (total, rows) = (Reply::Int(self.total as i64), self.rows.iter().take(count));
+        let (total, rows) = (Reply::Int(self.total as i64), || self.rows.replies().take(count));
         let empty = || Reply::Array(Vec::new());
-        let flat = rows.clone().flat_map(parts).map(|(_, part)| part);
+        let flat = rows().flatten().map(|(_, part)| part);
         let reply = match self.format {
             Format::Hybrid => fields(vec![
                 ("total_results", total),
@@ -74,8 +77,7 @@ impl SearchResults {
                 ("execution_time", Reply::Double(0.0)), // the reply must be equal on all replicas
             ]),
             _ if is_resp3 => {
-                let rows =
-                    rows.map(|row| fields(parts(row).chain([("values", empty())]).collect()));
+                let rows = rows().map(|row| fields(row.chain([("values", empty())]).collect()));
                 fields(vec![
                     ("attributes", empty()),
                     ("total_results", total),
@@ -92,18 +94,4 @@ impl SearchResults {
             reply
         }
     }
-}
-
-fn parts(row: &ResultRow) -> impl Iterator<Item = (&'static str, Reply<'_>)> {
-    let properties = row
-        .fields
-        .as_ref()
-        .map(|all| all.iter().map(|(name, value)| (Reply::bulk(name), value.to_reply())));
-    let parts = [
-        ("id", row.key.as_ref().map(Scalar::to_reply)),
-        ("score", row.score.map(Reply::Double)),
-        ("sortkey", row.sort_key.as_ref().map(Scalar::to_reply)),
-        ("extra_attributes", properties.map(|all| Reply::Map(all.collect()))),
-    ];
-    parts.into_iter().filter_map(|(name, part)| Some((name, part?)))
 }

@@ -51,6 +51,9 @@ pub struct StepLimits {
     /// The part of the unused memory that old versions of changed keys may take until the next
     /// step, as a divisor.
     pub retention_divisor: u64,
+    /// Whether other searches will free memory. A search that lacks memory then stops, instead of
+    /// running without a pause: see [`SteppedSearch::awaits_memory`].
+    pub shares_memory: bool,
 }
 
 /// A search that a node runs in steps, with [`crate::machine::StateMachine::step_search`].
@@ -75,6 +78,12 @@ impl SteppedSearch {
             .map_or(0, |it| it.budget.reserved() + it.retained_bytes().unwrap_or(0))
     }
 
+    /// After a step has paused, returns whether the search has run out of memory. It then holds
+    /// none, and its next step starts again.
+    pub const fn awaits_memory(&self) -> bool {
+        self.running.is_none()
+    }
+
     /// Runs one step. Returns `None` if the search needs more.
     pub(crate) fn step(
         &mut self,
@@ -95,6 +104,7 @@ impl SteppedSearch {
         running.context.pause_after(limits.work);
         match view.poll_search(&running.context, running.future.as_mut()) {
             Poll::Ready(Ok(results)) => Ok(Some((results, running.origin))),
+            _ if limits.shares_memory && running.budget.reserve(0).is_err() => Ok(None),
             // A search that does not pause may also use the memory for applying entries.
             _ if running.budget.reserve(0).is_err() => {
                 drop(running);

@@ -15,10 +15,11 @@ pub(crate) use sorter::Sorter;
 
 use groups::Groups;
 
-use super::execute::fields::{FieldLoader, ResultRow};
+use super::execute::fields::FieldLoader;
 use super::execute::{Access, Searcher};
 use super::expression::Expression;
 use super::index::DocumentId;
+use super::rows::{ResultRow, ResultRows};
 use super::scalar::Scalar;
 use crate::base::cost::VISIT;
 use crate::base::error::Result;
@@ -71,7 +72,7 @@ pub(crate) struct Pipeline<'p> {
     has_all_matches: bool,
     /// The number of rows that the filters since the last grouping have removed.
     removed: usize,
-    results: Vec<ResultRow>,
+    results: ResultRows,
 }
 
 impl Pipeline<'_> {
@@ -89,7 +90,7 @@ impl Pipeline<'_> {
     }
 
     /// Returns the number of rows without `LIMIT`, given the number of matches, and the results.
-    pub(crate) async fn finish(mut self, mut total: usize) -> Result<(usize, Vec<ResultRow>)> {
+    pub(crate) async fn finish(mut self, mut total: usize) -> Result<(usize, ResultRows)> {
         for position in 0..self.stages.len() {
             if let Stage::Group(groups) = &self.stages[position] {
                 (total, self.removed) = (groups.len(), 0);
@@ -148,7 +149,8 @@ impl Pipeline<'_> {
         }
         let result = self.result(row).await?;
         release_row();
-        meter.allocate(result.used_bytes()).map(|()| self.results.push(result))
+        let is_held = self.steps.page_rows.is_some_and(|page| self.results.len() >= page);
+        self.results.push(result, is_held, meter)
     }
 
     async fn result(&self, Row { document, cells }: Row) -> Result<ResultRow> {

@@ -33,6 +33,8 @@ pub(crate) struct Steps<'r> {
     pub(crate) list: Vec<Step<'r>>,
     /// `LOAD *`.
     pub(crate) loads_all: bool,
+    /// With `WITHCURSOR`, the number of rows in the first reply.
+    pub(crate) page_rows: Option<usize>,
 }
 
 pub(crate) enum Step<'r> {

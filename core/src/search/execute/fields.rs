@@ -15,36 +15,6 @@ use crate::search::source::{FieldLocator, Property, Source};
 use crate::search::text::fold_case;
 use crate::types::value::{Value, ValueRef};
 
-/// The estimated memory of a result and of one of its fields, including their part of the reply.
-const ROW_BYTES: usize = 384;
-const PROPERTY_BYTES: usize = 96;
-
-/// One result of a search or an aggregation.
-#[derive(Debug, Default)]
-pub(crate) struct ResultRow {
-    pub(crate) key: Option<Scalar>,
-    pub(crate) score: Option<f64>,
-    pub(crate) sort_key: Option<Scalar>,
-    /// The values are results of [`Scalar::printed`].
-    pub(crate) fields: Option<Vec<Property>>,
-}
-
-impl ResultRow {
-    /// Returns the estimated memory of the row and of the reply that borrows from it, in bytes.
-    pub(crate) fn used_bytes(&self) -> usize {
-        let fields = self.fields.iter().flatten();
-        let fields = fields.map(|(name, value)| PROPERTY_BYTES + name.len() + value.used_bytes());
-        ROW_BYTES
-            + self
-                .key
-                .iter()
-                .chain(&self.sort_key)
-                .map(Scalar::used_bytes)
-                .chain(fields)
-                .sum::<usize>()
-    }
-}
-
 /// Reads one field of many documents.
 pub(crate) struct FieldLoader<'s> {
     locator: FieldLocator<'s>,

@@ -1,6 +1,6 @@
-//! The cursors of FT.AGGREGATE, which a node keeps outside the state machine.
+//! The parts of search that a node keeps outside the state machine: cursors, and searches in steps.
 
-use crate::harness::{Node, TempDir, query, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
 
 #[test]
 fn cursor_ends_after_its_rows_when_it_is_deleted_and_when_it_is_idle() {
@@ -24,4 +24,26 @@ fn cursor_ends_after_its_rows_when_it_is_deleted_and_when_it_is_idle() {
         wait_for("the cursor is closed", || call(&line).contains("Cursor not found").then_some(()));
     }
     assert!(call("FT.CURSOR HELP").contains("READ index cursor"));
+}
+
+#[test]
+fn search_of_a_closed_connection_ends_only_if_it_delays_others() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    query(&mut node.client(), "FT.CREATE i SCHEMA n NUMERIC");
+    query(&mut node.client(), "EVAL for\ti=1,2000\tdo\tredis.call('HSET',i,'n',i)end 0");
+    let send = |steps: usize| {
+        let steps = "APPLY @n+1+1+1+1+1+1+1+1 AS m ".repeat(steps);
+        let (line, mut client) =
+            (format!("FT.AGGREGATE i * {steps}GROUPBY 0 REDUCE MAX 1 @m AS m"), node.client());
+        client.send(&line.split(' ').collect::<Vec<_>>()).expect("the node is ready");
+        client
+    };
+    let reply_after_closing = |mut client: Client| {
+        client.shutdown_write().expect("the connection is open");
+        next_reply(&mut client)
+    };
+    assert_eq!(reply_after_closing(send(100)), "[1 [m 2008]]");
+    let _others = [1000; 3].map(send);
+    assert!(reply_after_closing(send(500)).contains("the search was stopped"));
 }

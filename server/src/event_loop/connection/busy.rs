@@ -168,7 +168,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             replies.abandon();
         }
         replies.wake(); // the task takes over when the script has ended
-        let is_done = replies.is_closing() || self.ended && self.reader.is_none();
+        let is_done =
+            replies.is_closing() || self.client.has_input_ended() && self.reader.is_none();
         let has_ended =
             replies.is_abandoned() || is_done && replies.is_empty() && replies.unsent() == 0;
         if has_ended {
@@ -198,9 +199,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let has_free_memory = client.account.budget().is_half_free();
         let bytes_max = if has_free_memory { READ_BYTES } else { FREE_INPUT_BYTES };
         answer_commands(client, &mut reader, responder, bytes_max);
-        if !self.ended && accepts_commands(client, responder) {
+        if !self.client.has_input_ended() && accepts_commands(client, responder) {
             match net.read_now(&mut self.stream, reader.space_up_to(bytes_max)) {
-                Ok(0) => self.ended = true,
+                Ok(0) => self.client.end_input(),
                 Ok(bytes) => {
                     reader.filled += bytes;
                     self.traffic.receive(bytes);
@@ -211,7 +212,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         }
         // A request that the client has left incomplete will never run.
-        if reader.is_empty() || self.ended && accepts_commands(client, responder) {
+        if reader.is_empty() || self.client.has_input_ended() && accepts_commands(client, responder)
+        {
             client.account.release_input(0);
             if reader.is_empty() {
                 reader.trim();

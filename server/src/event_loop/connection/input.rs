@@ -180,7 +180,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<bool>> {
-        if self.ended || self.unread() >= WAITING_INPUT_MAX {
+        if self.client.has_input_ended() || self.unread() >= WAITING_INPUT_MAX {
             return Poll::Pending;
         }
         self.read(context, ReadReason::UntilClosed)

@@ -105,8 +105,6 @@ struct Connection<S> {
     reader: Option<Box<RequestReader>>,
     /// How many times the current output has been held back.
     holds: u32,
-    /// Whether the peer has closed its sending side.
-    ended: bool,
     /// Whether the task has yielded since it last found no input while its scripts were suspended.
     has_yielded: bool,
 }
@@ -124,16 +122,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client: Rc<Client>,
         traffic: Rc<Traffic>,
     ) -> Self {
-        Self {
-            event_loop,
-            client,
-            stream,
-            traffic,
-            reader: None,
-            holds: 0,
-            ended: false,
-            has_yielded: false,
-        }
+        Self { event_loop, client, stream, traffic, reader: None, holds: 0, has_yielded: false }
     }
 
     /// Returns `Break` when the connection ends, and `Continue` when the task should yield to all
@@ -203,7 +192,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if is_stalled && open {
                 continue; // output was sent, so buffered commands can run
             }
-            if (closing || self.ended && !is_stalled) && !has_pending && drained {
+            if (closing || self.client.has_input_ended() && !is_stalled) && !has_pending && drained
+            {
                 return Poll::Ready(Break(()));
             }
             let is_paused = self.client.block_state.is_paused();
@@ -211,16 +201,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if is_paused || may_block {
                 match self.read_while_blocked(context) {
                     Poll::Ready(Ok(true)) => continue,
-                    Poll::Ready(Ok(false)) => self.ended = true,
+                    Poll::Ready(Ok(false)) => self.client.end_input(),
                     Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                     Poll::Pending => {}
                 }
                 let has_all_replies = is_paused && !has_pending && drained;
-                if self.ended && (has_all_replies || self.client.block_state.is_blocked()) {
+                if self.client.has_input_ended()
+                    && (has_all_replies || self.client.block_state.is_blocked())
+                {
                     return Poll::Ready(Break(())); // no client is left to receive the reply
                 }
             }
-            if !open && !waits_for_client || self.ended {
+            if !open && !waits_for_client || self.client.has_input_ended() {
                 self.release_reader();
                 // this task is woken when the socket is writable or a reply slot is filled
                 return Poll::Pending;
@@ -230,7 +222,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 if open { ReadReason::NextRequest } else { ReadReason::RestOfPipeline },
             ) {
                 Poll::Ready(Ok(true)) => {}
-                Poll::Ready(Ok(false)) => self.ended = true,
+                Poll::Ready(Ok(false)) => self.client.end_input(),
                 Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                 Poll::Pending => {
                     self.release_reader();

@@ -22,11 +22,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         is_stalled: bool,
     ) -> Option<ControlFlow<()>> {
         let has_yielded = std::mem::take(&mut self.has_yielded);
-        if is_stalled || self.ended {
+        if is_stalled || self.client.has_input_ended() {
             return None; // the rest of the pipeline may be waiting for the output to be sent
         }
         match self.read(context, ReadReason::NextRequest) {
-            Poll::Ready(Ok(has_read)) => self.ended = !has_read,
+            Poll::Ready(Ok(true)) => {}
+            Poll::Ready(Ok(false)) => self.client.end_input(),
             Poll::Ready(Err(_)) => return Some(Break(())),
             // The runtime has not polled the socket while the script was running.
             Poll::Pending if !has_yielded => self.has_yielded = true,

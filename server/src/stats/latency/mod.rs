@@ -146,7 +146,7 @@ const REPORT_NO_SPIKES: &str = "This node has recorded no latency spikes.\n";
 const REPORT_HEADER: &str = "This node has recorded latency spikes for the following events:\n\n";
 
 /// The advice for each type of event.
-const ADVICE: [(&str, &str); 5] = [
+const ADVICE: [(&str, &str); 6] = [
     (
         "aof-fsync-always",
         "- Syncing the log to disk is slow, and every write waits for it. Put the data directory \
@@ -163,6 +163,11 @@ const ADVICE: [(&str, &str); 5] = [
         "fast-command",
         "- Commands that are normally fast were slow. The machine is low on memory, or this \
          process is not getting enough CPU time.\n",
+    ),
+    (
+        "search-step",
+        "- A search delayed other commands. It had too little memory to pause, or this process is \
+         not getting enough CPU time. Read large results in pages.\n",
     ),
     (
         "snapshot-step",
