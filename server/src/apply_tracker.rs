@@ -2,8 +2,8 @@
 //!
 //! The record is a few atomic words that outlive the process (`os/apply_record.rs`). The watchdog
 //! thread reads them to report a request that does not finish. The next process reads them to
-//! recover from a request that kills the node (docs/decisions/crash-loops.md). A process can be
-//! killed between any two stores.
+//! recover from a request that kills the node (docs/decisions/crash-loops.md), and to tell its
+//! downtime from a step of the wall clock. A process can be killed between any two stores.
 
 use std::cell::Cell;
 use std::fmt;
@@ -17,7 +17,7 @@ use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::entry::cancel::RequestPosition;
 use steadfast_core::entry::{Principal, Request, name};
 use steadfast_core::machine::StateMachine;
-use steadfast_replication::types::EarlierRuns;
+use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 
 use crate::ports::Observer;
 
@@ -37,9 +37,14 @@ const DIED_IN: usize = USER + USER_BYTES_MAX / 8;
 /// The index and number of the first request whose result no client has seen, apart from the
 /// results of the entry that is being applied.
 const UNSEEN_FROM: usize = DIED_IN + 2;
-/// See [`ApplyTracker::checksum`].
+/// The checksum of `UNSEEN_FROM`. It also tells whether the process was serving clients.
 const CHECKSUM: usize = UNSEEN_FROM + 2;
-const WORDS: usize = CHECKSUM + 1;
+/// The three fields of a [`LogTimeReading`], and their checksum.
+const LOG_TIME: usize = CHECKSUM + 1;
+const WORDS: usize = LOG_TIME + 4;
+
+/// The shortest time between two stored readings of log time.
+const READING_INTERVAL_MS: u64 = 100;
 
 /// The words in which an [`ApplyTracker`] keeps its state.
 #[derive(Debug, Default)]
@@ -183,6 +188,8 @@ pub struct ApplyTracker<R> {
     applied: Cell<u64>,
     /// The number of requests in the current entry that have started.
     requests: Cell<u64>,
+    /// The monotonic time from which the next reading of log time is stored.
+    next_reading_ms: Cell<u64>,
     /// The position at which the previous process ended, until the outcome has been logged.
     ended_at: Cell<Option<ApplyPosition>>,
 }
@@ -204,19 +211,34 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
             is_serving: Cell::new(false),
             applied: Cell::new(0),
             requests: Cell::new(0),
+            next_reading_ms: Cell::new(0),
             ended_at: Cell::new(None),
         }
     }
 
-    /// Returns the checksum of `UNSEEN_FROM`. It covers the run, so that a record is not trusted if
-    /// any process has run without it, and tells whether that process was serving clients.
-    fn checksum(&self, run: u64, is_serving: bool, unseen_from: RequestPosition) -> Option<u64> {
-        let words = [self.identity?, run, is_serving.into(), unseen_from.index, unseen_from.number];
+    /// Returns the checksum of three words. It covers the run, so that a record is not trusted if
+    /// any process has run without it.
+    fn checksum(&self, run: u64, [first, second, third]: [u64; 3]) -> Option<u64> {
+        let words = [self.identity?, run, first, second, third];
         Some(xxh3_64(words.map(u64::to_le_bytes).as_flattened()))
     }
 
+    fn set_log_time(&self, reading: LogTimeReading) {
+        let fields = [reading.monotonic_ms, reading.log_time_ms, reading.slack_ms];
+        let words = fields.into_iter().chain(self.checksum(self.run.get(), fields));
+        (LOG_TIME..).zip(words).for_each(|(word, value)| self.record.set(word, value));
+    }
+
+    fn read_log_time(&self) -> Option<LogTimeReading> {
+        let [fields @ .., checksum] = [0, 1, 2, 3].map(|word| self.record.get(LOG_TIME + word));
+        let [monotonic_ms, log_time_ms, slack_ms] = fields;
+        (self.checksum(self.run.get().checked_sub(1)?, fields)? == checksum)
+            .then_some(LogTimeReading { monotonic_ms, log_time_ms, slack_ms })
+    }
+
     fn set_unseen_from(&self, request: RequestPosition) {
-        let checksum = self.checksum(self.run.get(), self.is_serving.get(), request);
+        let words = [self.is_serving.get().into(), request.index, request.number];
+        let checksum = self.checksum(self.run.get(), words);
         self.record.set_request(UNSEEN_FROM, request);
         self.record.set(CHECKSUM, checksum.unwrap_or(0));
     }
@@ -226,8 +248,10 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
     fn read_unseen_from(&self) -> Option<RequestPosition> {
         let (record, run) = (&self.record, self.run.get().checked_sub(1)?);
         let stored = record.request_at(UNSEEN_FROM)?;
-        let matches =
-            |is_serving| self.checksum(run, is_serving, stored) == Some(record.get(CHECKSUM));
+        let matches = |is_serving: bool| {
+            let words = [is_serving.into(), stored.index, stored.number];
+            self.checksum(run, words) == Some(record.get(CHECKSUM))
+        };
         if !matches(true) {
             return matches(false).then_some(stored);
         }
@@ -274,7 +298,8 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
         let died_in = deaths.map(<[_; 2]>::from).filter(|[last, before]| {
             last == before || unseen_from.is_some_and(|unseen| unseen <= *last.min(before))
         });
-        let earlier = EarlierRuns { died_in, unseen_from };
+        let log_time = self.read_log_time().inspect(|reading| self.set_log_time(*reading));
+        let earlier = EarlierRuns { died_in, unseen_from, log_time };
         match unseen_from {
             Some(request) => self.set_unseen_from(request),
             None => record.set(UNSEEN_FROM, 0),
@@ -290,6 +315,13 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
 
     fn incarnation_raised(&self, incarnation: u64) {
         self.run.set(incarnation >> 32);
+    }
+
+    fn log_time_read(&self, reading: LogTimeReading) {
+        if reading.monotonic_ms >= self.next_reading_ms.get() {
+            self.next_reading_ms.set(reading.monotonic_ms + READING_INTERVAL_MS);
+            self.set_log_time(reading);
+        }
     }
 
     fn applying(&self, index: u64) {
@@ -385,11 +417,24 @@ mod tests {
             let died_in = counts.then_some([second, at(9, 3)]);
             let (record, unseen_from) = (killed_in(9, 3), Some(at(9, 3)));
             let (tracker, earlier) = start(&record, 2, 7);
-            assert_eq!(earlier, EarlierRuns { died_in: None, unseen_from });
+            assert_eq!(earlier, EarlierRuns { died_in: None, unseen_from, log_time: None });
             run_to(&tracker, second.index, second.number);
-            assert_eq!(start(&record, 3, 7).1, EarlierRuns { died_in, unseen_from });
+            assert_eq!(
+                start(&record, 3, 7).1,
+                EarlierRuns { died_in, unseen_from, log_time: None }
+            );
             assert_eq!(start(&record, 4, 7).1.died_in, None, "a restart ends a hold");
         }
+    }
+
+    #[test]
+    fn log_time_is_passed_on_until_the_machine_restarts() {
+        let record = ApplyRecord::default();
+        let reading = LogTimeReading { monotonic_ms: 1, log_time_ms: 2, slack_ms: 3 };
+        start(&record, 1, 7).0.log_time_read(reading);
+        let found =
+            [(2, 7), (3, 7), (4, 8)].map(|(run, boot)| start(&record, run, boot).1.log_time);
+        assert_eq!(found, [Some(reading), Some(reading), None]);
     }
 
     #[test]

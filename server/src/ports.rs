@@ -13,7 +13,7 @@ use steadfast_core::entry::Request;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 use steadfast_replication::ports::Stream;
-use steadfast_replication::types::EarlierRuns;
+use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 
 use crate::config::{Config, LogSettings, TlsError, TlsSettings};
 
@@ -128,6 +128,8 @@ pub trait Observer {
     fn driver_starting(&self, _status: &Arc<Status>) {}
     /// The node had lost its disk, and its cluster has given this run a higher incarnation.
     fn incarnation_raised(&self, _incarnation: u64) {}
+    /// A batch of entries is about to be applied, at this time.
+    fn log_time_read(&self, _reading: LogTimeReading) {}
     /// The entry at `index` is about to be applied.
     fn applying(&self, _index: u64) {}
     /// The next request in the entry is about to run. `None` marks the end of a batch.

@@ -318,6 +318,8 @@ pub enum Canary {
     WallTimeNeverSteps,
     /// After a full cluster outage, the new leader measures the downtime using only its own clock.
     DowntimeByOwnClock,
+    /// After all processes restart, a forward step of the clocks counts as downtime.
+    ClockStepCountsAsDowntime,
     /// The latest time sample is used as if it had no network delay.
     SampleDelayIgnored,
     /// A node that resumes from a pause trusts the time samples that were queued in its buffers.

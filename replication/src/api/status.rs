@@ -12,7 +12,7 @@ use super::MemberInfo;
 use crate::histogram::LatencyHistogram;
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
-use crate::types::{Progress, Role, StateHealth};
+use crate::types::{LogTimeReading, Progress, Role, StateHealth};
 
 /// Number of rejected membership changes that are remembered.
 const REJECTIONS_MAX: usize = 32;
@@ -43,6 +43,8 @@ pub struct Status {
     /// Log time minus the local monotonic clock, in microseconds. It lets any thread compute log
     /// time.
     log_time_offset_us: AtomicI64,
+    /// How far log time may be ahead of the estimate, rounded up; 0 if there is no bound.
+    log_time_slack_ms: AtomicU64,
     wall_offset_ms: AtomicI64,
     sole_voter: AtomicBool,
     rejoining: AtomicBool,
@@ -283,6 +285,20 @@ impl Status {
     pub fn log_time_ms_at(&self, monotonic: Duration) -> u64 {
         let offset_us = self.log_time_offset_us.load(Ordering::Acquire);
         (monotonic.as_micros() as u64).saturating_add_signed(offset_us) / 1000
+    }
+
+    /// Returns bounds on log time at a given reading of the monotonic clock, if they are known.
+    pub fn log_time_reading(&self, monotonic: Duration) -> Option<LogTimeReading> {
+        let slack_ms = self.log_time_slack_ms.load(Ordering::Acquire);
+        let monotonic_ms = monotonic.as_millis() as u64;
+        let log_time_ms = self.log_time_ms_at(Duration::from_millis(monotonic_ms));
+        (slack_ms > 0).then_some(LogTimeReading { monotonic_ms, log_time_ms, slack_ms })
+    }
+
+    /// Publishes the uncertainty of the time mapping. The mapping must be published first.
+    pub(crate) fn set_log_time_slack(&self, slack: Option<Duration>) {
+        let slack_ms = slack.map_or(0, |slack| slack.as_millis() as u64 + 1);
+        self.log_time_slack_ms.store(slack_ms, Ordering::Release);
     }
 
     /// Returns wall time minus log time, according to the committed log.

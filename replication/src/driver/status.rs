@@ -64,6 +64,7 @@ impl RunningDriver {
         status.set_lease(node.lease_until());
         let now = self.clock.monotonic();
         status.set_time(now, node.log_time_us(now), node.wall_offset());
+        status.set_log_time_slack(node.log_time_slack(now));
         if changed && raft.role() == Role::Leader {
             tracing::info!("node {} is the leader in term {}", self.meta.node_id, raft.term());
         }

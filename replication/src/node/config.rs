@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::membership::Membership;
 use crate::membership::voters::VoterSet;
-use crate::types::{Checkpoint, HardState, Hold, LogEntry, SnapshotMeta};
+use crate::types::{Checkpoint, HardState, Hold, LogEntry, LogTimeReading, SnapshotMeta};
 
 /// The maximum amount of log kept in memory when the snapshot interval grows with the state, in
 /// multiples of `snapshot_log_bytes`.
@@ -125,6 +125,8 @@ pub struct InitialState {
     pub hold: Option<Hold>,
     /// The index of the last committed cancellation in the log, or 0 if there is none.
     pub cancelled_at: u64,
+    /// An earlier process's last reading of log time, unless the machine has restarted since then.
+    pub earlier_log_time: Option<LogTimeReading>,
 }
 
 /// A summary of the entries replayed at startup. Raft gets only their end position.

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::types::TimeSample;
+use crate::types::{LogTimeReading, TimeSample};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
@@ -41,6 +41,9 @@ pub(crate) struct LogClock {
     last_stamp_ms: u64,
     /// The estimate of log time from peers' samples.
     estimate: Option<ClockEstimate>,
+    /// The last estimate of an earlier process on this machine. It may be very old, so it serves
+    /// only to limit the downtime, and is never sent to peers.
+    earlier_estimate: Option<ClockEstimate>,
     /// Set on a leader: `(log time, corresponding monotonic time)`, both in microseconds.
     leading: Option<(u64, u64)>,
     /// Elapsed microseconds that are carried over to the next call, because they are too few to
@@ -100,6 +103,14 @@ pub(crate) fn micros(now: Duration) -> u64 {
 }
 
 impl LogClock {
+    pub(crate) fn new(earlier: Option<LogTimeReading>) -> Self {
+        let earlier_estimate = earlier.map(|reading| {
+            let [at, slack] = [reading.monotonic_ms, reading.slack_ms].map(Duration::from_millis);
+            ClockEstimate::from_sample(at, reading.log_time_ms, Some(slack))
+        });
+        Self { earlier_estimate, ..Self::default() }
+    }
+
     /// Detects process pauses. Must be called at each step of the node.
     pub(crate) fn step(&mut self, now: Duration) {
         if self.last_step.is_some_and(|last| now.saturating_sub(last) >= PAUSE_THRESHOLD) {
@@ -170,6 +181,7 @@ impl LogClock {
             coverage::reached(Mark::LogTimeFromWallClocks);
         }
         let now_us = micros(now);
+        let majority_us = self.without_forward_step(now_us, majority_us);
         let begin_us = known.map_or(if own_clock { wall_us } else { majority_us }, |known| {
             let at = |offset: i64| now_us.saturating_add_signed(offset);
             let (low, high) = (at(known.low), known.widened(now_us).high.map(at));
@@ -187,6 +199,19 @@ impl LogClock {
         }
         let begin_us = begin_us.max(last.saturating_mul(1000));
         self.leading = Some((begin_us, now_us));
+    }
+
+    /// Returns `wall_us`, unless the monotonic clock proves that less time has passed since the
+    /// earlier process ran. The wall clocks were then set forward, which must not count as downtime.
+    fn without_forward_step(&self, now_us: u64, wall_us: u64) -> u64 {
+        let at = |offset: i64| now_us.saturating_add_signed(offset);
+        let contradicts = |earlier: &ClockEstimate| {
+            let latest = earlier.widened(now_us).high.map_or(u64::MAX, at);
+            earlier.at <= now_us
+                && wall_us > latest.saturating_add(SLEWED_MAX_US)
+                && !is_injected(Canary::ClockStepCountsAsDowntime)
+        };
+        self.earlier_estimate.filter(contradicts).map_or(wall_us, |earlier| at(earlier.low))
     }
 
     /// Ends the term as leader, and keeps the leader's log time as the estimate.
@@ -307,6 +332,16 @@ mod tests {
         clock.observe_stamp(5_000);
         clock.become_leader(at(50), u64::MAX / 4, 900_000_000_000_000);
         assert_eq!(clock.stamp(at(50)), 900_000_000_000);
+    }
+
+    #[test]
+    fn monotonic_clock_limits_the_downtime() {
+        let earlier = LogTimeReading { monotonic_ms: 100, log_time_ms: 5_000, slack_ms: 200 };
+        for (wall_ms, expected_ms) in [(5_500, 5_500), (6_240, 6_240), (6_300, 6_000)] {
+            let mut clock = LogClock::new(Some(earlier));
+            become_leader(&mut clock, at(1_100), wall_ms);
+            assert_eq!(clock.stamp(at(1_100)), expected_ms);
+        }
     }
 
     fn estimate_ms(clock: &LogClock, now: Duration) -> Option<u64> {

@@ -44,6 +44,11 @@ impl Node {
         self.time.log_clock().now_us(now)
     }
 
+    /// Returns how far log time may be ahead of this node's estimate, if there is a bound.
+    pub fn log_time_slack(&self, now: Duration) -> Option<Duration> {
+        self.time.log_clock().sample(now)?.slack
+    }
+
     /// Returns wall time minus log time, according to the committed log.
     pub fn wall_offset(&self) -> WallOffset {
         self.proposals.committed().map(|sessions| sessions.wall_offset).unwrap_or_default()

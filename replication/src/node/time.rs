@@ -21,7 +21,7 @@ pub(super) struct ClusterTime {
 impl ClusterTime {
     /// Starts from the stamps in the recovered log.
     pub(super) fn new(start: &InitialState) -> Self {
-        let mut log_clock = LogClock::default();
+        let mut log_clock = LogClock::new(start.earlier_log_time);
         start.replayed.iter().for_each(|replayed| log_clock.observe_stamp(replayed.stamp_ms));
         let stamps = start.entries.iter().filter_map(|entry| stamp_of(&entry.payload));
         stamps.for_each(|stamp| log_clock.observe_stamp(stamp.time.0));
@@ -54,7 +54,7 @@ impl ClusterTime {
         let reached_us = self.wall_clocks.reached_by_majority(local, |ids| raft.is_quorum(ids));
         let (own_us, reached_us) = (to_log_us(wall_us, *offset), to_log_us(reached_us, *offset));
         self.log_clock.become_leader(now, own_us, reached_us);
-        // The clocks may have been set back while the whole cluster was down. Step immediately, so
+        // The clocks may have been changed while the whole cluster was down. Step immediately, so
         // that the first command does not see the old wall time.
         were_all_down && step_wall_time(self.agreed_error_us(raft, local, *offset), offset)
     }

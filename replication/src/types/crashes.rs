@@ -10,6 +10,19 @@ pub struct EarlierRuns {
     /// They have shown no client the result of this request or of a later one. `None` if the node
     /// cannot tell, for example after a power failure.
     pub unseen_from: Option<RequestPosition>,
+    /// Their last reading of log time. `None` if the machine has restarted since then.
+    pub log_time: Option<LogTimeReading>,
+}
+
+/// Relates log time to this machine's monotonic clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogTimeReading {
+    /// The value of the monotonic clock, in milliseconds.
+    pub monotonic_ms: u64,
+    /// A lower bound on log time at that moment, in milliseconds.
+    pub log_time_ms: u64,
+    /// How much later log time may have been, in milliseconds.
+    pub slack_ms: u64,
 }
 
 /// The state of a node that is *on hold*: it skips requests, and serves no clients.

@@ -16,7 +16,7 @@ pub use checkpoint::{
     Checkpoint, RecordedDigest, RecordedDigests, ReportKind, StateHealth, StateReport,
     is_checkpoint,
 };
-pub use crashes::{EarlierRuns, Hold, HoldReport};
+pub use crashes::{EarlierRuns, Hold, HoldReport, LogTimeReading};
 pub use digests::{DigestError, LogDigests};
 pub(crate) use flushes::LastFlush;
 pub use flushes::{DatabaseSet, LastFlushes};

@@ -105,6 +105,7 @@ impl Replica {
     ) -> Result<(Vec<Denial>, UserEvents), FatalError> {
         let (now, work) = (cx.env.now(), self.machine.work_instructions());
         self.prepare_machine(&cx);
+        self.status().log_time_reading(now).inspect(|it| self.observer.log_time_read(*it));
         let (_guard, was_on_hold) = (ExitOnPanic(cx.env), self.skipped.is_on_hold());
         let mut sink = ClientSink {
             proposals: &mut self.proposals,

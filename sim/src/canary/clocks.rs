@@ -32,3 +32,10 @@ pub(super) const DOWNTIME_BY_OWN_CLOCK: CanarySpec = CanarySpec::new(
     &["wall-time"],
 )
 .found_in("wrong-clock", 20);
+pub(super) const CLOCK_STEP_COUNTS_AS_DOWNTIME: CanarySpec = CanarySpec::new(
+    "clock-step-counts-as-downtime",
+    InjectedBug::Product(Canary::ClockStepCountsAsDowntime),
+    "a forward step of the clocks shortens TTLs if all processes restart",
+    &["wall-time"],
+)
+.found_in("clock-step-restart", 10);

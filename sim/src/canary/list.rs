@@ -588,6 +588,7 @@ pub const ALL: &[CanarySpec] = &[
     clocks::MINORITY_STEPS_WALL_TIME,
     clocks::WALL_TIME_NEVER_STEPS,
     clocks::DOWNTIME_BY_OWN_CLOCK,
+    clocks::CLOCK_STEP_COUNTS_AS_DOWNTIME,
     // Command semantics.
     CanarySpec::new(
         "latest-ignored",

@@ -5,6 +5,8 @@
 //! majority of the clocks agree and no other fault is active, wall time must converge to those
 //! clocks.
 //!
+//! If no machine restarts, log time must not be ahead even if all clocks are wrong.
+//!
 //! `log_time` and the model check that a step does not affect TTLs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,7 @@ use steadfast_core::entry;
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::check::log_time::{ClockModel, real_ms};
+use crate::plan::{Fault, Plan, Trigger};
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// Two clocks agree if they differ by at most this much. A clock is correct if it is this close to
@@ -26,6 +29,8 @@ const SETTLED_AFTER: Duration = Duration::from_millis(2500);
 /// The maximum difference between converged wall time and the majority's clocks. It includes the
 /// delay between stamping an entry and applying it.
 const CONVERGED_MS: i64 = 1000;
+/// Without faults, every node has recorded a reading of log time by this time.
+const RECORDED_MS: u64 = 2000;
 
 /// Samples of the voters' wall clocks, taken while the membership is unchanged.
 #[derive(Debug, Default)]
@@ -33,6 +38,8 @@ pub struct ClockHistory {
     samples: BTreeMap<Duration, Sample>,
     /// The indexes of the nodes whose clocks have ever been wrong.
     wrong: BTreeSet<usize>,
+    /// Whether every node can measure its downtime with its monotonic clock.
+    is_downtime_known: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +51,15 @@ struct Sample {
 }
 
 impl ClockHistory {
+    /// Returns an empty history for a run of `plan`.
+    pub fn new(plan: &Plan) -> Self {
+        let is_downtime_known = plan.faults.iter().all(|planned| {
+            matches!(planned.fault, Fault::ClockJump { .. } | Fault::Kill { .. })
+                && matches!(planned.when, Trigger::At(RECORDED_MS..))
+        });
+        Self { is_downtime_known, ..Self::default() }
+    }
+
     /// Returns whether the next sample is due.
     pub fn is_due(&self, now: Duration) -> bool {
         self.samples.last_key_value().is_none_or(|(at, _)| now >= *at + SAMPLE_EVERY)
@@ -89,6 +105,8 @@ impl ClockHistory {
             });
             let text = if sample.is_minority_wrong && ahead > gain_max {
                 format!("a minority of clocks has put log time {ahead} ms ahead")
+            } else if self.is_downtime_known && ahead > gain_max {
+                format!("a step of the clocks has put log time {ahead} ms ahead")
             } else if sample.is_minority_wrong && error.abs() > error_before.abs() + gain_max {
                 format!(
                     "a minority of clocks has stepped wall time, which is now off by {error} ms"

@@ -54,6 +54,23 @@ pub(super) fn majority_steps(seed: u64) -> Plan {
     builder.build()
 }
 
+/// All processes are killed, but their machines keep running. The clocks are set forward just before
+/// that, or while the processes are down.
+pub(super) fn step_and_restart(seed: u64) -> Plan {
+    let nodes = if seed % 4 == 3 { 1 } else { 3 };
+    let mut builder = PlanBuilder::new(seed, "clock-step-restart", nodes);
+    builder.header.class = FaultClass::WildClocks;
+    builder.set_workloads(TIMED_WORKLOADS);
+    let (kill_at, ms) = (FORMED_MS + 2000, builder.rng.pick(&[60_000, 8 * HOUR_MS]));
+    for node in (1..=nodes).map(Target::Node) {
+        let step_at = builder.rng.between(kill_at - 1200, kill_at + 400);
+        builder.add(Trigger::At(step_at), 0, Fault::ClockJump { node, ms });
+        let down_ms = builder.rng.between(500, 1500);
+        builder.add(Trigger::At(kill_at), down_ms, Fault::Kill { node });
+    }
+    builder.build()
+}
+
 /// One clock is wrong from the start. Its node gets several chances to become the leader, including
 /// after all nodes have restarted and lost their log time.
 pub(super) fn wrong_clock(seed: u64) -> Plan {

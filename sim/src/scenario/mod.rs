@@ -477,6 +477,11 @@ pub const ALL: &[Scenario] = &[
         plan: clock_jump::majority_steps,
     },
     Scenario {
+        name: "clock-step-restart",
+        description: "all clocks are set forward around a restart of all processes; TTLs must not change",
+        plan: clock_jump::step_and_restart,
+    },
+    Scenario {
         name: "wrong-clock",
         description: "one of three clocks is off by hours while leaders change and all nodes lose power; \
              the cluster must ignore that clock",

@@ -142,7 +142,7 @@ impl World<'_> {
             backups: Vec::new(),
             fault_counters: FaultCounts::default(),
             poisons,
-            clock_history: ClockHistory::default(),
+            clock_history: ClockHistory::new(plan),
             service: ServiceMonitor::new(plan),
         };
         world.note(plan.to_string());

@@ -14,7 +14,7 @@ use steadfast_core::entry::Request;
 use steadfast_core::entry::cancel::{RequestPosition, cancelled_from};
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
-use steadfast_replication::types::EarlierRuns;
+use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker};
 use steadfast_server::ports::Observer;
 
@@ -187,6 +187,10 @@ impl Observer for ProcessObserver {
 
     fn incarnation_raised(&self, incarnation: u64) {
         self.notify(|it| it.incarnation_raised(incarnation));
+    }
+
+    fn log_time_read(&self, reading: LogTimeReading) {
+        self.notify(|it| it.log_time_read(reading));
     }
 
     fn applying(&self, index: u64) {

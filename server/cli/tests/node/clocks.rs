@@ -131,13 +131,15 @@ fn wall_time_follows_a_corrected_clock_and_survives_restarts() {
 
 #[test]
 #[cfg_attr(not(target_env = "gnu"), ignore = "needs Linux with glibc: LD_PRELOAD")]
-fn clock_set_back_during_restart_applies_to_first_command() {
-    let (clocks, dir) = (Clocks::new(&[2 * HOUR]), TempDir::new());
-    let mut node = clocks.start(&dir, 2 * HOUR);
-    node.kill();
-    clocks.set(0, 0);
-    node.restart();
-    assert_time_is_correct(&node);
+fn clock_step_just_before_a_restart_keeps_locks_and_applies_to_the_first_command() {
+    for shift in [2 * HOUR, -2 * HOUR] {
+        let (clocks, dir) = (Clocks::new(&[shift]), TempDir::new());
+        let mut node = clocks.start(&dir, shift);
+        clocks.set(0, 0);
+        node.kill();
+        node.restart();
+        assert_time_is_correct(&node);
+    }
 }
 
 #[test]
@@ -148,6 +150,8 @@ fn downtime_of_any_length_counts_against_ttls() {
     query(&mut node.client(), &format!("SET kept 1 EX {}", 5 * YEAR + HOUR));
     node.kill();
     clocks.set(0, 0);
+    // Has the effect of a reboot. Otherwise the monotonic clock would show the true downtime.
+    std::fs::remove_file(dir.path().join("apply-position")).expect("remove file");
     node.restart();
     let mut client = node.client();
     assert_eq!(number(&mut client, "EXISTS lock"), 0);
