@@ -50,7 +50,7 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("PSYNC", ""),
     ("QUEUE", "HELP"),
     ("QUIT", ""),
-    ("RAFT", "ADD HELP NODES PROMOTE PURGE REMOVE STEPDOWN TRANSFER"),
+    ("RAFT", "ADD FINALIZE HELP NODES PROMOTE PURGE REMOVE STEPDOWN TRANSFER"),
     ("READONLY", ""),
     ("READWRITE", ""),
     ("REPLCONF", ""),

@@ -162,6 +162,8 @@ pub enum MembershipChange {
         /// The member's id.
         id: u64,
     },
+    /// Raises the semantics level, so that no member can run an older release from then on.
+    FinalizeUpgrade,
 }
 
 /// The event loop's view of a member.

@@ -404,6 +404,7 @@ impl RunningDriver {
         let change = match change {
             MembershipChange::Promote { id } => MemberChange::Promote { id },
             MembershipChange::Remove { id } => MemberChange::Remove { id },
+            MembershipChange::FinalizeUpgrade => MemberChange::FinalizeUpgrade,
             // Do not dial a former member. `Node` rejects the change with the proper error.
             MembershipChange::Add { member, goal, .. }
                 if self.member_list.is_removed(member.id) =>

@@ -23,6 +23,8 @@ pub enum MemberChange {
         /// The member's id.
         id: u64,
     },
+    /// Raises the semantics level, so that no member can run an older release from then on.
+    FinalizeUpgrade,
 }
 
 /// The reason why a membership change was rejected. A rejected change has no effect.
@@ -52,6 +54,12 @@ pub enum ChangeError {
          with the same release as the other nodes"
     )]
     OlderRelease(u64),
+    /// This member has not confirmed that it supports the new semantics level.
+    #[error(
+        "node {0} is unreachable or runs an older release, so the upgrade was not finalized: start \
+         it with the new release, or remove it"
+    )]
+    NotUpgraded(u64),
     /// The data does not fit into the node's memory.
     #[error(
         "node {id} has memory for {capacity} bytes of data, but the cluster needs {required}: give \

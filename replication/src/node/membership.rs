@@ -12,7 +12,6 @@ use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
-use super::canaries;
 use super::consensus::Consensus;
 use super::dedup::GatewaySessions;
 use super::error::NodeError;
@@ -21,6 +20,7 @@ use super::peers::Peers;
 use super::progress::ProgressTracker;
 use super::proposals::Proposals;
 use super::raft_log::is_change;
+use super::{canaries, level};
 use crate::membership::{
     self, ChangeError, LearnerGoal, MemberChange, MemberEntry, MemberList, Membership,
 };
@@ -113,7 +113,7 @@ impl ChangeTracker {
     pub(super) fn tick(
         &mut self,
         raft: &mut Consensus,
-        proposals: &Proposals,
+        proposals: &mut Proposals,
         peers: &Peers,
         progress: &ProgressTracker,
     ) -> bool {
@@ -174,7 +174,7 @@ impl ChangeTracker {
 /// Starts a change, unless it must wait.
 fn start_change(
     raft: &mut Consensus,
-    proposals: &Proposals,
+    proposals: &mut Proposals,
     peers: &Peers,
     request: &PendingChange,
 ) -> Result<Start, ChangeError> {
@@ -208,6 +208,7 @@ fn start_change(
         }
         MemberChange::Remove { id } if member_list.is_removed(*id) => Ok(Start::Done),
         MemberChange::Remove { id } => remove_member(raft, peers, *id, request.since),
+        MemberChange::FinalizeUpgrade => level::raise(raft, proposals, peers).map(|()| Start::Done),
     }
 }
 

@@ -278,7 +278,6 @@ impl Node {
         peers.tick(raft);
         progress.tick(raft, proposals, writes, now);
         let removes_leader = self.changes.tick(raft, proposals, peers, progress);
-        level::raise(raft, proposals, peers);
         liveness::log_reachability(raft, proposals, peers, progress);
         liveness::expire_sessions(raft, proposals, peers);
         if raft.is_rejoining() && raft.ticks() % rejoin::REQUEST_TICKS == 1 {

@@ -127,8 +127,17 @@ impl Proposals {
             let hash_key = [random(3), random(4)];
             let op = entry::encode_bootstrap(cluster_id, hash_key, &config.settings, &config.users);
             self.admit(raft, raft.id(), op.into());
+            // A new cluster has no earlier release to roll back to.
+            self.admit_own_level(raft);
         }
         true
+    }
+
+    /// Logs the highest semantics level of this release. Returns false if the log already has it.
+    pub(super) fn admit_own_level(&mut self, raft: &Consensus) -> bool {
+        let level = raft.config().level;
+        self.admitted().is_some_and(|sessions| sessions.level() < level)
+            && self.admit(raft, raft.id(), entry::encode_level(level).into())
     }
 
     /// Lets the leader correct the cluster's wall time. Runs at each tick.

@@ -34,9 +34,23 @@ struct InstantCluster {
 impl InstantCluster {
     /// Starts three nodes and elects a leader. Returns the cluster and the leader's id.
     fn new() -> (Self, u64) {
+        Self::start(None)
+    }
+
+    /// Starts a new cluster, or one that an earlier release has left at `earlier_level`.
+    fn start(earlier_level: Option<u32>) -> (Self, u64) {
         let start = |id| {
             let config = NodeConfig { seed: id, level: NEWER_LEVEL, ..node_config(id) };
-            (id, new_voter(config, &VOTERS))
+            let mut node = new_voter(config, &VOTERS);
+            if let Some(level) = earlier_level {
+                let (stamp, gateways) = (steadfast_base::stamp::Stamp::default(), Vec::new());
+                node.step(
+                    Duration::ZERO,
+                    1000,
+                    Input::Restored { index: 0, stamp, level, gateways },
+                );
+            }
+            (id, node)
         };
         let nodes = VOTERS.into_iter().map(start).collect();
         let (rejected, other_outputs, levels, reachability_changes) =
@@ -232,37 +246,38 @@ fn a_malformed_append_is_dropped() {
     assert_eq!(append([(last + 1, term), (last + 2, term)]), last + 2);
 }
 
-/// The leader activates a semantics level once, after every member has reported support for it. It
-/// chooses the highest level that all members support.
 #[test]
-fn level_is_activated_when_all_members_support_it() {
-    let (mut cluster, leader) = InstantCluster::new();
+fn new_cluster_starts_at_the_level_of_its_release() {
+    assert_eq!(InstantCluster::new().0.levels, [NEWER_LEVEL]);
+}
+
+#[test]
+fn level_is_raised_only_on_request_and_if_all_members_support_it() {
+    let (mut cluster, leader) = InstantCluster::start(Some(1));
     let [first, second] = InstantCluster::others(leader);
-    cluster.input(leader, Input::PeerLevel { peer: first, incarnation: 5, level: NEWER_LEVEL });
-    cluster.tick(3);
-    assert!(cluster.levels.is_empty(), "the second follower has not reported its level");
-    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 1 });
-    cluster.tick(3);
-    assert!(cluster.levels.is_empty());
-    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 4, level: NEWER_LEVEL });
-    cluster.tick(3);
-    assert!(cluster.levels.is_empty(), "a report from an older incarnation should be ignored");
-    cluster.input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: 2 });
-    cluster.tick(3);
-    assert_eq!((&cluster.levels[..], cluster.node(second).level()), (&[2][..], Some(2)));
-    // An unreachable node may come back with an older release.
-    cluster.input(leader, Input::Unreachable { peer: first });
-    cluster
-        .input(leader, Input::PeerLevel { peer: second, incarnation: 5, level: NEWER_LEVEL + 1 });
-    cluster.tick(3);
-    assert_eq!(cluster.levels, [2]);
-    cluster.input(leader, Input::PeerLevel { peer: first, incarnation: 5, level: NEWER_LEVEL });
-    cluster.tick(3);
-    assert_eq!(
-        cluster.levels,
-        [2, NEWER_LEVEL],
-        "the level should not exceed what this release supports"
-    );
+    let finalize = |cluster: &mut InstantCluster| {
+        cluster.input(leader, Input::Change { ticket: 9, change: MemberChange::FinalizeUpgrade });
+        cluster.tick(3);
+        cluster.rejected.pop().map(|(_, reason)| reason)
+    };
+    let handshake = |peer, incarnation, level| Input::PeerLevel { peer, incarnation, level };
+    for (input, blocking) in [
+        (handshake(first, 5, NEWER_LEVEL), second),
+        (handshake(second, 5, NEWER_LEVEL - 1), second),
+        (handshake(second, 4, NEWER_LEVEL), second), // from an older incarnation
+        (Input::Unreachable { peer: first }, first),
+        (handshake(second, 6, NEWER_LEVEL + 1), first),
+    ] {
+        cluster.input(leader, input);
+        let reason = finalize(&mut cluster).expect("the request should be rejected");
+        assert!(reason.starts_with(&format!("node {blocking} ")), "{reason}");
+    }
+    cluster.input(leader, handshake(first, 5, NEWER_LEVEL));
+    cluster.tick(30);
+    assert!(cluster.levels.is_empty(), "a rollback is possible until the operator decides");
+    assert_eq!([(); 2].map(|()| finalize(&mut cluster)), [None, None]);
+    assert_eq!(cluster.levels, [NEWER_LEVEL]);
+    assert_eq!(cluster.node(second).level(), Some(NEWER_LEVEL));
     let info = MemberEntry {
         storage_id: 44,
         host: "node-4".to_owned(),

@@ -43,6 +43,13 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
              the leader.",
             add,
         ),
+        command(
+            "RAFT|FINALIZE",
+            Arity::Exactly(2),
+            "",
+            "Makes an upgrade irreversible by raising the semantics level. Must be sent to the leader.",
+            finalize,
+        ),
         help("RAFT|HELP", "7.0.0"),
         CommandSpec {
             flags: flags!(WHILE_DIVERGED),
@@ -82,6 +89,14 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.activity.slowlog.reset();
     Ok(integer(node.replica.raft().purge_history()))
+}
+
+fn finalize(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    check_is_leader(node)?;
+    if node.status().level() >= node.config().semantics_level {
+        return Ok(Reply::Ok);
+    }
+    Ok(integer(node.replica.raft().change_members(MembershipChange::FinalizeUpgrade)))
 }
 
 /// Parses a node id.

@@ -153,6 +153,7 @@ pub(super) fn raft(SectionContext { node, .. }: SectionContext<'_>, out: &mut Se
     out.put("raft_commit_usec", commits.sum().as_micros() as u64);
     out.put("raft_state_digest", format!("{:032x}", machine.digest()));
     out.put("raft_semantics_level", status.level());
+    out.put("raft_supported_level", node.config().semantics_level);
     out.put("disk_scrub_rounds", status.disk_scrub_rounds());
     out.put("raft_rejoining", status.is_rejoining());
     out.put("raft_checked_index", status.checked_index());

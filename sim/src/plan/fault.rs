@@ -189,6 +189,8 @@ pub enum PlannedMemberChange {
         /// The node to add.
         new: u64,
     },
+    /// Raises the semantics level to that of the next release.
+    FinalizeUpgrade,
 }
 
 impl PlannedMemberChange {
@@ -198,6 +200,7 @@ impl PlannedMemberChange {
             Self::Add(id) | Self::AddLearner(id) => (Some(id), None),
             Self::Remove(id) => (None, Some(id)),
             Self::Replace { old, new } => (Some(new), Some(old)),
+            Self::FinalizeUpgrade => (None, None),
         }
     }
 }
@@ -521,6 +524,7 @@ impl fmt::Display for PlannedMemberChange {
             Self::Add(id) => write!(f, "an operator adds n{id}"),
             Self::AddLearner(id) => write!(f, "an operator adds n{id} as a learner"),
             Self::Remove(id) => write!(f, "an operator removes n{id}"),
+            Self::FinalizeUpgrade => f.write_str("an operator finalizes the upgrade"),
             Self::Replace { old, new } => {
                 write!(f, "an operator replaces n{old} with n{new}")
             }

@@ -41,6 +41,7 @@ pub(super) fn churn(seed: u64) -> Plan {
         };
         match change {
             PlannedMemberChange::Add(id) | PlannedMemberChange::AddLearner(id) => members.push(id),
+            PlannedMemberChange::FinalizeUpgrade => {}
             PlannedMemberChange::Remove(id) => members.retain(|other| *other != id),
             PlannedMemberChange::Replace { old, new } => {
                 members.retain(|other| *other != old);

@@ -1,20 +1,22 @@
 //! Nodes are upgraded one at a time, and some are downgraded again, while they are killed, shut
 //! down, partitioned and paused. The new semantics level must take effect exactly once, at the same
-//! entry on all nodes, and only when all nodes support it. No node is downgraded after the last one
-//! has been upgraded.
+//! entry on all nodes, and only when all nodes support it. With an even seed, the operator tries
+//! to finalize the upgrade from the start, so one node keeps the old release until the end. With an
+//! odd seed the operator waits, and nodes are downgraded even after all have been upgraded.
 
 use super::builder::{FORMED_MS, HEAL_MS, PlanBuilder, cut};
-use crate::plan::{CutDirection, Fault, Plan, Target, Trigger};
+use crate::plan::{CutDirection, Fault, Plan, PlannedMemberChange, Target, Trigger};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "upgrade-roulette", 3);
     builder.header.snapshot_log_bytes = builder.rng.pick(&[2048, 8192, 64 << 10]);
     let last = builder.random_node();
-    let mut at = FORMED_MS;
+    let (mut at, finalizes_early) = (FORMED_MS, seed.is_multiple_of(2));
     let all_but_last: Vec<u64> = (1..=3).filter(|id| *id != last).collect();
     let mut is_upgraded = [false; 4];
     while at < HEAL_MS - 3000 {
-        let id = builder.rng.pick(&all_but_last);
+        let id =
+            if finalizes_early { builder.rng.pick(&all_but_last) } else { builder.random_node() };
         let next = &mut is_upgraded[id as usize];
         *next = !*next;
         let next = *next;
@@ -32,6 +34,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         add_random_fault(&mut builder, at);
         at += builder.rng.between(100, 600);
     }
+    let finalize = Fault::ChangeMembership { change: PlannedMemberChange::FinalizeUpgrade };
+    builder.add(Trigger::At(if finalizes_early { FORMED_MS } else { at }), 0, finalize);
     while at < HEAL_MS {
         add_random_fault(&mut builder, at);
         at += builder.rng.between(200, 800);

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::entry::SEMANTICS_LEVEL;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
@@ -54,6 +55,10 @@ async fn try_change_on_node(change: PlannedMemberChange, node: u64) -> bool {
     let info = String::from_utf8_lossy(&info).into_owned();
     if !info.contains("raft_role:leader") {
         return false;
+    }
+    if change == PlannedMemberChange::FinalizeUpgrade {
+        query(node, &argv([b"RAFT", b"FINALIZE"])).await;
+        return info.contains(&format!("raft_semantics_level:{}\r", SEMANTICS_LEVEL + 1));
     }
     let is_voter = |id: u64| {
         let line = info.lines().find_map(|line| line.strip_prefix(&format!("raft_member_{id}:")));

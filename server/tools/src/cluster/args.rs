@@ -71,4 +71,7 @@ pub(crate) enum ClusterAction {
         /// The new node's ID and peer address: 4=host:port.
         new: String,
     },
+    /// Turn on the behavior and formats of the new release, once every node runs it. Afterwards you
+    /// cannot roll back.
+    FinalizeUpgrade,
 }

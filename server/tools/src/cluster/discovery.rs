@@ -57,6 +57,10 @@ pub(super) struct NodeReport {
     pub(super) digest: String,
     /// The Steadfast version. Digests of different versions may not be comparable.
     pub(super) release: String,
+    /// The cluster's semantics level, or 0 if the node does not know it yet.
+    pub(super) level: u64,
+    /// The highest semantics level of the node's release.
+    pub(super) supported_level: u64,
     /// The ID of each member, and whether it is a voter.
     pub(super) members: Vec<(u64, bool)>,
     /// The ticket and reason of each membership change that the node rejected.
@@ -255,6 +259,8 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
         applied: number("raft_applied_index")?,
         digest: field("raft_state_digest")?,
         release: field("steadfast_version")?,
+        level: info.number("raft_semantics_level"),
+        supported_level: info.number("raft_supported_level"),
         members: members.iter().map(|(id, member)| (*id, member.ends_with("votes=yes"))).collect(),
         rejected_changes: rejected
             .map(|(ticket, reason)| (ticket as i64, reason.to_owned()))

@@ -58,6 +58,11 @@ pub(super) enum ClusterError {
          again."
     )]
     StillMember(u64),
+    #[error(
+        "the leader has not confirmed the new semantics level, but it may still take effect. Do \
+         not roll back. Check `steadfast cluster status` and try again."
+    )]
+    NotFinalized,
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     #[error(transparent)]

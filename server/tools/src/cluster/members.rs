@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use steadfast_replication::membership::Member;
+use steadfast_replication::membership::{ChangeError, Member};
 use steadfast_server::config::{address, parse_cluster};
 use steadfast_server::resp::Frame;
 
@@ -59,6 +59,27 @@ pub(super) fn remove(args: &ClusterArgs, id: u64) -> Result<String, ClusterError
     let args = &discovery::avoid_node(args, id);
     change_membership(args, &command, |report| is_removed(report, id), StillMember(id))?;
     Ok(format!("node {id} is no longer a member\n"))
+}
+
+/// Raises the semantics level to the highest one that the nodes' release supports.
+pub(super) fn finalize_upgrade(args: &ClusterArgs) -> Result<String, ClusterError> {
+    let not_started = |error: ClusterError| ClusterError::NotStarted(error.into());
+    let leader = discovery::leader(args).map_err(not_started)?.report;
+    let level = leader.supported_level;
+    // A leader that still runs the old release would reply that there is nothing to do.
+    let nodes = discovery::probe_all(args).map_err(not_started)?;
+    if nodes.iter().flat_map(|(_, report)| report).any(|it| it.supported_level > level) {
+        return Err(ClusterError::Rejected(ChangeError::NotUpgraded(leader.id).to_string()));
+    }
+    if leader.level >= level {
+        return Ok(format!(
+            "nothing to finalize: the cluster is at semantics level {}, the highest of version {}\n",
+            leader.level, leader.release
+        ));
+    }
+    let is_raised = |report: &NodeReport| report.level >= level;
+    change_membership(args, &["RAFT", "FINALIZE"], is_raised, ClusterError::NotFinalized)?;
+    Ok(format!("the upgrade is final: the cluster is at semantics level {level}\n"))
 }
 
 fn new_member(text: &str) -> Result<Member, ClusterError> {

@@ -38,6 +38,7 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterAction::Promote { node } => members::promote(args, *node),
         ClusterAction::Replace { old, new } => members::replace(args, *old, new),
         ClusterAction::Remove { node } => members::remove(args, *node),
+        ClusterAction::FinalizeUpgrade => members::finalize_upgrade(args),
     };
     match result {
         Ok(text) => {

@@ -190,7 +190,15 @@ fn assess(nodes: &[ProbedNode]) -> Assessment {
     };
     let note =
         remote.map(|(node, error)| discovery::leader_unreachable_error(node, error).to_string());
-    Assessment { health, leader, states, problems, note }
+    Assessment { health, leader, states, problems, note: note.or_else(|| upgrade_note(nodes)) }
+}
+
+fn upgrade_note(nodes: &[ProbedNode]) -> Option<String> {
+    reports(nodes).any(|report| (1..report.supported_level).contains(&report.level)).then(|| {
+        "an upgrade is not final, so you can still roll back. Once every node runs the new \
+         release, run `steadfast cluster finalize-upgrade`."
+            .to_owned()
+    })
 }
 
 fn is_about_peer(problem: &HealthProblem) -> bool {
@@ -366,6 +374,15 @@ mod tests {
             let leader = responding(1, 4, 1, |it| it.refuses_when_unavailable = refuses);
             let assessment = assess(&[leader, unresponsive(2, io::ErrorKind::ConnectionRefused)]);
             assert_eq!(assessment.states[1].name, state);
+        }
+    }
+
+    #[test]
+    fn upgrade_that_is_not_final_is_noted_but_healthy() {
+        for (level, is_noted) in [(0, false), (1, true), (2, false)] {
+            let found =
+                assess(&[responding(1, 4, 1, |it| (it.level, it.supported_level) = (level, 2))]);
+            assert_eq!((found.health, found.note.is_some()), (Health::Healthy, is_noted));
         }
     }
 
