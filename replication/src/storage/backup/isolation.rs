@@ -9,7 +9,8 @@
 //! is removed at the next startup.
 //!
 //! A file cannot be checked and renamed in one step, and two files can have the same creation time.
-//! A file that will be renamed therefore gets a random name on disk, which no earlier backup has.
+//! A file that will be renamed therefore gets a random name on disk. Only a backup that was taken
+//! while the file had that name can replace it.
 //!
 //! Some file systems change a file's creation time when it is first opened for writing (container
 //! image layers), or when it is given a recently used name (Windows). The creation time is
@@ -146,7 +147,7 @@ impl Disk for IsolatedDisk {
         if (name == SPARE_NAME || is_temporary(name))
             && let Some(id) = self.disk.random_id()
         {
-            if self.find(&files, name).is_ok() {
+            if files.get(name).map_or(Ok(false), |tracked| self.is_present(tracked))? {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             disk_name = format!("{name}.{:016x}.part", id as u64);
