@@ -2,9 +2,11 @@
 
 Each process appends one line of JSON for each request or job to the file that JOURNAL names. production/application.py reads the lines."""
 
+import faulthandler
 import itertools
 import json
 import os
+import signal
 import sys
 import time
 
@@ -87,4 +89,5 @@ def rq_producer():
 
 
 if __name__ == "__main__":
+    faulthandler.register(signal.SIGURG)
     globals()[sys.argv[1]]()

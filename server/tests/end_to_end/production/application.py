@@ -1,9 +1,12 @@
 """The application: the processes of apps/production.py and apps/production.js, on the Compose network and with Docker's name server."""
 
+import contextlib
 import itertools
 import json
 import os
 import re
+import signal
+import subprocess
 import time
 
 from harness.docker import shell
@@ -13,6 +16,8 @@ from harness.processes import wait_until
 from .deployment import NETWORK, inspect
 
 WEB_CLIENTS = ("redis-py-5", "redis-py-8", "ioredis")
+# Celery and redis-py 5 have no connect timeout, and Linux takes up to 135 s to give up on the address of a container that has just ended.
+WORK_TIMEOUT_SECONDS = 180
 LOGGED_ERROR_REPLY = re.compile(r"^redis\.exceptions\.(?!Connection|BusyLoading|Timeout).*", re.MULTILINE)
 LOGGED_CAUSE_OF_EXIT = re.compile(r"Unrecoverable error.*|redis\.exceptions\..*$")
 
@@ -77,7 +82,7 @@ class Application:
         for name in self._command_lines.keys() - self._running.keys():
             self._journal(name).touch()
             variables = self._variables | {"JOURNAL": str(self._journal(name)), "CLIENT_ID": f"{name}:{next(self._ids)}"}
-            self._running[name] = self._processes.start([*self._prefix, *self._command_lines[name]], env=variables)
+            self._running[name] = self._processes.start([*self._prefix, *self._command_lines[name]], env=variables, process_group=0)
 
     def start(self, address):
         """Starts the processes. Their first connections go to the node at `address`, so that a result does not depend on that choice."""
@@ -103,7 +108,22 @@ class Application:
             return sum(event["start"] > since for event in self._successes(name)) >= 10
 
         for name in self._command_lines:
-            wait_until(f"{name} works", lambda: has_worked(name), timeout=120, interval=0.5)
+            try:
+                wait_until(f"{name} works", lambda: has_worked(name), timeout=WORK_TIMEOUT_SECONDS, interval=0.5)
+            except TimeoutError:
+                self._print_state(name)
+                raise
+
+    def _print_state(self, name):
+        """Prints the Python stacks of a process and its children, and the sockets and ARP entries of the whole application."""
+        process = self._running[name]
+        # apps/production.py handles this signal. The other programs in the group ignore it by default.
+        os.killpg(process.pid, signal.SIGURG)
+        command = [*map(str, self._prefix), "sh", "-c", "ss --tcp --numeric --options --info; ip -statistics neighbor"]
+        network = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True).stdout
+        with contextlib.suppress(TimeoutError):  # Node.js prints no stack
+            wait_until("the stack is in the log", lambda: "most recent call first" in process.log.read_text(), timeout=5)
+        print(f"{name} makes no progress. Its log ends with:\n{process.log.read_text()[-20_000:]}\nThe network:\n{network}")
 
     def stop(self):
         self._record_exits()
