@@ -243,7 +243,7 @@ impl NodeIdentity {
             excluded: excluded.map_or(0, |reason| reason as u32),
             cluster: self.record.as_ref().map_or(0, BootstrapRecord::id),
             voters: self.voters.clone(),
-            addresses: if excluded == Some(ExclusionReason::Removed) {
+            addresses: if excluded == Some(ExclusionReason::Removed) && !hello.record.is_empty() {
                 self.addresses()
             } else {
                 Vec::new()
@@ -294,6 +294,8 @@ impl NodeIdentity {
             None => Some(ExclusionReason::Unknown),
             Some(_) if is_injected(Canary::RemovalNotSent) => Some(ExclusionReason::Unknown),
             Some(former) if storage == Some(former) => Some(ExclusionReason::Removed),
+            // An empty node would otherwise wait forever for its new disk to be registered.
+            Some(_) if is_forming => Some(ExclusionReason::Removed),
             Some(_) => Some(ExclusionReason::Replaced),
         }
     }
@@ -514,7 +516,7 @@ mod tests {
         let welcome = one.welcome(&wiped, String::new());
         assert_eq!(
             (welcome.excluded, welcome.addresses),
-            (ExclusionReason::Replaced as u32, Vec::new())
+            (ExclusionReason::Removed as u32, Vec::new())
         );
         let other = BootstrapRecord::single_node(2, 2);
         let foreign = identity(2, Some(other.clone())).hello(1, StreamPurpose::Messages);
