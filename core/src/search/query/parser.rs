@@ -398,7 +398,8 @@ impl<'p> Parser<'_, 'p> {
     }
 
     fn name(&mut self) -> Vec<u8> {
-        unescape(self.cursor.take_escaped(|byte| !b":|=!<> )".contains(&byte)))
+        let is_in_name = |byte: u8| !byte.is_ascii_whitespace() && !b":|=!<>)".contains(&byte);
+        unescape(self.cursor.take_escaped(is_in_name))
     }
 
     /// Returns the number of the field `name`, or `None` if a condition on it is always false.
