@@ -201,7 +201,7 @@ impl LogClock {
         self.leading = Some((begin_us, now_us));
     }
 
-    /// Returns `wall_us`, unless the monotonic clock proves that less time has passed since the
+    /// Returns `wall_us`, unless the monotonic clock shows that less time has passed since the
     /// earlier process ran. The wall clocks were then set forward, which must not count as downtime.
     fn without_forward_step(&self, now_us: u64, wall_us: u64) -> u64 {
         let at = |offset: i64| now_us.saturating_add_signed(offset);

@@ -103,9 +103,8 @@ impl Replica {
         sandbox: &mut dyn Sandbox,
         entries: &[CommittedEntry],
     ) -> Result<(Vec<Denial>, UserEvents), FatalError> {
-        let (now, work) = (cx.env.now(), self.machine.work_instructions());
+        let (now, work) = (self.observe_time(cx.env), self.machine.work_instructions());
         self.prepare_machine(&cx);
-        self.status().log_time_reading(now).inspect(|it| self.observer.log_time_read(*it));
         let (_guard, was_on_hold) = (ExitOnPanic(cx.env), self.skipped.is_on_hold());
         let mut sink = ClientSink {
             proposals: &mut self.proposals,
@@ -174,6 +173,15 @@ impl Replica {
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
         Ok(effects)
+    }
+
+    /// Returns the monotonic time, and tells the observer how it relates to log time.
+    fn observe_time(&self, env: &Env) -> Duration {
+        let now = env.now();
+        if let Some(reading) = self.status().log_time_reading(now) {
+            self.observer.log_time_read(reading);
+        }
+        now
     }
 
     /// Reports a cancellation, if one has ended the hold.
