@@ -236,6 +236,20 @@ pub struct PeerFrame {
     /// The sender's periodic report of its progress.
     #[prost(message, optional, tag = "30")]
     pub progress: Option<ProgressReport>,
+    /// The sender's periodic description of itself.
+    #[prost(message, optional, boxed, tag = "31")]
+    pub summary: Option<Box<NodeSummary>>,
+}
+
+/// What a node tells its peers for the sake of operators. Replication does not depend on it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct NodeSummary {
+    /// Fields in the format of `INFO`.
+    #[prost(string, tag = "1")]
+    pub text: String,
+    /// The Unix time in milliseconds of the last backup that the sender knows of, or 0.
+    #[prost(uint64, tag = "2")]
+    pub last_backup_ms: u64,
 }
 
 /// The state of a node, which it sends to all peers several times a second.

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Measures how soon `steadfast dev` shows a healthy cluster, and how much an open web console slows the clients of a large node.
 
-In the second part, a browser is imitated that loads every page once per second, including a search that matches no key. No page of the
-console refreshes more often. Rounds with and without the browser alternate. Prints medians and asserts nothing about them."""
+In the second part, an imitated browser opens one page at a time in a new session, and reloads it as a real browser would. Each round also
+measures the node without a browser. Prints the medians of the rounds and asserts nothing about them."""
 
+import contextlib
 import re
 import statistics
 import subprocess
@@ -13,19 +14,20 @@ import urllib.request
 import common
 from common import GET, LOAD_CORE, SERVER_CORE, Node, Processes, Repeater, free_port, wait_until
 
-PAGES = ("/", "/keys?pattern=absent*", "/locks", "/clients", "/history")
+PAGES = ("/", "/keys", "/keys?prefix=key:", "/keys?pattern=absent*", "/key?name=doc:1", "/locks", "/indexes?index=docs&query=common",
+         "/clients", "/history", "/prompt")
 
 
 class Browser(Repeater):
-    def __init__(self, port):
+    def __init__(self, port, page):
         super().__init__()
-        self._url, self._opener = f"http://127.0.0.1:{port}", urllib.request.build_opener(urllib.request.HTTPCookieProcessor)
-        self._opener.open(urllib.request.Request(f"{self._url}/session", b"", {"Origin": self._url})).read()
+        url, self._opener = f"http://127.0.0.1:{port}", urllib.request.build_opener(urllib.request.HTTPCookieProcessor)
+        self._opener.open(urllib.request.Request(f"{url}/session", b"", {"Origin": url})).read()
+        self._url = url + page
 
     def step(self):
-        for page in PAGES:
-            self._opener.open(self._url + page).read()
-            time.sleep(1 / len(PAGES))
+        refresh_ms = re.search(rb'data-refresh="(\d+)"', self._opener.open(self._url).read())
+        time.sleep(min(int(refresh_ms[1]) / 1000, 1) if refresh_ms else 1)
 
 
 def dev_start_seconds(steadfast):
@@ -39,7 +41,7 @@ def dev_start_seconds(steadfast):
 
 def main():
     parser = common.argument_parser(__doc__, "steadfast", "load")
-    common.add_count(parser, "--keys", 10_000_000, "keys in the node")
+    common.add_count(parser, "--keys", 1_000_000, "keys in the node")
     common.add_count(parser, "--rounds", 5, "measurements of each kind")
     options = parser.parse_args()
     starts = [dev_start_seconds(options.steadfast) for _ in range(options.rounds)]
@@ -51,16 +53,19 @@ def main():
         def load(command, *flags):
             return common.run_load(options.load, node.port, command, "--keys", options.keys, "--bytes", 32, *flags, core=LOAD_CORE)
 
-        load("SET key:__unit__ __data__", "--fill", "--pipeline", 16, "--units", options.keys)
-        for title, flags in (("maximum load", []), ("10,000 GETs per second", ["--rate", 10_000])):
-            rounds = []
-            for _ in range(options.rounds):
-                without = load(GET, "--seconds", 4, *flags)
-                with Browser(http_port):
-                    rounds.append((without, load(GET, "--seconds", 4, *flags)))
-            for name, results in zip(("closed", "open"), zip(*rounds)):
-                medians = {key: statistics.median(result[key] for result in results) for key in ("rate", "p50", "p99", "p999", "max")}
-                print(f"{title}, console {name}: {medians['rate']:.0f} per second, {common.format_latency(medians)}", flush=True)
+        load("FT.CREATE docs PREFIX 1 doc: SCHEMA body TEXT", "--units", 1)
+        for command, count in (("SET key:__unit__ __data__", options.keys), ("SET session:__unit__ __data__ NX EX 86400", options.keys // 20),
+                               ("HSET doc:__unit__ body common", options.keys // 100), ("HSET doc:1 __unit__ __data__", 10_000)):
+            load(command, "--fill", "--pipeline", 16, "--units", count)
+        results = {page: [] for page in (None, *PAGES)}
+        for _ in range(options.rounds):
+            for page, rounds in results.items():
+                with Browser(http_port, page) if page else contextlib.nullcontext():
+                    rounds.append(load(GET, "--seconds", 3, "--rate", 10_000))
+        for page, rounds in results.items():
+            medians = {key: statistics.median(result[key] for result in rounds) for key in ("p50", "p99", "p999", "max")}
+            print(f"10,000 GETs per second, {page or 'no browser'}: {common.format_latency(medians)}; "
+                  f"maximum of all rounds: {max(result['max'] for result in rounds):.1f} ms", flush=True)
 
 
 if __name__ == "__main__":

@@ -5,11 +5,10 @@ use alloc::vec::Vec;
 
 use super::StateMachine;
 use super::reads::read_view;
-use crate::base::glob;
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::state::tables::jobs::pending_jobs;
 use crate::state::tables::queue_rules::queue_rule;
-use crate::types::value::TypeName;
+use crate::types::value::{TtlClass, TypeName};
 
 /// How clients use one key. See [`StateMachine::key_usage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +25,20 @@ pub struct KeyUsage {
     pub pending_jobs: usize,
     /// The key of the dead-letter list, if a queue rule applies to the key.
     pub dead_letter: Option<Vec<u8>>,
+}
+
+/// A key that [`StateMachine::scan_keys`] has visited.
+#[derive(Clone, Copy, Debug)]
+pub struct ScannedKey<'a> {
+    /// The name of the key.
+    pub name: &'a [u8],
+    /// The type of its value.
+    pub type_name: TypeName,
+    /// The bytes that `MEMORY USAGE` reports for it.
+    pub bytes: u64,
+    /// Set for a lock-like key. Keys that were created with similar TTLs have the same class, and
+    /// fair locks have a class of their own.
+    pub lock_class: Option<u8>,
 }
 
 impl StateMachine {
@@ -52,29 +65,21 @@ impl StateMachine {
         usage
     }
 
-    /// Runs one step of a SCAN that visits about `count` keys. Returns the next cursor, and the
-    /// lock-like keys, lists and streams that match `pattern`, which must pass [`glob::check`].
-    pub fn scan_locks_and_queues(
-        &self,
+    /// Runs one step of a SCAN that visits up to `count` keys. Returns the next cursor.
+    pub fn scan_keys<'a>(
+        &'a self,
         db: usize,
         cursor: u64,
         count: usize,
-        pattern: &[u8],
-    ) -> (u64, Vec<&[u8]>) {
-        let mut found = Vec::new();
-        let next = read_view(&self.state, db, self.state.stamp.time, 0).scan(
-            cursor,
-            count,
-            &mut |key, kind| {
-                let is_selected = match kind {
-                    TypeName::String => self.is_lock_like(db, key),
-                    other => other == TypeName::List || other == TypeName::Stream,
-                };
-                if is_selected && glob::matches(pattern, key) {
-                    found.push(key);
-                }
-            },
-        );
-        (next, found)
+        visit: &mut dyn FnMut(ScannedKey<'a>),
+    ) -> u64 {
+        read_view(&self.state, db, self.state.stamp.time, 0).scan(cursor, count, &mut |item| {
+            visit(ScannedKey {
+                name: item.key,
+                type_name: item.record.value.type_name(),
+                bytes: item.used_bytes(),
+                lock_class: item.record.lock_ttl.map(TtlClass::byte),
+            });
+        })
     }
 }

@@ -34,7 +34,9 @@ mod transaction_budget;
 
 pub use crate::commands::search::results::{CursorOptions, SearchResults};
 pub use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
+pub use crate::types::value::TypeName;
 pub use admission::{only_deletes, request_bytes_min};
+pub use key_usage::ScannedKey;
 pub use reads::SearchOutcome;
 pub use reports::ExecutedCommand;
 

@@ -342,11 +342,11 @@ impl<'a> View<'a> {
     ///
     /// Each slot is traversed backwards. A removal moves the slot's last item into the gap, so a
     /// key that exists throughout a full iteration is visited at least once.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         cursor: u64,
         count: usize,
-        visit: &mut dyn FnMut(&'a [u8], TypeName),
+        visit: &mut dyn FnMut(&ItemRef<'a>),
     ) -> u64 {
         // A cursor is `slot * 2^32 + remaining + 1`, where `remaining` counts the slot's unvisited
         // items.
@@ -371,7 +371,7 @@ impl<'a> View<'a> {
                     position: at,
                 });
                 if self.is_live(&item) {
-                    visit(item.key, item.record.value.type_name());
+                    visit(&item);
                 }
             }
             slot += 1;

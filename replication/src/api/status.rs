@@ -1,6 +1,6 @@
 //! The status that the driver publishes and that any thread may read.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -37,6 +37,9 @@ pub struct Status {
     synced_index: AtomicU64,
     history_bytes: AtomicU64,
     history_oldest_ms: AtomicU64,
+    disk_used_bytes: AtomicU64,
+    disk_free_bytes: AtomicU64,
+    last_backup_ms: AtomicU64,
     purged_ticket: AtomicU64,
     awaited_voter: AtomicU64,
     saving: AtomicBool,
@@ -62,6 +65,9 @@ pub struct Status {
     /// Peers that have rejected this node's cluster secret since their link was last up.
     rejecting: Mutex<BTreeSet<u64>>,
     wait_reason: Mutex<String>,
+    /// The summary of this node, until the driver sends it.
+    summary: Mutex<Option<String>>,
+    peer_summaries: Mutex<BTreeMap<u64, String>>,
     members: Mutex<(Vec<MemberInfo>, Vec<u64>)>,
     tickets: AtomicU64,
     rejections: Mutex<VecDeque<(u64, String)>>,
@@ -114,11 +120,47 @@ impl Status {
         /// Unix time in milliseconds of the oldest state that the data directory can provide; 0 if
         /// it is unknown.
         history_oldest_ms, set_history_oldest_ms;
+        /// The approximate size of the log, the snapshots and the history, in bytes.
+        disk_used_bytes, set_disk_used_bytes;
+        /// The free space on the disk of the data directory, in bytes; 0 if it is unknown.
+        disk_free_bytes, set_disk_free_bytes;
         /// The ticket of the last completed `DriverRequest::PurgeHistory`; 0 if there is none.
         purged_ticket, set_purged_ticket;
         /// A running voter that has not connected to this node since startup; 0 if there is none,
         /// or if this node has stopped waiting for it.
         awaited_voter, set_awaited_voter;
+    }
+
+    /// Returns the Unix time in milliseconds of the last backup of any node, or 0 if none is known.
+    pub fn last_backup_ms(&self) -> u64 {
+        self.last_backup_ms.load(Ordering::Acquire)
+    }
+
+    /// Records the Unix time of a backup in milliseconds, unless a later backup is known. A time in
+    /// the future comes from a wrong clock and is dropped, because it would hide failing backups.
+    pub fn record_backup(&self, at_ms: u64, now_ms: u64) {
+        let latest =
+            |known| [0, known, at_ms].into_iter().filter(|ms| *ms <= now_ms + 60_000).max();
+        let _ = self.last_backup_ms.fetch_update(Ordering::AcqRel, Ordering::Acquire, latest);
+    }
+
+    /// Sends a description of this node to its peers, with the next progress report. It is only
+    /// shown to operators.
+    pub fn announce_summary(&self, summary: String) {
+        *lock(&self.summary) = Some(summary);
+    }
+
+    pub(crate) fn take_summary(&self) -> Option<String> {
+        lock(&self.summary).take()
+    }
+
+    /// Returns the last description that each peer has sent, by node id. The peer may be down.
+    pub fn peer_summaries(&self) -> BTreeMap<u64, String> {
+        lock(&self.peer_summaries).clone()
+    }
+
+    pub(crate) fn set_peer_summary(&self, peer: u64, summary: String) {
+        lock(&self.peer_summaries).insert(peer, summary);
     }
 
     /// Returns the submit-to-commit latencies of this node's proposals.

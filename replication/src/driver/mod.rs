@@ -377,6 +377,10 @@ impl RunningDriver {
                 if let Some(report) = frame.progress {
                     self.step(Input::PeerProgress(from, report));
                 }
+                if let Some(summary) = frame.summary {
+                    self.status.record_backup(summary.last_backup_ms, self.clock.wall_ms());
+                    self.status.set_peer_summary(from, summary.text);
+                }
                 if let Some(hold) = frame.hold {
                     self.step(Input::PeerHold(from, hold.into()));
                 }
@@ -538,6 +542,8 @@ impl RunningDriver {
             LogEvent::History(summary) => {
                 self.status.set_history_bytes(summary.bytes);
                 self.status.set_disk_space_low(summary.is_space_low);
+                self.status.set_disk_used_bytes(summary.used_bytes);
+                self.status.set_disk_free_bytes(summary.free_bytes);
                 self.status.set_history_oldest_ms(summary.oldest_ms);
             }
             LogEvent::PurgeStarted { index } => self.begin_purge(index),

@@ -3,7 +3,7 @@
 use super::RunningDriver;
 use crate::api::DriverEvent;
 use crate::types::Role;
-use crate::wire::{PeerFrame, ProgressReport};
+use crate::wire::{NodeSummary, PeerFrame, ProgressReport};
 
 impl RunningDriver {
     /// Publishes and logs what a node that is rejoining or on hold is waiting for.
@@ -24,7 +24,10 @@ impl RunningDriver {
     }
 
     pub(super) fn send_progress_report(&self, report: ProgressReport) {
-        self.links.send_all(&PeerFrame { progress: Some(report), ..PeerFrame::default() });
+        let last_backup_ms = self.status.last_backup_ms();
+        let summary =
+            self.status.take_summary().map(|text| NodeSummary { text, last_backup_ms }.into());
+        self.links.send_all(&PeerFrame { progress: Some(report), summary, ..PeerFrame::default() });
     }
 
     /// Updates `Status`. Returns whether the role, the leader or the sole-voter flag has changed.

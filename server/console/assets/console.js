@@ -27,6 +27,14 @@ function update(current, next) {
   }
 }
 
+// In a narrow window, the style sheet shows each row as a block, with a label before each cell.
+function labelCells(root) {
+  for (const cell of root.querySelectorAll("td:not([colspan])")) {
+    const heading = cell.closest("table").rows[0].cells[cell.cellIndex].textContent;
+    if (heading !== "Actions") cell.dataset.label = heading;
+  }
+}
+
 function account(page) {
   return page.querySelector(".account input").value;
 }
@@ -41,6 +49,7 @@ function refresh() {
   request.onloadend = () => {
     const next = request.response?.querySelector("#content");
     if (next && account(request.response) === account(document)) {
+      labelCells(next);
       update(content, next);
     } else if (!isLeaving && (next || request.response?.querySelector("form.login"))) {
       return location.reload(); // the session has ended
@@ -53,12 +62,22 @@ function refresh() {
 }
 
 function schedule() {
-  setTimeout(refresh, Number(content.dataset.refresh));
+  // The Keys page refreshes only until its scan is complete.
+  if (content.dataset.refresh) setTimeout(refresh, Number(content.dataset.refresh));
+  else updates.parentElement.hidden = true;
 }
 
+labelCells(document);
 if (content) {
   // A refresh would take the message that is meant for the page after the form.
   addEventListener("submit", () => (isLeaving = true));
   addEventListener("pageshow", () => (isLeaving = false));
   schedule();
 }
+
+document.querySelector("#commands")?.addEventListener("keydown", (event) => {
+  if (event.key === "Enter" && !event.shiftKey && !event.isComposing) {
+    event.preventDefault();
+    if (!event.repeat) event.target.form.requestSubmit();
+  }
+});

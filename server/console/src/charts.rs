@@ -1,160 +1,178 @@
-//! The charts of the Cluster page. Samples are taken only while the page is open, and belong to the
-//! session, so an idle node does no work and a user sees only the replies to their own commands.
+//! The charts of the Overview page. They show the intervals that the nodes report with
+//! `INSPECT SAMPLES`.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use serde::Deserialize;
 
-use crate::info::Info;
+use crate::resp::Value;
 use crate::text::{self, UNKNOWN};
 
-/// The time that a chart covers.
-const WINDOW: Duration = Duration::from_secs(60);
-/// The shortest time between two samples, which limits their number.
-const INTERVAL_MIN: Duration = Duration::from_millis(400);
-/// A longer time between two samples means that the page was closed in between.
-const INTERVAL_MAX: Duration = Duration::from_secs(6);
 /// The size of a chart's coordinate system. The style sheet stretches it.
-const WIDTH: f64 = 300.0;
-const HEIGHT: f64 = 60.0;
+const WIDTH: f64 = 1000.0;
+const HEIGHT: f64 = 200.0;
 
-/// The INFO fields that only increase while a node runs.
-const COUNTERS: [&str; 6] = [
-    "total_commands_processed",
-    "raft_committed_proposals",
-    "raft_commit_usec",
-    "keyspace_hits",
-    "keyspace_misses",
-    "evicted_keys",
-];
-
-/// The title of a chart, and the function that formats its values.
-type Chart = (&'static str, fn(f64) -> String);
-
-const CHARTS: [Chart; 5] = [
-    ("Throughput", |value| format!("{} ops/s", text::count(value.round() as u64))),
-    ("Write latency", |value| format!("{:.1} ms", value / 1000.0)),
-    ("Memory", |value| text::bytes(value as u64)),
-    ("Hit ratio", |value| format!("{:.0}%", value * 100.0)),
-    ("Evictions", |value| format!("{} keys/s", text::count(value.round() as u64))),
-];
-
-struct Sample {
-    at: Instant,
-    /// One value for each of [`CHARTS`]. A ratio has none while its denominator is 0.
-    values: [Option<f64>; CHARTS.len()],
-    /// Whether a leader was elected since the previous sample.
-    follows_election: bool,
+/// The time that the charts cover.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Period {
+    Minute,
+    Hour,
 }
 
-/// The recent samples of one session.
-#[derive(Default)]
-pub(crate) struct Timeline {
-    samples: VecDeque<Sample>,
-    /// The [`COUNTERS`] at the last sample, by `run_id`, which changes when a node restarts.
-    counters: BTreeMap<String, [u64; COUNTERS.len()]>,
-    /// The last term that had a leader.
-    term: u64,
-}
-
-impl Timeline {
-    /// Whether the page was open just before `now`.
-    pub(crate) fn is_current(&self, now: Instant) -> bool {
-        self.samples.back().is_some_and(|last| now < last.at + INTERVAL_MAX)
+impl Period {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Minute => "minute",
+            Self::Hour => "hour",
+        }
     }
 
-    /// Adds a sample from the nodes that replied. `term` is the leader's term, if there is a leader.
-    pub(crate) fn record(&mut self, nodes: &[&Info], term: Option<u64>, now: Instant) {
-        let elapsed = self.samples.back().map_or(Duration::MAX, |last| now - last.at);
-        if elapsed < INTERVAL_MIN {
-            return;
+    /// Returns the length in milliseconds, and the unit of which it has sixty.
+    const fn length(self) -> (f64, &'static str) {
+        match self {
+            Self::Minute => (60_000.0, "s"),
+            Self::Hour => (3_600_000.0, "min"),
         }
-        let read =
-            |it: &&Info| (it.text("run_id").to_owned(), COUNTERS.map(|name| it.number(name)));
-        let before = std::mem::replace(&mut self.counters, nodes.iter().map(read).collect());
-        let increases = |index: usize| {
-            let increase = |(run, counters): (&String, &[u64; COUNTERS.len()])| {
-                Some(counters[index].saturating_sub(before.get(run)?[index]))
-            };
-            let all = self.counters.iter().filter(|_| elapsed < INTERVAL_MAX);
-            all.filter_map(increase).collect::<Vec<u64>>()
-        };
-        let sum = |index| increases(index).iter().sum::<u64>() as f64;
-        let rate = |total: f64| (!increases(0).is_empty()).then(|| total / elapsed.as_secs_f64());
-        let ratio = |part: f64, whole: f64| (whole > 0.0).then(|| part / whole);
-        // Every node stores all keys and applies all evictions, so these two are not added up.
-        let memory = nodes.iter().map(|node| node.number("used_memory")).max();
-        let evicted = increases(5).into_iter().max().unwrap_or(0);
-        let values = [
-            rate(sum(0)),
-            ratio(sum(2), sum(1)),
-            memory.map(|bytes| bytes as f64),
-            ratio(sum(3), sum(3) + sum(4)),
-            rate(evicted as f64),
-        ];
-        let follows_election = elapsed < INTERVAL_MAX && term.is_some_and(|it| it != self.term);
-        self.term = term.unwrap_or(self.term);
-        self.samples.retain(|sample| now - sample.at <= WINDOW);
-        self.samples.push_back(Sample { at: now, values, follows_election });
+    }
+}
+
+/// One interval of all nodes together. Latencies are in microseconds, or 0 without any request.
+#[derive(Default)]
+struct Interval {
+    age_ms: f64,
+    term: u64,
+    used_bytes: f64,
+    commands_per_second: f64,
+    evictions_per_second: f64,
+    hits: f64,
+    misses: f64,
+    /// The median and the 99th percentile of commits, followed by those of syncs.
+    latencies: [f64; 4],
+}
+
+impl Interval {
+    /// Adds one node's row. All nodes store and evict the same keys, so those values are not added
+    /// up. Latencies are those of the slowest node.
+    fn add(&mut self, row: &Value) {
+        let [_, age_ms, length_ms, term, used, commands, hits, misses, evicted, latencies @ ..]: [f64; 13] =
+            std::array::from_fn(|column| row.at(column).number().unwrap_or(0) as f64);
+        let seconds = length_ms.max(1.0) / 1000.0;
+        self.age_ms = age_ms;
+        self.term = self.term.max(term as u64);
+        self.used_bytes = self.used_bytes.max(used);
+        self.commands_per_second += commands / seconds;
+        self.evictions_per_second = self.evictions_per_second.max(evicted / seconds);
+        self.hits += hits;
+        self.misses += misses;
+        self.latencies = std::array::from_fn(|at| self.latencies[at].max(latencies[at]));
+    }
+
+    fn latency_ms(&self, index: usize) -> Option<f64> {
+        Some(self.latencies[index] / 1000.0).filter(|latency| *latency > 0.0)
+    }
+}
+
+/// The label of a line, and its value in an interval.
+type Line = (&'static str, fn(&Interval) -> Option<f64>);
+
+/// The title, the unit and the lines of each chart.
+const CHARTS: [(&str, &str, &[Line]); 6] = [
+    ("Throughput", "ops/s", &[("", |it| Some(it.commands_per_second))]),
+    ("Write latency", "ms", &[("p50", |it| it.latency_ms(0)), ("p99", |it| it.latency_ms(1))]),
+    ("Disk sync", "ms", &[("p50", |it| it.latency_ms(2)), ("p99", |it| it.latency_ms(3))]),
+    ("Memory", "MB", &[("", |it| Some(it.used_bytes / f64::from(1 << 20)))]),
+    ("Hit ratio", "%", &[("", hit_percent)]),
+    ("Evictions", "keys/s", &[("", |it| Some(it.evictions_per_second))]),
+];
+
+fn hit_percent(interval: &Interval) -> Option<f64> {
+    let lookups = interval.hits + interval.misses;
+    (lookups > 0.0).then(|| 100.0 * interval.hits / lookups)
+}
+
+/// The intervals of a period, oldest first.
+pub(crate) struct Charts {
+    period: Period,
+    intervals: Vec<Interval>,
+}
+
+impl Charts {
+    /// Combines the replies of nodes that run on one machine, and so number their intervals alike.
+    pub(crate) fn new<'a>(period: Period, replies: impl Iterator<Item = &'a Value>) -> Self {
+        let mut intervals: BTreeMap<_, Interval> = BTreeMap::new();
+        for row in replies.flat_map(Value::items) {
+            intervals.entry(row.at(0).number()).or_default().add(row);
+        }
+        let intervals = intervals.into_values().filter(|it| it.age_ms <= period.length().0);
+        Self { period, intervals: intervals.collect() }
     }
 
     pub(crate) fn render(&self) -> Markup {
-        html! { .charts { @for index in 0..CHARTS.len() { (self.chart(index)) } } }
+        html! { .charts { @for (title, unit, lines) in CHARTS { (self.chart(title, unit, lines)) } } }
     }
 
-    fn chart(&self, index: usize) -> Markup {
-        let (title, format) = CHARTS[index];
-        let values = || self.samples.iter().map(|sample| sample.values[index]);
-        let (latest, peak) = (values().next_back().flatten(), values().flatten().reduce(f64::max));
-        let (line, area) = self.paths(index, peak.filter(|peak| *peak > 0.0).unwrap_or(1.0));
-        let elections = self.samples.iter().filter(|sample| sample.follows_election);
-        let marks: Vec<_> = elections.map(|it| format!("M{:.1} 0V{HEIGHT}", self.x(it))).collect();
+    fn chart(&self, title: &str, unit: &str, lines: &[Line]) -> Markup {
+        let values = lines.iter().flat_map(|(_, value)| self.intervals.iter().filter_map(value));
+        let peak = values.reduce(f64::max);
+        let top = if unit == "%" { 100.0 } else { round_up(peak.unwrap_or(0.0)) };
+        let elections = self.intervals.windows(2).filter(|pair| pair[1].term > pair[0].term);
+        let marks: Vec<_> = elections.map(|it| format!("M{} 0V{HEIGHT}", self.x(&it[1]))).collect();
+        let time_unit = self.period.length().1;
         html! {
             figure.chart {
                 figcaption {
                     span.muted { (title) }
-                    strong { (latest.map_or_else(|| UNKNOWN.to_owned(), format)) }
+                    span.muted { @if let Some(peak) = peak { "peak " (number(peak)) " " (unit) } }
+                    .latest {
+                        @for (label, value) in lines {
+                            @let latest = self.intervals.last().and_then(value);
+                            strong {
+                                small class=(label) { (label) } " "
+                                @if let Some(it) = latest { (number(it)) " " (unit) } @else { (UNKNOWN) }
+                            }
+                        }
+                    }
                 }
+                .y-axis { @for value in [top, top / 2.0, 0.0] { span { (number(value)) } } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none"
                     aria-hidden="true" {
-                    path.area d=(area) {}
-                    path.line d=(line) {}
+                    path.grid d={ "M0 0H" (WIDTH) "M0 " (HEIGHT / 2.0) "H" (WIDTH) } {}
                     path.election d=(marks.concat()) {}
+                    @for line in lines { path class={ "line " (line.0) } d=(self.path(line, top)) {} }
                 }
-                small.muted {
-                    @if let Some(peak) = peak { "peak " (format(peak)) } @else { "no data yet" }
-                }
+                .x-axis { span { "−60 " (time_unit) } span { "−30 " (time_unit) } span { "now" } }
             }
         }
     }
 
-    fn x(&self, sample: &Sample) -> f64 {
-        let age = self.samples.back().map_or(Duration::ZERO, |last| last.at - sample.at);
-        WIDTH * (1.0 - age.div_duration_f64(WINDOW))
+    fn x(&self, interval: &Interval) -> u32 {
+        (WIDTH * (1.0 - interval.age_ms / self.period.length().0)) as u32
     }
 
-    /// Returns the SVG paths of a chart's line and of the area below it. Both have gaps where values
-    /// are missing.
-    fn paths(&self, index: usize, peak: f64) -> (String, String) {
-        let samples: Vec<&Sample> = self.samples.iter().collect();
-        let (mut line, mut area) = (String::new(), String::new());
-        let is_joined = |one: &&Sample, next: &&Sample| {
-            one.values[index].and(next.values[index]).is_some() && next.at - one.at < INTERVAL_MAX
-        };
-        for run in samples.chunk_by(is_joined).filter(|run| run[0].values[index].is_some()) {
-            let point = |sample: &&Sample| {
-                let height = sample.values[index].unwrap_or(0.0) / peak * (HEIGHT - 6.0);
-                format!("{:.1} {:.1}", self.x(sample), HEIGHT - 1.0 - height)
-            };
-            let points = run.iter().map(point).collect::<Vec<_>>().join("L");
-            let (left, right) = (self.x(run[0]), self.x(run[run.len() - 1]));
-            write!(line, "M{points}h0").expect("writing to a string does not fail");
-            write!(area, "M{left:.1} {HEIGHT}L{points}L{right:.1} {HEIGHT}Z")
-                .expect("writing to a string does not fail");
-        }
-        (line, area)
+    /// Returns the SVG path of a line. It has gaps where values are missing.
+    fn path(&self, (_, value): &Line, top: f64) -> String {
+        let point =
+            |it| Some(format!("{} {}", self.x(it), (HEIGHT * (1.0 - value(it)? / top)) as u32));
+        let runs = self.intervals.split(|it| value(it).is_none()).filter(|run| !run.is_empty());
+        let runs = runs.map(|run| run.iter().filter_map(point).collect::<Vec<_>>().join("L"));
+        runs.map(|points| ["M", &points, "h0"].concat()).collect()
+    }
+}
+
+/// Returns a round number for the top of an axis. Its half is round too.
+fn round_up(peak: f64) -> f64 {
+    let power = 10_f64.powf(peak.max(1.0).log10().floor());
+    let mut candidates = [1.0, 2.0, 3.0, 4.0, 6.0, 8.0].into_iter().map(|factor| factor * power);
+    candidates.find(|top| *top >= peak).unwrap_or(10.0 * power)
+}
+
+fn number(value: f64) -> String {
+    match value {
+        ..1.0 => ((value * 100.0).round() / 100.0).to_string(),
+        ..100.0 => ((value * 10.0).round() / 10.0).to_string(),
+        _ => text::count(value.round() as u64),
     }
 }
 
@@ -163,17 +181,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_ignore_a_restarted_node_and_a_closed_page() {
-        let (mut timeline, start) = (Timeline::default(), Instant::now());
-        let mut throughput = |second, nodes: [(&str, u64); 2]| {
-            let info = |(run, count)| format!("run_id:{run}\ntotal_commands_processed:{count}");
-            let nodes = nodes.map(|node| Info::parse(&info(node)));
-            timeline.record(&nodes.each_ref(), Some(1), start + Duration::from_secs(second));
-            timeline.samples.back().unwrap().values[0]
+    fn commands_of_nodes_are_added_but_their_evictions_are_not() {
+        let reply = |length_ms, p99_us| {
+            let row = [7, 0, length_ms, 1, 0, 30, 0, 0, 10, 0, p99_us, 0, 0];
+            Value::Array(vec![Value::Array(row.map(Value::Int).into())])
         };
-        assert_eq!(throughput(0, [("a", 100), ("b", 500)]), None);
-        assert_eq!(throughput(2, [("a", 120), ("b", 540)]), Some(30.0));
-        assert_eq!(throughput(3, [("a", 130), ("c", 9000)]), Some(10.0));
-        assert_eq!(throughput(30, [("a", 999), ("c", 9999)]), None);
+        let charts = Charts::new(Period::Minute, [reply(1000, 2500), reply(2000, 900)].iter());
+        let shown = charts.render().into_string();
+        for expected in ["peak 45 ops/s", "peak 10 keys/s", "peak 2.5 ms", "<span>60</span>"] {
+            assert!(shown.contains(expected), "{expected}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::charts::{Charts, Period};
 use crate::failure::{Failure, Result};
 use crate::info::{HealthProblem, Info, attribute};
 use crate::page_request::PageRequest;
@@ -14,6 +15,25 @@ struct Report {
     info: Info,
     lag: Result<Value>,
     events: Result<Value>,
+    samples: Result<Value>,
+    /// The reply to `INSPECT NODES`, or nil.
+    peers: Value,
+    /// The reply to `RAFT NODES`, or nil.
+    addresses: Value,
+}
+
+impl Report {
+    fn peer_info(&self, id: u64) -> Option<Info> {
+        let [_, text] = self.peers.pairs().iter().find(|[peer, _]| peer.number() == Some(id))?;
+        Some(Info::parse(&text.text()))
+    }
+
+    /// Each line begins with `NAME HOST:PORT@PEER_PORT`, and the name ends with the node's ID.
+    fn client_address(&self, id: u64) -> Option<String> {
+        let (text, name_end) = (self.addresses.text(), format!("{id:08x}"));
+        let mut lines = text.lines().filter_map(|line| line.split_once('@')?.0.split_once(' '));
+        lines.find(|(name, _)| name.ends_with(&name_end)).map(|(_, address)| address.to_owned())
+    }
 }
 
 /// The condition of one node.
@@ -41,7 +61,10 @@ pub(crate) struct Member {
     pub(crate) is_voter: bool,
     /// The node's Raft role, unless it is down.
     pub(crate) role: Option<&'static str>,
-    pub(crate) term: Option<u64>,
+    /// The address for clients.
+    pub(crate) address: Option<String>,
+    /// The node's own reply to `INFO`, or else the fields that it last sent to its peers.
+    pub(crate) info: Option<Info>,
     /// How many committed entries the node lacks.
     pub(crate) lag: Option<u64>,
 }
@@ -73,17 +96,22 @@ impl ClusterStatus {
             Some((id, term)) => {
                 let (tone, status) =
                     if is_healthy { ("good", "Healthy") } else { ("warn", "Degraded") };
-                (tone, status, format!("Node {id} is the leader in term {term}."))
+                let detail = if self.is_single_node() {
+                    "A single node, which tolerates no failure.".to_owned()
+                } else {
+                    format!("Node {id} is the leader in term {term}.")
+                };
+                (tone, status, detail)
             }
         }
     }
 
     /// Fails if the node does not reply. In a development cluster, the supervisor still knows the
     /// nodes, so this fails only if the user has no access.
-    pub(crate) async fn take(request: &PageRequest) -> Result<Self> {
+    pub(crate) async fn take(request: &PageRequest, period: Period) -> Result<Self> {
         let mut reports = Vec::new();
         for target in request.access.targets() {
-            match report(request, target).await {
+            match report(request, target, period).await {
                 Ok(report) => reports.push(report),
                 Err(Failure::Unreachable(_) | Failure::Timeout) if target.is_some() => {}
                 Err(Failure::Reply(text)) if target.is_some() && text.starts_with("LOADING") => {}
@@ -110,7 +138,10 @@ impl ClusterStatus {
         let member = |id: u64| {
             let listing = listed.get(&id).copied().unwrap_or_default();
             let own = reports.iter().map(|report| &report.info).find(|info| info.node_id() == id);
-            let health = health(own, processes.get(&id).copied(), listing);
+            let info = own.cloned().or_else(|| reports.first()?.peer_info(id));
+            let is_linked = processes.is_empty() && attribute(listing, ',', "link") == "up";
+            let health =
+                health(own.is_some() || is_linked, info.as_ref(), processes.get(&id).copied());
             let is_voter = attribute(listing, ',', "votes") != "no";
             let role = match own.map(|info| info.text("raft_role")) {
                 _ if id == leader_id => "Leader",
@@ -124,9 +155,8 @@ impl ClusterStatus {
                 health,
                 is_voter,
                 role: health.is_up().then_some(role),
-                term: own
-                    .map(|info| info.number("raft_term"))
-                    .or_else(|| (id == leader_id).then_some(term)),
+                address: reports.iter().find_map(|report| report.client_address(id)),
+                info,
                 lag: lag.and_then(|[_, lag]| lag.number()),
             }
         };
@@ -135,11 +165,29 @@ impl ClusterStatus {
         Self { reports, members, leader: is_led.then_some((leader_id, term)) }
     }
 
-    /// Returns the health problems of the nodes that replied, each with the ID of its node.
+    /// Returns the health problems of the nodes that are up, each with the ID of its node.
     pub(crate) fn problems(&self) -> impl Iterator<Item = (u64, HealthProblem)> {
-        self.reports.iter().flat_map(|Report { info, .. }| {
-            info.health_problems().into_iter().map(|problem| (info.node_id(), problem))
+        self.members.iter().filter(|member| member.health.is_up()).flat_map(|member| {
+            member.info.iter().flat_map(Info::health_problems).map(|problem| (member.id, problem))
         })
+    }
+
+    pub(crate) const fn is_single_node(&self) -> bool {
+        self.members.len() == 1
+    }
+
+    /// Returns how many more voters can fail before the cluster loses its quorum.
+    pub(crate) fn tolerated_failures(&self) -> usize {
+        let voters = self.members.iter().filter(|member| member.is_voter);
+        let healthy = voters.clone().filter(|member| member.health == Health::Healthy).count();
+        healthy.saturating_sub(voters.count() / 2 + 1)
+    }
+
+    pub(crate) fn charts(&self, period: Period) -> Result<Charts> {
+        if let Some(Report { samples: Err(failure), .. }) = self.reports.first() {
+            return Err(failure.clone());
+        }
+        Ok(Charts::new(period, self.reports.iter().flat_map(|report| &report.samples)))
     }
 
     /// Whether a majority of the voters is up.
@@ -176,19 +224,24 @@ impl ClusterStatus {
     }
 }
 
-async fn report(request: &PageRequest, target: Option<u64>) -> Result<Report> {
+async fn report(request: &PageRequest, target: Option<u64>, period: Period) -> Result<Report> {
     let mut node = request.connect(target).await?;
-    let info = node.info().await?;
-    let lag = node.call(&[b"INSPECT", b"LAG"]).await;
-    Ok(Report { info, lag, events: node.call(&[b"INSPECT", b"EVENTS"]).await })
+    Ok(Report {
+        info: node.info().await?,
+        lag: node.call(&[b"INSPECT", b"LAG"]).await,
+        events: node.call(&[b"INSPECT", b"EVENTS"]).await,
+        samples: node.call(&[b"INSPECT", b"SAMPLES", period.name().as_bytes()]).await,
+        peers: node.call(&[b"INSPECT", b"NODES"]).await.unwrap_or(Value::Nil),
+        addresses: node.call(&[b"RAFT", b"NODES"]).await.unwrap_or(Value::Nil),
+    })
 }
 
-/// Combines a node's own report, the state of its process, and its entry in another node's member
-/// list. Each of them may be missing.
-fn health(own: Option<&Info>, process: Option<NodeState>, listing: &str) -> Health {
-    match (own, process) {
+/// Combines a node's last report and the state of its process. Each of them may be missing.
+fn health(is_reachable: bool, info: Option<&Info>, process: Option<NodeState>) -> Health {
+    match (info, process) {
         (_, Some(NodeState::Stopped)) => Health::Stopped,
         (_, Some(NodeState::Paused)) => Health::Paused,
+        _ if !is_reachable => Health::Unreachable,
         (Some(info), _) if info.number("raft_diverged") + info.number("raft_disputed") > 0 => {
             Health::Diverged
         }
@@ -196,8 +249,6 @@ fn health(own: Option<&Info>, process: Option<NodeState>, listing: &str) -> Heal
             Health::Loading
         }
         (Some(info), _) if info.text("health_ready") == "0" => Health::NotReady,
-        (Some(_), _) => Health::Healthy,
-        (None, None) if attribute(listing, ',', "link") == "up" => Health::Healthy,
-        (None, _) => Health::Unreachable,
+        _ => Health::Healthy,
     }
 }

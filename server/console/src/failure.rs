@@ -13,6 +13,9 @@ pub(crate) enum Failure {
     /// The node replied to a command with this error.
     #[error("{0}")]
     Reply(String),
+    /// One command of a transaction has failed with this error, and the others have run.
+    #[error("One step has failed: {0}")]
+    InTransaction(String),
     /// The node does not allow this browser to connect.
     #[error("{0}")]
     Refused(String),
@@ -27,12 +30,25 @@ pub(crate) enum Failure {
     Credentials,
     #[error("The reply is too large for the console. Read it with a Redis client.")]
     TooLarge,
+    /// The console has not sent a change, because of the user's input or the current data.
+    #[error("{0}")]
+    Rejected(&'static str),
+    #[error(
+        "The console is read-only, because this user needs no password. To change data, set a \
+         password, or start the node with --console-writes-without-password yes."
+    )]
+    ReadOnly,
 }
 
 impl Failure {
     /// Whether the user's ACL rules forbid a command.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self, Self::Reply(text) if text.starts_with("NOPERM"))
+    }
+
+    /// Whether a command that failed in this way may still have been applied.
+    pub(crate) const fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::InTransaction(_) | Self::Unreachable(_) | Self::Timeout)
     }
 
     pub(crate) fn title(&self) -> &'static str {
@@ -42,17 +58,20 @@ impl Failure {
             Self::Reply(text) if text.starts_with("ERR unknown command") => {
                 "A command is renamed or disabled"
             }
-            Self::Reply(_) => "The node returned an error",
+            Self::Reply(_) | Self::InTransaction(_) => "The node returned an error",
             Self::Refused(_) => "Access refused",
             Self::Unreachable(_) | Self::Timeout => "The node is unavailable",
             Self::Credentials => "Login failed",
             Self::TooLarge => "Too large to show",
+            Self::Rejected(_) => "Not possible",
+            Self::ReadOnly => "Read-only",
         }
     }
 
     pub(crate) fn status(&self) -> StatusCode {
         match self {
-            Self::Refused(_) | Self::Credentials => StatusCode::FORBIDDEN,
+            Self::Refused(_) | Self::Credentials | Self::ReadOnly => StatusCode::FORBIDDEN,
+            Self::Rejected(_) => StatusCode::CONFLICT,
             _ if self.is_denied() => StatusCode::FORBIDDEN,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         }

@@ -10,12 +10,14 @@ use crate::failure::{Failure, Result};
 use crate::page_request::{DataConnection, PageRequest};
 
 /// The path and the label of each entry in the navigation.
-const TABS: [(&str, &str); 5] = [
-    ("/", "Cluster"),
+const TABS: [(&str, &str); 7] = [
+    ("/", "Overview"),
     ("/keys", "Keys"),
     ("/locks", "Locks and queues"),
+    ("/indexes", "Indexes"),
     ("/clients", "Clients"),
     ("/history", "History"),
+    ("/prompt", "Prompt"),
 ];
 
 /// The fixed properties of a page.

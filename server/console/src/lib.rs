@@ -19,10 +19,12 @@ mod cluster_status;
 mod failure;
 mod guard;
 mod info;
+mod key_groups;
 mod layout;
 mod page_request;
 mod pages;
 mod ports;
+mod preview;
 mod resp;
 mod sessions;
 mod text;
@@ -37,15 +39,17 @@ use axum::routing::{get, post};
 
 pub use info::{HealthProblem, Info};
 pub use ports::{
-    Browser, ConnectError, Connecting, Connector, DemoReport, NodeAction, NodeState, Stream,
-    Supervisor,
+    Browser, ConnectError, Connected, Connecting, Connector, DemoReport, NodeAction, NodeState,
+    Stream, Supervisor,
 };
 
 use page_request::Console;
-use pages::{clients, cluster, history, keys, locks, login, value};
+use pages::{action, clients, history, indexes, keys, locks, login, overview, prompt, value};
 
-/// The largest form that the console reads.
+/// The largest form that the console reads from a browser without a session.
 const FORM_BYTES_MAX: usize = 8 << 10;
+/// The largest form within a session. Each byte of an edited value may arrive as `%5CxNN`.
+const SESSION_FORM_BYTES_MAX: usize = 10 * action::EDITED_BYTES_MAX;
 
 /// Returns the routes of the console. Each request must carry a [`Browser`] extension. `hosts`
 /// lists the host names that browsers may use in addition to `localhost` and IP addresses,
@@ -56,15 +60,19 @@ pub fn router(connector: impl Connector, hosts: &str) -> Router {
         get(move || async move { ([(CONTENT_TYPE, kind)], text) })
     };
     Router::new()
-        .route("/", get(cluster::show))
+        .route("/", get(overview::show))
         .route("/keys", get(keys::show))
         .route("/key", get(value::show))
         .route("/locks", get(locks::show))
         .route("/clients", get(clients::show))
         .route("/history", get(history::show))
-        .route("/transfer", post(cluster::transfer))
-        .route("/process", post(cluster::control))
+        .route("/indexes", get(indexes::show))
+        .route("/prompt", get(prompt::show).post(prompt::submit))
+        .route("/action", get(action::confirm).post(action::perform))
+        .route("/transfer", post(overview::transfer))
+        .route("/process", post(overview::control))
         .route("/logout", post(login::log_out))
+        .route_layer(DefaultBodyLimit::max(SESSION_FORM_BYTES_MAX))
         .route_layer(from_fn_with_state(Arc::clone(&console), login::require_session))
         .route("/login", get(login::show).post(login::log_in))
         .route("/session", post(login::begin_without_password))

@@ -1,6 +1,7 @@
 //! Connects one HTTP request to a node. Every request gets new connections, so a change to a user,
 //! to protected mode or to the node's ports applies to the next request.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::failure::{Failure, Result};
 use crate::info::Info;
-use crate::ports::{Browser, ConnectError, Connector, NodeState, Supervisor};
-use crate::resp::{Connection, Value};
+use crate::key_groups::{Grouping, ScanQuery, ScanResult, Scans};
+use crate::ports::{Browser, ConnectError, Connected, Connector, NodeState, Supervisor};
+use crate::resp::Connection;
 use crate::sessions::{Credentials, Session, Sessions};
 
 /// The most connections that the console has open at once, for all browsers together.
@@ -25,13 +27,19 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Console {
     connector: Box<dyn Connector>,
     pub(crate) sessions: Sessions,
+    scans: Scans,
     connections: Arc<Semaphore>,
 }
 
 impl Console {
     pub(crate) fn new(connector: impl Connector) -> Self {
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        Self { connector: Box::new(connector), sessions: Sessions::default(), connections }
+        Self {
+            connector: Box::new(connector),
+            sessions: Sessions::default(),
+            scans: Scans::default(),
+            connections,
+        }
     }
 }
 
@@ -105,8 +113,9 @@ impl NodeAccess {
         let permit = Arc::clone(&self.console.connections).try_acquire_owned().map_err(|_| {
             Failure::Unreachable("The console is serving too many requests. Try again.".to_owned())
         })?;
-        let connecting = self.console.connector.connect(target, self.browser);
-        let stream =
+        let user = login.map_or("default", |login| &login.user).to_owned();
+        let connecting = self.console.connector.connect(target, self.browser, user);
+        let Connected { stream, may_write } =
             timeout_at(self.deadline, connecting).await.map_err(|_| Failure::Timeout)??;
         let mut connection = Connection::new(stream, self.deadline);
         // If AUTH fails, the connection may still act as `default`, so it must not be used.
@@ -121,7 +130,9 @@ impl NodeAccess {
         }
         match reply.map_err(classify_login_failure) {
             // The user may lack this command, which is not needed.
-            Ok(_) | Err(Failure::Reply(_)) => Ok(NodeConnection { connection, _permit: permit }),
+            Ok(_) | Err(Failure::Reply(_)) => {
+                Ok(NodeConnection { connection, may_write, _permit: permit })
+            }
             Err(failure) => Err(failure),
         }
     }
@@ -153,13 +164,28 @@ pub(crate) fn no_node() -> Failure {
 /// A connection that is logged in as the session's user.
 pub(crate) struct NodeConnection {
     connection: Connection,
+    may_write: bool,
     _permit: OwnedSemaphorePermit,
 }
 
+impl Deref for NodeConnection {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl DerefMut for NodeConnection {
+    fn deref_mut(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+}
+
 impl NodeConnection {
-    /// Runs one command. An error reply is returned as [`Failure::Reply`].
-    pub(crate) async fn call(&mut self, argv: &[&[u8]]) -> Result<Value> {
-        self.connection.call(argv).await
+    /// Fails if the console is read-only for this user.
+    pub(crate) const fn check_may_write(&self) -> Result<()> {
+        if self.may_write { Ok(()) } else { Err(Failure::ReadOnly) }
     }
 
     /// Keeps the following reads from protecting their keys against eviction.
@@ -192,6 +218,17 @@ pub(crate) struct PageRequest {
 impl PageRequest {
     pub(crate) async fn connect(&self, target: Option<u64>) -> Result<NodeConnection> {
         self.access.connect(target, self.session.credentials.as_ref()).await
+    }
+
+    /// Counts the keys of the database `db`, which `node` has selected.
+    pub(crate) async fn scan(
+        &self,
+        node: &mut NodeConnection,
+        db: u16,
+        grouping: Grouping,
+    ) -> Result<ScanResult> {
+        let query = ScanQuery { session: self.session.id.clone(), db, grouping };
+        self.access.console.scans.run(node, query).await
     }
 
     /// Connects to the node `preferred` if it is running, or else to the first node that has loaded

@@ -50,15 +50,23 @@ impl ConnectError {
     }
 }
 
+/// A connection to a node, on which no user has logged in yet.
+pub struct Connected {
+    /// Carries RESP in both directions.
+    pub stream: Box<dyn Stream>,
+    /// Whether the console may change data for the user. The user's ACL rules apply as well.
+    pub may_write: bool,
+}
+
 /// A connection attempt in progress.
 pub type Connecting<'a> =
-    Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, ConnectError>> + Send + 'a>>;
+    Pin<Box<dyn Future<Output = Result<Connected, ConnectError>> + Send + 'a>>;
 
 /// Opens Redis connections for the console.
 pub trait Connector: Send + Sync + 'static {
-    /// Connects to a node on behalf of `browser`. `node` is one of the supervisor's nodes, or `None`
-    /// if there is no supervisor.
-    fn connect(&self, node: Option<u64>, browser: Browser) -> Connecting<'_>;
+    /// Connects to a node on behalf of `browser`, which is about to log in as `user`. `node` is one
+    /// of the supervisor's nodes, or `None` if there is no supervisor.
+    fn connect(&self, node: Option<u64>, browser: Browser, user: String) -> Connecting<'_>;
 
     /// Returns the supervisor of a development cluster. Without one, the console reaches one node.
     fn supervisor(&self) -> Option<&dyn Supervisor> {

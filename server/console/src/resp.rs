@@ -15,8 +15,10 @@ use crate::ports::Stream;
 const ELEMENT_BYTES_MAX: usize = 4 << 10;
 /// The most memory for one reply.
 const REPLY_BYTES_MAX: usize = 8 << 20;
+/// The most memory for the reply to a command that the user has typed.
+const INLINE_REPLY_BYTES_MAX: usize = 64 << 10;
 const LINE_BYTES_MAX: u64 = 64 << 10;
-const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: usize = 16;
 
 /// A reply that is not an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +28,10 @@ pub(crate) enum Value {
     /// The beginning of a string, and the string's whole length.
     Text(Vec<u8>, usize),
     Array(Vec<Self>),
+    /// An error inside an array, such as the reply to `EXEC`.
+    Error(String),
+    /// Stands for the remaining elements of an array that [`Connection::call_inline`] has cut off.
+    Omitted,
 }
 
 impl Value {
@@ -85,24 +91,68 @@ impl Connection {
 
     /// Runs one command. An error reply is returned as [`Failure::Reply`].
     pub(crate) async fn call(&mut self, argv: &[&[u8]]) -> Result<Value> {
-        if let Some(failure) = &self.broken {
-            return Err(failure.clone());
-        }
+        self.call_with_limit(argv, REPLY_BYTES_MAX).await
+    }
+
+    /// Runs one command, and fails with [`Failure::TooLarge`] if its reply exceeds `bytes_max`.
+    pub(crate) async fn call_with_limit(
+        &mut self,
+        argv: &[&[u8]],
+        bytes_max: usize,
+    ) -> Result<Value> {
         let mut request = format!("*{}\r\n", argv.len()).into_bytes();
         for argument in argv {
             request.extend(
                 [format!("${}\r\n", argument.len()).as_bytes(), argument, b"\r\n"].concat(),
             );
         }
-        self.bytes_left = REPLY_BYTES_MAX;
+        let reply = self.exchange(&request, bytes_max).await?;
+        self.broken.clone().map_or(Ok(reply), Err)
+    }
+
+    /// Runs a line as an inline command. Of a large reply, only the beginning is read, which breaks
+    /// the connection.
+    pub(crate) async fn call_inline(&mut self, line: &str) -> Result<Value> {
+        self.exchange(format!("{line}\r\n").as_bytes(), INLINE_REPLY_BYTES_MAX).await
+    }
+
+    /// Runs commands in a transaction. Returns false if a watched key has changed.
+    pub(crate) async fn transaction(&mut self, commands: &[&[&[u8]]]) -> Result<bool> {
+        self.call(&[b"MULTI"]).await?;
+        for argv in commands {
+            self.call(argv).await?;
+        }
+        let replies = self.call(&[b"EXEC"]).await?;
+        for reply in replies.items() {
+            if let Value::Error(text) = reply {
+                let failure =
+                    if commands.len() == 1 { Failure::Reply } else { Failure::InTransaction };
+                return Err(failure(text.clone()));
+            }
+        }
+        Ok(replies != Value::Nil)
+    }
+
+    /// Whether all further calls fail without being sent.
+    pub(crate) const fn is_broken(&self) -> bool {
+        self.broken.is_some()
+    }
+
+    async fn exchange(&mut self, request: &[u8], reply_bytes_max: usize) -> Result<Value> {
+        if let Some(failure) = &self.broken {
+            return Err(failure.clone());
+        }
+        self.bytes_left = reply_bytes_max;
         let reply = timeout_at(self.deadline, async {
             // A node that rejects a connection closes it, but its reason can still be read.
-            let _ = self.stream.write_all(&request).await;
+            let _ = self.stream.write_all(request).await;
             self.read(0).await
         });
-        let reply = reply.await.unwrap_or(Err(Failure::Timeout));
-        self.broken = reply.as_ref().err().filter(|it| !matches!(it, Failure::Reply(_))).cloned();
-        reply
+        match reply.await.unwrap_or(Err(Failure::Timeout)) {
+            Ok(Value::Error(text)) => Err(Failure::Reply(text)),
+            Ok(reply) => Ok(reply),
+            Err(failure) => Err(self.broken.insert(failure).clone()),
+        }
     }
 
     fn read(&mut self, depth: usize) -> Pin<Box<dyn Future<Output = Result<Value>> + Send + '_>> {
@@ -110,19 +160,21 @@ impl Connection {
             let mut line = Vec::new();
             (&mut self.stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await?;
             let Some([kind, rest @ ..]) = line.strip_suffix(b"\r\n") else { return Err(closed()) };
-            self.reserve(size_of::<Value>() + rest.len())?;
+            self.reserve(size_of::<Value>() + rest.len());
             let number = str::from_utf8(rest).ok().and_then(|text| text.parse::<i64>().ok());
             match (kind, number) {
                 (b'+', _) => Ok(Value::Text(rest.to_vec(), rest.len())),
-                (b'-', _) if depth == 0 => {
-                    Err(Failure::Reply(String::from_utf8_lossy(rest).into()))
-                }
+                (b'-', _) => Ok(Value::Error(String::from_utf8_lossy(rest).into())),
                 (b':', Some(number)) => Ok(Value::Int(number)),
                 (b'$' | b'*', Some(..0)) => Ok(Value::Nil),
                 (b'$', Some(length)) => self.read_string(length as usize, depth).await,
                 (b'*', Some(count)) if depth < DEPTH_MAX => {
                     let mut items = Vec::new();
                     for _ in 0..count {
+                        if self.is_broken() {
+                            items.push(Value::Omitted);
+                            break;
+                        }
                         items.push(self.read(depth + 1).await?);
                     }
                     Ok(Value::Array(items))
@@ -134,17 +186,23 @@ impl Connection {
 
     async fn read_string(&mut self, length: usize, depth: usize) -> Result<Value> {
         let kept = if depth == 0 { length } else { length.min(ELEMENT_BYTES_MAX) };
-        self.reserve(kept)?;
-        let mut bytes = vec![0; kept];
+        self.reserve(kept);
+        let mut bytes = vec![0; if self.is_broken() { kept.min(ELEMENT_BYTES_MAX) } else { kept }];
         self.stream.read_exact(&mut bytes).await?;
+        if self.is_broken() {
+            return Ok(Value::Text(bytes, length));
+        }
         let rest = (length - kept) as u64 + 2;
         let skipped = copy(&mut (&mut self.stream).take(rest), &mut sink()).await?;
         if skipped == rest { Ok(Value::Text(bytes, length)) } else { Err(closed()) }
     }
 
-    fn reserve(&mut self, bytes: usize) -> Result<()> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Failure::TooLarge)?;
-        Ok(())
+    /// Counts memory for the current reply, and breaks the connection if there is too little left.
+    fn reserve(&mut self, bytes: usize) {
+        match self.bytes_left.checked_sub(bytes) {
+            Some(left) => self.bytes_left = left,
+            None => self.broken = Some(Failure::TooLarge),
+        }
     }
 }
 
@@ -184,7 +242,7 @@ mod tests {
     async fn only_an_error_reply_leaves_the_connection_usable() {
         let results = call_twice("-NOPERM no\r\n:7\r\n".to_owned()).await;
         assert!(matches!(results, [Err(Failure::Reply(_)), Ok(Value::Int(7))]));
-        let results = call_twice("$999999999\r\n:7\r\n".to_owned()).await;
+        let results = call_twice(format!("$999999999\r\n{}", ":7\r\n".repeat(2000))).await;
         assert!(matches!(results, [Err(Failure::TooLarge), Err(Failure::TooLarge)]));
         let results = call_twice("*1\r\n".repeat(100)).await;
         assert!(matches!(results, [Err(Failure::Unreachable(_)), Err(Failure::Unreachable(_))]));

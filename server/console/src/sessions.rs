@@ -2,14 +2,13 @@
 //! again for every request. Expired sessions are removed when a request arrives, so the console
 //! needs no timer.
 
+use std::collections::VecDeque;
 use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use subtle::ConstantTimeEq;
-
-use crate::charts::Timeline;
 
 const SESSIONS_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -40,7 +39,10 @@ pub(crate) struct Session {
 pub(crate) struct SessionState {
     /// The result of the last action, which the next page shows once.
     pub(crate) notice: Option<Result<String, String>>,
-    pub(crate) timeline: Timeline,
+    /// When the Overview page was last shown.
+    pub(crate) overview_shown: Option<Instant>,
+    /// The input and the output of the prompt's recent commands, newest first.
+    pub(crate) transcript: VecDeque<(String, String)>,
     /// Whether the user was allowed to stop a node when a node last answered that question.
     pub(crate) may_control: bool,
 }

@@ -67,6 +67,10 @@ fn is_hidden(character: char) -> bool {
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
 }
 
+fn is_hidden_in_block(character: char) -> bool {
+    character != '\n' && character != '\t' && is_hidden(character)
+}
+
 /// Splits a binary string into runs of text. A run is marked if it consists of `\xNN` escapes, which
 /// replace invalid UTF-8 and the characters that `must_escape` selects.
 fn runs(bytes: &[u8], must_escape: fn(char) -> bool) -> Vec<(bool, String)> {
@@ -106,8 +110,7 @@ pub(crate) fn binary(bytes: &[u8]) -> Markup {
 
 /// Shows a binary string as a block, with its line breaks and tabs.
 pub(crate) fn binary_block(bytes: &[u8]) -> Markup {
-    let must_escape = |character| character != '\n' && character != '\t' && is_hidden(character);
-    html! { pre.data { code { (highlight(runs(bytes, must_escape))) } } }
+    html! { pre.data { code { (highlight(runs(bytes, is_hidden_in_block))) } } }
 }
 
 /// Shows at most `bytes_max` bytes of a string, followed by its size if it is longer.
@@ -123,8 +126,24 @@ pub(crate) fn shortened(value: &Value, bytes_max: usize) -> Markup {
 
 /// Converts a key to text from which [`unescape`] restores it.
 pub(crate) fn escape(key: &[u8]) -> String {
-    let must_escape = |character| character == '\\' || is_hidden(character);
-    runs(key, must_escape).into_iter().map(|(_, text)| text).collect()
+    escape_where(key, is_hidden)
+}
+
+/// Like [`escape`], but keeps line breaks and tabs.
+pub(crate) fn escape_lines(value: &[u8]) -> String {
+    escape_where(value, is_hidden_in_block)
+}
+
+/// Returns a pattern for the search form that matches the keys that begin with `prefix`.
+pub(crate) fn prefix_pattern(prefix: &[u8]) -> String {
+    escape_where(prefix, |it| r"*?[\".contains(it) || is_hidden(it)) + "*"
+}
+
+/// A backslash needs escaping only before an `x`, which keeps JSON readable.
+fn escape_where(bytes: &[u8], must_escape: fn(char) -> bool) -> String {
+    let runs = runs(bytes, must_escape).into_iter();
+    runs.map(|(is_escaped, text)| if is_escaped { text } else { text.replace(r"\x", r"\x5cx") })
+        .collect()
 }
 
 /// Replaces each `\xNN` with its byte.
@@ -169,7 +188,9 @@ mod tests {
     #[test]
     fn every_key_survives_escaping() {
         let all_bytes: Vec<u8> = (0..=255).collect();
-        for key in [&all_bytes[..], &br"\x41\\x"[..], "naïve \u{202e}".as_bytes(), b""] {
+        for key in [&all_bytes[..], &br"\x41\\x"[..], "naïve \u{202e}".as_bytes(), b"\\\xff", b""]
+        {
+            assert_eq!(unescape(&escape_lines(key)), key);
             assert_eq!(unescape(&escape(key)), key);
         }
     }

@@ -5,16 +5,19 @@ use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::ScannedKey;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
+use super::key_groups::{GroupId, KeyGroups};
 use super::replies::{integer, map};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
 use crate::stats::events::Event;
+use crate::stats::timeline::Period;
 
 /// The most keys that one call visits or returns.
 const COUNT_MAX: u64 = 1000;
@@ -59,6 +62,16 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             complexity: "O(1)",
             ..AWAITED
         },
+        CommandSpec {
+            name: "INSPECT|GROUPS",
+            arity: Arity::Exactly(5),
+            handler: Plain(locks_and_queues),
+            summary: "Iterates like SCAN, and counts lock-like keys, lists and streams in groups of \
+                 similar keys.",
+            syntax: "cursor count depth",
+            complexity: "O(N) for N visited keys",
+            ..AWAITED
+        },
         help("INSPECT|HELP", "0.1.0"),
         KEY,
         CommandSpec {
@@ -69,6 +82,32 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
                  asks the leader again.",
             syntax: "",
             complexity: "O(N) for N nodes",
+            ..AWAITED
+        },
+        CommandSpec {
+            name: "INSPECT|NODES",
+            arity: Arity::Exactly(2),
+            handler: Plain(nodes),
+            summary: "Reports the version, memory, disk and health that each peer last announced.",
+            syntax: "",
+            complexity: "O(N) for N nodes",
+            ..AWAITED
+        },
+        CommandSpec {
+            name: "INSPECT|PREFIXES",
+            arity: Arity::Exactly(6),
+            handler: Plain(prefixes),
+            summary: "Iterates like SCAN, and adds up the keys and their memory by prefix.",
+            syntax: "cursor count prefix type",
+            complexity: "O(N) for N visited keys",
+            ..AWAITED
+        },
+        CommandSpec {
+            name: "INSPECT|SAMPLES",
+            handler: Plain(samples),
+            summary: "Reports this node's load, latency and memory over the last minute or hour.",
+            syntax: "<MINUTE | HOUR>",
+            complexity: "O(1)",
             ..AWAITED
         },
         CommandSpec {
@@ -140,20 +179,76 @@ fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Map(lags.collect()))
 }
 
+fn nodes(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let summaries = node.status().peer_summaries().into_iter();
+    Ok(Reply::Map(summaries.map(|(id, text)| (integer(id), Reply::bulk_owned(text))).collect()))
+}
+
+fn samples(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let period = match &argv[2].to_ascii_uppercase()[..] {
+        b"MINUTE" => Period::Minute,
+        b"HOUR" => Period::Hour,
+        _ => return Err(ReplyError::SYNTAX),
+    };
+    let rows = node.front.stats.timeline.intervals(period, node.front.env.now());
+    Ok(Reply::Array(rows.map(|row| Reply::Array(row.map(integer).into())).collect()))
+}
+
+fn locks_and_queues(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let depth = unsigned(argv[4]).ok_or(ReplyError::SYNTAX)? as usize;
+    groups(session, node, argv, |key| GroupId::by_use(key, depth))
+}
+
+fn prefixes(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let (parent, kind) = (argv[4], argv[5]);
+    groups(session, node, argv, |key| {
+        let has_type =
+            kind.is_empty() || kind.eq_ignore_ascii_case(key.type_name.name().as_bytes());
+        GroupId::by_prefix(key.name, parent).filter(|_| has_type)
+    })
+}
+
+/// Runs one step of a scan, and adds each key to the group that `group_of` returns for it.
+fn groups<'a>(
+    session: &Session,
+    node: &'a Context<'_>,
+    argv: &[&[u8]],
+    group_of: impl Fn(ScannedKey<'a>) -> Option<GroupId<'a>>,
+) -> LocalOutcome {
+    let (mut groups, may_list) = (KeyGroups::default(), key_filter(session, node));
+    let next =
+        node.machine().scan_keys(session.db, cursor(argv[2])?, count(argv[3])?, &mut |key| {
+            if key.name.len() <= KEY_BYTES_MAX
+                && let Some(id) = group_of(key).filter(|_| may_list(key.name))
+            {
+                groups.add(id, key);
+            }
+        });
+    Ok(Reply::Array(vec![Reply::bulk_owned(next.to_string()), groups.into_reply()]))
+}
+
 fn scan(
     session: &Session,
     node: &Context<'_>,
     argv: &[&[u8]],
 ) -> Result<Reply<'static>, ReplyError> {
-    let cursor = unsigned(argv[2]).ok_or(ReplyError::from_static("ERR invalid cursor"))?;
-    let (pattern, count) = (argv[3], count(argv[4])?);
+    let (cursor, pattern, count) = (cursor(argv[2])?, argv[3], count(argv[4])?);
     glob::check(pattern)?;
-    let (next, keys) = node.machine().scan_locks_and_queues(session.db, cursor, count, pattern);
+    let mut keys = Vec::new();
+    let next = node.machine().scan_keys(session.db, cursor, count, &mut |key| {
+        if GroupId::by_use(key, 0).is_some() && glob::matches(pattern, key.name) {
+            keys.push(key.name);
+        }
+    });
     Ok(Reply::Array(vec![Reply::bulk_owned(next.to_string()), key_names(session, node, keys)]))
 }
 
 fn unsigned(argument: &[u8]) -> Option<u64> {
     str::from_utf8(argument).ok()?.parse().ok()
+}
+
+fn cursor(argument: &[u8]) -> Result<u64, ReplyError> {
+    unsigned(argument).ok_or(ReplyError::from_static("ERR invalid cursor"))
 }
 
 fn count(argument: &[u8]) -> Result<usize, ReplyError> {
@@ -163,13 +258,17 @@ fn count(argument: &[u8]) -> Result<usize, ReplyError> {
 
 /// Leaves out the keys that the user may not inspect. Otherwise an open console would be denied each
 /// of them at every refresh, and would push all other entries out of `ACL LOG`.
-fn key_names(session: &Session, node: &Context<'_>, keys: Vec<&[u8]>) -> Reply<'static> {
+fn key_filter<'a>(session: &Session, node: &'a Context<'_>) -> impl Fn(&[u8]) -> bool + use<'a> {
     let user = node.machine().users().get(session.login.name());
-    let may_inspect = |key: &[u8]| {
+    move |key| {
         user.is_some_and(|user| {
             user.check(&AclRequest::new(&KEY, &[b"INSPECT", b"KEY", key])).is_ok()
         })
-    };
-    let listed = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX && may_inspect(key));
+    }
+}
+
+fn key_names(session: &Session, node: &Context<'_>, keys: Vec<&[u8]>) -> Reply<'static> {
+    let may_list = key_filter(session, node);
+    let listed = keys.into_iter().filter(|key| key.len() <= KEY_BYTES_MAX && may_list(key));
     Reply::Array(listed.map(Reply::bulk_owned).collect())
 }

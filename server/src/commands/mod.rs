@@ -17,6 +17,7 @@ mod cursor;
 mod debug;
 mod help;
 mod inspect;
+mod key_groups;
 mod key_specs;
 mod memory;
 mod monitor;

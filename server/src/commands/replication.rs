@@ -175,7 +175,7 @@ pub(super) fn check_is_leader(node: &Context<'_>) -> Result<(), ReplyError> {
 
 /// Accepts the options that Redis replicas send. The replica is rejected later, when it sends
 /// PSYNC.
-fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+fn replconf(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (pairs, rest) = argv[1..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(ReplyError::SYNTAX);
@@ -183,6 +183,11 @@ fn replconf(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> Local
     for [option, value] in pairs {
         if option.eq_ignore_ascii_case(b"rdb-only") {
             session.rdb_only = *value == b"1";
+        }
+        // Only the backup tool knows whether a dump was verified and stored.
+        if option.eq_ignore_ascii_case(b"backup-stored") && *value == b"1" {
+            let now_ms = node.front.env.wall_ms();
+            node.status().record_backup(now_ms, now_ms);
         }
         if option.eq_ignore_ascii_case(b"rdb-filter-only") && !value.is_empty() {
             return Err(errors::FILTERED_DUMP_UNSUPPORTED);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::Config;
-use super::accessors::Accessors::{Custom, Parsed};
+use super::accessors::Accessors::{Custom, Parsed, YesNo};
 use super::accessors::{name_of, set_named};
 use super::directive::{Directive, Effect};
 use super::server::directive;
@@ -33,6 +33,8 @@ pub struct ConsoleSettings {
     /// The host names that browsers may use in addition to `localhost` and IP addresses, separated
     /// by spaces.
     pub hosts: String,
+    /// Whether a user who needs no password may change data.
+    pub writes_without_password: bool,
 }
 
 pub(super) const TABLE: &[Directive] = &[
@@ -53,6 +55,15 @@ pub(super) const TABLE: &[Directive] = &[
         "host names under which browsers may open the console, in addition to `localhost` and IP \
          addresses",
         Effect::Startup(Parsed(|c| &c.console.hosts, |c| &mut c.console.hosts)),
+    ),
+    directive(
+        "console-writes-without-password",
+        ValueSyntax::YesNo,
+        "let the web console change data even if its user needs no password",
+        Effect::Startup(YesNo(
+            |c| &c.console.writes_without_password,
+            |c| &mut c.console.writes_without_password,
+        )),
     ),
 ];
 

@@ -4,18 +4,22 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_replication::histogram::LatencyHistogram;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{EventLoop, SharedEventLoop};
-use crate::info::health;
+use crate::info::{self, health};
 use crate::replica::Evictor;
+use crate::stats::Counter;
+use crate::stats::timeline::Sample;
 
 /// How often the deadlines of requests and keys are checked.
 const TICK_EVERY: Duration = Duration::from_millis(20);
 /// How often deadlines are checked while the node is idle.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(100);
-/// How often connections are checked for unused buffers and idle timeouts.
+/// How often connections are checked for unused buffers and idle timeouts, and how often the node
+/// sends its summary to its peers.
 const CONNECTION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The state of the timer task.
@@ -90,6 +94,9 @@ impl EventLoop {
         self.replica.limit_replay_work(&self.front);
         if now >= self.timers.connections_checked_at + CONNECTION_CHECK_EVERY {
             self.check_connections(now);
+            if !self.config().members.is_empty() {
+                self.replica.status().announce_summary(info::summary(self.view()));
+            }
         }
         self.front.evict_clients(self.replica.machine());
         self.announce_leader();
@@ -124,6 +131,20 @@ impl EventLoop {
         let events = &mut stats.activity.events;
         events.observe_leader(status.leader_id(), status.term(), || self.front.env.wall_ms());
         events.observe_snapshot(status.last_save_ms(), status.snapshot_index());
+        // The replay at startup would appear as a burst of hits and evictions.
+        if stats.timeline.is_due(now) && self.front.lifecycle.has_started() {
+            let machine = self.replica.machine();
+            let (lookups, evicted) = (machine.stats().lookups(), machine.statistics().evicted_keys);
+            let commands = stats.counters.get(Counter::CommandsReceived);
+            stats.timeline.record(&Sample {
+                at: now,
+                term: status.term(),
+                used_bytes: machine.used_bytes(),
+                counters: [commands, lookups.hits, lookups.misses, evicted],
+                commits: status.commit_latency().counts(),
+                syncs: status.sync_latency().map(LatencyHistogram::counts).unwrap_or_default(),
+            });
+        }
     }
 
     fn check_connections(&mut self, now: Duration) {

@@ -5,8 +5,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use steadfast_console::{Browser, ConnectError, Connecting, Connector, Stream};
-use tokio::io::{DuplexStream, duplex};
+use steadfast_console::{Browser, ConnectError, Connected, Connecting, Connector};
+use tokio::io::duplex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
@@ -21,7 +21,8 @@ const STREAM_BYTES: usize = 64 << 10;
 /// A request from the HTTP thread for a client connection.
 pub(super) struct ConnectionRequest {
     browser: Browser,
-    response: oneshot::Sender<Result<DuplexStream, ConnectError>>,
+    user: String,
+    response: oneshot::Sender<Result<Connected, ConnectError>>,
 }
 
 /// Opens connections to the event loop of this process.
@@ -31,7 +32,7 @@ pub(super) struct LocalConnector {
 }
 
 impl Connector for LocalConnector {
-    fn connect(&self, _node: Option<u64>, browser: Browser) -> Connecting<'_> {
+    fn connect(&self, _node: Option<u64>, browser: Browser, user: String) -> Connecting<'_> {
         Box::pin(async move {
             if self.access != ConsoleAccess::Yes && !browser.is_local() {
                 return Err(Refusal::NotLocal.into());
@@ -42,10 +43,9 @@ impl Connector for LocalConnector {
                 )
             };
             let (response, receiver) = oneshot::channel();
-            let sent = self.requests.try_send(ConnectionRequest { browser, response });
+            let sent = self.requests.try_send(ConnectionRequest { browser, user, response });
             sent.map_err(|_| unreachable())?;
-            let stream = receiver.await.map_err(|_| unreachable())??;
-            Ok(Box::new(stream) as Box<dyn Stream>)
+            receiver.await.map_err(|_| unreachable())?
         })
     }
 }
@@ -92,15 +92,19 @@ pub(super) async fn serve_connections(
     event_loop: SharedEventLoop,
     mut requests: mpsc::Receiver<ConnectionRequest>,
 ) {
-    while let Some(ConnectionRequest { browser, response }) = requests.recv().await {
+    while let Some(ConnectionRequest { browser, user, response }) = requests.recv().await {
         // Skip requests that timed out while a long command was running.
         if !response.is_closed() {
-            let _ = response.send(admit(&event_loop, browser));
+            let _ = response.send(admit(&event_loop, browser, &user));
         }
     }
 }
 
-fn admit(event_loop: &SharedEventLoop, browser: Browser) -> Result<DuplexStream, ConnectError> {
+fn admit(
+    event_loop: &SharedEventLoop,
+    browser: Browser,
+    user: &str,
+) -> Result<Connected, ConnectError> {
     check_listeners(event_loop.borrow().config(), browser)?;
     // Protected mode must not take a proxy on this machine for a local client.
     let hides_origin = browser.address.ip().to_canonical().is_loopback() && !browser.is_local();
@@ -116,5 +120,10 @@ fn admit(event_loop: &SharedEventLoop, browser: Browser) -> Result<DuplexStream,
         .map_err(|error| ConnectError::from_reply(String::from_utf8_lossy(error.text()).into()))?;
     let (console_end, node_end) = duplex(STREAM_BYTES);
     drop(spawn_local(serve_client(Rc::clone(event_loop), node_end, client)));
-    Ok(console_end)
+    // `AUTH` accepts any password for a `nopass` user, so a successful login proves nothing.
+    let event_loop = event_loop.borrow();
+    let user = event_loop.view().machine().users().get(user.as_bytes());
+    let may_write = event_loop.config().console.writes_without_password
+        || user.is_some_and(|user| !user.needs_no_password());
+    Ok(Connected { stream: Box::new(console_end), may_write })
 }

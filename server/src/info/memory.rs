@@ -126,6 +126,7 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("used_memory_functions", memory.libraries);
     out.put_bytes("used_memory_scripts", memory.scripts + memory.libraries);
     limit(node, out);
+    out.put("process_memory_limit", node.config().memory_bytes());
     let ratio = InfoValue::Float(memory.fragmentation(), 2);
     out.put("allocator_frag_ratio", ratio.clone());
     out.put("allocator_frag_bytes", memory.fragmented_bytes());

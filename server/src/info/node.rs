@@ -148,9 +148,6 @@ pub(super) fn raft(SectionContext { node, .. }: SectionContext<'_>, out: &mut Se
     out.put("raft_commit_index", status.commit_index());
     out.put("raft_last_index", status.last_index());
     out.put("raft_applied_index", machine.applied_index());
-    let commits = status.commit_latency();
-    out.put("raft_committed_proposals", commits.counts().iter().sum::<u64>());
-    out.put("raft_commit_usec", commits.sum().as_micros() as u64);
     out.put("raft_state_digest", format!("{:032x}", machine.digest()));
     out.put("raft_semantics_level", status.level());
     out.put("raft_supported_level", node.config().semantics_level);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use steadfast_replication::types::StateHealth;
 
-use super::{InfoValue, SectionContext, SectionFields};
+use super::{InfoValue, NodeView, SectionContext, SectionFields};
 use crate::stats::Counter;
 
 /// Returns whole seconds, or -1 for `None` as in Redis.
@@ -69,6 +69,21 @@ pub(super) fn persistence(
     out.put("aof_buffer_length", 0);
     out.put("aof_pending_bio_fsync", 0);
     out.put("aof_delayed_fsync", node.front.stats.counters.get(Counter::DelayedSyncs));
+    disk(node, out);
+    history(node, out);
+}
+
+/// Adds the size of the data directory and the free space, unless the node has no persistence.
+pub(super) fn disk(node: NodeView<'_>, out: &mut SectionFields) {
+    if !node.config().persistence.is_off() {
+        out.put("disk_used_bytes", node.status().disk_used_bytes());
+        out.put("disk_free_bytes", node.status().disk_free_bytes());
+    }
+}
+
+fn history(node: NodeView<'_>, out: &mut SectionFields) {
+    let status = node.status();
+    out.put("backup_last_time", status.last_backup_ms() / 1000);
     out.put("log_bytes", status.log_bytes());
     out.put("snapshot_index", status.snapshot_index());
     out.put("history_bytes", status.history_bytes());

@@ -15,6 +15,7 @@ mod redact;
 mod saves;
 mod script_log;
 mod slowlog;
+pub(crate) mod timeline;
 mod timing;
 
 use std::cell::RefCell;
@@ -35,6 +36,7 @@ pub(crate) use slowlog::Slowlog;
 use acl_log::AclLog;
 use events::EventLog;
 use script_log::ScriptLog;
+use timeline::Timeline;
 
 use crate::client::Client;
 use crate::config::StatsSettings;
@@ -51,6 +53,7 @@ pub(crate) struct Stats {
     pub(crate) activity: Activity,
     /// Shared, because logins are also checked while a long script is being applied.
     pub(crate) acl_log: RefCell<AclLog>,
+    pub(crate) timeline: Timeline,
     samples: SampledStats,
 }
 
@@ -78,6 +81,7 @@ impl Stats {
             counters: Counters::default(),
             activity: Activity::new(started, started_ms, &env.config().stats),
             acl_log: RefCell::default(),
+            timeline: Timeline::default(),
             samples: SampledStats {
                 started,
                 started_ms,

@@ -2,11 +2,13 @@
 
 import contextlib
 import http.client
+import itertools
 import os
 import re
 import signal
 import socket
 import ssl
+import struct
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -25,7 +27,7 @@ pytestmark = pytest.mark.browser
 expect.set_options(timeout=30_000)
 
 CHROMIUM = "/usr/bin/chromium"
-PAGES = ["/", "/keys", "/locks", "/clients", "/history"]
+PAGES = ["/", "/keys", "/locks", "/indexes", "/clients", "/history", "/prompt"]
 SCRIPT = '"\'><img src=x onerror="window.injected=1"><script>window.injected=1</script>'
 # An address of the test's private network that is not a loopback address.
 REMOTE = "192.0.2.7"
@@ -65,6 +67,15 @@ def start_console(start_node):
 @pytest.fixture
 def console(start_console):
     return start_console()
+
+
+@pytest.fixture
+def admin(page, console):
+    """A node whose console `page` has opened as the user `admin`. The user `reader` has the same password, and may change nothing."""
+    console.client.execute_command("ACL SETUSER admin on >pw ~* &* +@all")
+    console.client.execute_command("ACL SETUSER reader on >pw ~* +@all -@write -client|kill")
+    log_in(page, console.url, "admin", "pw")
+    return console
 
 
 @pytest.fixture
@@ -122,7 +133,30 @@ def log_in(page, url, user, password):
     page.goto(f"{url}/login")
     page.get_by_label("User").fill(user)
     page.get_by_label("Password").fill(password)
-    page.keyboard.press("Enter")
+    with page.expect_navigation():
+        page.keyboard.press("Enter")
+
+
+def follow(page, name, role="link"):
+    """Clicks a link or a button, and waits for the next page."""
+    with page.expect_navigation():
+        page.get_by_role(role, name=name, exact=True).click()
+
+
+def confirm(page, value=None):
+    """Submits the form that confirms an action."""
+    if value is not None:
+        page.locator(".confirm [name=value]").fill(value)
+    with page.expect_navigation():
+        page.locator(".confirm button").click()
+
+
+def run_at_prompt(page, commands):
+    """Enters commands on the Prompt page, and returns the output."""
+    page.get_by_label("Commands").fill(commands)
+    with page.expect_navigation():
+        page.keyboard.press("Enter")
+    return page.locator(".output").first.inner_text()
 
 
 def cells(page, name):
@@ -131,7 +165,7 @@ def cells(page, name):
 
 
 def shown_leader(page, other_than=None):
-    """Waits until the Cluster page names a leader, and returns its ID."""
+    """Waits until the Overview page names a leader, and returns its ID."""
     pattern = re.compile(rf"Node (?!{other_than})(\d) is the leader")
     expect(page.locator("#detail")).to_have_text(pattern)
     return int(wait_until("a leader is shown", lambda: pattern.search(page.locator("#detail").inner_text()))[1])
@@ -142,8 +176,9 @@ def test_every_page_works_on_an_empty_node_in_a_narrow_window(page, console):
     page.on("request", lambda sent: requested.append(sent.url))
     page.set_viewport_size({"width": 360, "height": 700})
     open_console(page, console.url)
-    for tab, text in [("Keys", "This database is empty"), ("Locks and queues", "No locks"), ("Clients", "steadfast-console"),
-                      ("History", "No recent flushes"), ("Cluster", "Node 1 is the leader")]:
+    for tab, text in [("Keys", "No keys"), ("Locks and queues", "No locks"), ("Clients", "steadfast-console"),
+                      ("History", "No recent flushes"), ("Indexes", "No search indexes"), ("Prompt", "read-only"),
+                      ("Overview", "A single node")]:
         page.get_by_role("link", name=tab, exact=True).press("Enter")
         expect(page.locator("#content")).to_contain_text(text)
         assert page.evaluate("document.documentElement.scrollWidth") <= 360, tab
@@ -156,8 +191,8 @@ def test_charts_and_events_follow_the_node_and_keep_the_focus(page, console):
     console.client.set("k", "v" * 3_000_000)
     console.client.get("k")
     console.client.bgrewriteaof()
-    expect(page.locator("figure", has_text="Memory")).to_contain_text(re.compile(r"peak \d\.\d MB"))
-    expect(page.locator("figure", has_text="Hit ratio")).to_contain_text("peak 100%")
+    expect(page.locator("figure", has_text="Memory")).to_contain_text(re.compile(r"peak [23](\.\d)? MB"))
+    expect(page.locator("figure", has_text="Hit ratio")).to_contain_text("peak 100 %")
     expect(page.locator("figure", has_text="Write latency")).to_contain_text(re.compile(r"peak [\d.]+ ms"))
     expect(page.locator(".events")).to_contain_text("Node 1 saved a snapshot")
     expect(page.get_by_role("link", name="Keys")).to_be_focused()
@@ -176,12 +211,12 @@ def test_keys_of_every_type_are_listed_and_shown(page, console):
     open_console(page, console.url)
     for kind, text in [("string", "hello"), ("hash", "colorgreen"), ("set", "apple"), ("zset", "ada1.5"), ("stream", "sensor warm"),
                        ("list", "element-99")]:
-        page.goto(f"{console.url}/keys")
+        page.goto(f"{console.url}/keys?prefix=t:")
         expect(cells(page, f"t:{kind}")).to_have_text([kind, re.compile(r"\d K?B"), re.compile("1 h 2" if kind == "string" else "No expiry")])
         page.get_by_role("link", name=f"t:{kind}").click()
         expect(page.get_by_role("region", name="Value")).to_contain_text(text)
     page.get_by_role("link", name="Next page").click()
-    expect(page.locator("tbody tr").first).to_have_text("100element-100")
+    expect(page.locator("tbody tr").first).to_contain_text("100element-100")
     client.execute_command("JSON.SET", "t:json", "$", '{"markup": "<b>bold</b>"}')
     page.goto(f"{console.url}/key?name=t:json")
     expect(page.get_by_role("region", name="Value")).to_contain_text('"<b>bold</b>"')
@@ -208,7 +243,7 @@ def test_pages_read_a_bounded_part_of_large_data(console):
     client.set("string", b"x" * 20_000_000)
     client.rpush("huge", b"x" * 20_000_000)
     client.rpush("large", *[b"x" * 200_000] * 100)
-    for path, text in [("/keys?pattern=absent*", "Examined 50,"), ("/locks", "Examined 20,"), ("/key?name=string", "20,000,000"),
+    for path, text in [("/keys?pattern=absent*", "No match"), ("/keys", "key:"), ("/locks", "No locks"), ("/key?name=string", "20,000,000"),
                        ("/key?name=huge", "Too large to show"), ("/key?name=large", "(195.3 KB)")]:
         client.config_resetstat()
         response = request_in_session(console.http_port, path)
@@ -255,7 +290,7 @@ def test_locks_queues_and_consumer_groups(page, console):
         client.xadd("orders", {"n": 1})
     client.xreadgroup("billing", "one", {"orders": ">"}, count=2)
     open_console(page, f"{console.url}/locks")
-    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1"])
+    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1", "Release"])
     expect(cells(page, "jobs:mail")).to_have_text(["3", "0", "1", "2"])
     expect(cells(page, "jobs:empty")).to_have_text(["0", "1", "0", "0"])
     expect(cells(page, "orders")).to_have_text(["billing", "3", "1", "0", "2"])
@@ -339,7 +374,7 @@ def test_a_user_sees_only_what_the_acl_allows(page, console):
     client.execute_command("ACL SETUSER", "app", "on", ">pw", "%R~app:*", "+@read", "+inspect")
     log_in(page, console.url, "app", "pw")
     expect(page.locator("#content")).to_contain_text("No permission")
-    for path, text in [("/keys", "No permission"), ("/key?name=secret", "NOPERM"), ("/key?name=app:lock", "visible-value"),
+    for path, text in [("/keys", "1 key, "), ("/keys?pattern=*", "No permission"), ("/key?name=secret", "NOPERM"), ("/key?name=app:lock", "visible-value"),
                        ("/locks", "app:lock"), ("/clients", "NOPERM"), ("/history", "NOPERM")]:
         page.goto(console.url + path)
         expect(page.locator("#content")).to_contain_text(text)
@@ -366,7 +401,7 @@ def test_the_documented_viewer_sees_every_page(page, console, pytestconfig):
 def test_a_renamed_command_is_not_available(start_console):
     node = start_console("--rename-command", "SCAN", "hidden-scan")
     node.client.set("a-key", 1)
-    text = request_in_session(node.http_port, "/keys").text
+    text = request_in_session(node.http_port, "/keys?pattern=*").text
     assert "renamed or disabled" in text and "a-key" not in text and "hidden-scan" not in text
 
 
@@ -417,8 +452,8 @@ def test_other_sites_cannot_use_a_session(page, console):
     assert page.goto(f"http://rebound.example:{console.http_port}/keys").status == 403
 
     session = {"Cookie": f"{cookie['name']}={cookie['value']}"}
-    for path in ("/logout", "/transfer", "/process"):
-        form = {"token": "guessed", "node": 1, "action": "kill"}
+    for path in ("/logout", "/transfer", "/process", "/prompt"):
+        form = {"token": "guessed", "node": 1, "action": "kill", "commands": "PING"}
         assert request(console.http_port, path, form, {**session, "Origin": console.url}).status == 403
         assert request(console.http_port, path, {**form, "token": token}, session).status == 403
     assert request(console.http_port, "/keys", headers={**session, "Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "image"}).status == 403
@@ -487,16 +522,28 @@ def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(pa
     first, (second, watched) = three_consoles.leader(), three_consoles.followers()
     second_id = three_consoles.nodes.index(second) + 1
     redis.Redis(port=watched.port).set("a-key", 1)
+    redis.Redis(port=first.port).execute_command("ACL SETUSER watcher on >pw +@all -raft|transfer")
+    log_in(page, first.url, "watcher", "pw")
+    follow(page, f"Make leader: node {second_id}", "button")
+    expect(page.get_by_role("alert")).to_contain_text("NOPERM")
+    page.goto("about:blank")
+    page.context.clear_cookies()
     open_console(page, first.url)
     page.get_by_role("button", name=f"Make leader: node {second_id}").click()
     wait_until("leadership has moved", lambda: is_leader(second.port))
 
     open_console(page, watched.url)
-    expect(cells(page, f"Node {second_id}")).to_have_text(["Leader", "Healthy", re.compile(r"\d"), "0", "Make leader"])
+    version = Client(second.port).info("steadfast_version")
+    expect(page.locator(f"#node-{second_id} td")).to_have_text(["Leader", "Healthy", version, "0", "Make leader"])
+    expect(page.locator(f"#node-{second_id}")).to_contain_text(f"127.0.0.1:{second.port}")
+    expect(page.locator("#tolerated")).to_have_text("1")
     second.kill()
     leader = shown_leader(page, other_than=second_id)
     expect(page.locator("#status")).to_have_text("Degraded")
     expect(page.locator(f"#node-{second_id}")).to_contain_text("Unreachable")
+    expect(page.locator("#tolerated")).to_have_text("0")
+    # Both remaining nodes have this warning, although the console reaches only one of them.
+    expect(page.locator("#problems p", has_text="Start the nodes that are down")).to_have_count(2)
     expect(page.locator(".events li").first).to_contain_text(f"Node {leader} leads term")
 
     first.kill()
@@ -528,7 +575,9 @@ def test_killing_the_leader_from_the_page_loses_no_write(page, dev):
     page.get_by_role("button", name=f"Restart node {killed}").click()
     expect(page.locator("#status")).to_have_text("Healthy")
     expect(page.locator("#lost")).to_have_text("0")
-    redis.Redis(port=dev.port).decrby("demo:counter", 7)
+    follow(page, "Prompt")  # needs no password under `steadfast dev`
+    assert run_at_prompt(page, "DECRBY demo:counter 7").startswith("(integer)")
+    follow(page, "Overview")
     expect(page.locator("#lost")).to_have_text("7")
 
 
@@ -560,3 +609,224 @@ def test_one_hung_node_does_not_hide_the_others(page, dev):
     open_console(page, dev.url)
     expect(page.locator("#status")).to_have_text("Degraded")
     assert page.goto(f"{dev.url}/keys").ok
+
+
+def test_the_overview_shows_limits_and_what_happened_before_it_was_opened(page, start_console):
+    node = start_console("--maxmemory", "8mb", "--maxmemory-policy", "allkeys-lru")
+
+    def intervals():
+        return node.client.execute_command("INSPECT SAMPLES HOUR")
+
+    wait_until("the node takes samples", intervals)
+    for number in range(30):
+        node.client.set(number, "v" * 500_000)
+    evicted = node.client.info()["evicted_keys"]
+    wait_until("the samples have all evictions", lambda: sum(row[8] for row in intervals()) >= evicted > 0)
+    open_console(page, node.url)
+    expect(page.locator("figure", has_text="Evictions")).to_contain_text(re.compile(r"peak [\d.]*[1-9].*−60 min"))
+    expect(page.locator("figure", has_text="Write latency")).to_contain_text(re.compile(r"peak [\d.,]+ ms.*p50.*p99"))
+    expect(page.locator("#resources")).to_contain_text(re.compile(r"of 8\.0 MB.*Process memory.*Disk\d+\.\d MB of .* free"))
+    expect(page.locator(".summary").first).to_contain_text(f"127.0.0.1:{node.port}")
+    assert page.locator(".topology").count() == 0
+
+
+def test_every_node_shows_the_last_stored_backup(page, three_consoles, binary, tmp_path):
+    source, other, _ = three_consoles.nodes
+    back_up = [binary, "backup", "--port", str(source.port)]
+    assert subprocess.run([*back_up, "/dev/full"], check=False).returncode == 1
+    assert Client(source.port).info("backup_last_time") == "0"
+    open_console(page, other.url)
+    expect(page.locator("#backup")).to_contain_text("None known")
+    subprocess.run([*back_up, tmp_path / "backup.rdb"], check=True)
+    expect(page.locator("#backup")).to_contain_text(re.compile(r"\d s ago"))
+
+
+def test_the_tree_counts_every_key_and_filters_by_type(page, console):
+    client = console.client
+    for batch in range(3):
+        client.mset({f"cache:{batch}:{number}": "x" for number in range(10_000)})
+    client.mset({f"user:{number}:name": "x" for number in range(5000)})
+    client.rpush("cache:1:large", *[b"x" * 100_000] * 30)
+    client.hset("settings", "a", 1)
+    open_console(page, f"{console.url}/keys")
+    expect(page.locator("#total")).to_contain_text("35,002 keys")
+    expect(page.get_by_role("rowheader")).to_have_text(["cache:…", "user:…", "Keys at this level", "settings"])
+    expect(cells(page, "cache:…").first).to_have_text("30,001")
+    follow(page, "cache:…")
+    follow(page, "cache:1:…")
+    expect(page.get_by_role("rowheader").first).to_have_text("cache:1:large")
+    page.get_by_label("Type").select_option("list")
+    follow(page, "Search", "button")
+    expect(page.locator("#total")).to_have_text(f"1 key, {client.memory_usage('cache:1:large') / 2**20:.1f} MB")
+    page.goto(f"{console.url}/keys?prefix=user:")
+    expect(page.locator("#total")).to_contain_text("5,000 keys")
+    expect(cells(page, "Other prefixes").first).to_have_text(re.compile(r"4,[89]\d\d"))
+
+
+def test_many_similar_keys_do_not_hide_locks_and_queues(page, console):
+    with console.client.pipeline(transaction=False) as pipeline:
+        pipeline.mset({f"cache:{number}": 1 for number in range(40_000)})
+        for number in range(600):
+            pipeline.set(f"app:session:{number}", "x" * 100, nx=True, ex=600)
+            pipeline.set(f"{number:x}-token", "x" * 100, nx=True, ex=86_400)
+            pipeline.rpush(f"app:chat:{number}", "x" * 100)
+        pipeline.set("app:lock:report", 1, nx=True, ex=600).set("mutex", 1, nx=True, ex=600).rpush("celery", 1).execute()
+    open_console(page, f"{console.url}/locks")
+    expect(page.get_by_role("link", name="app:session:* (600)")).to_be_visible()
+    for region, first in [("Locks", ["app:lock:report", "mutex"]), ("Queues", ["celery"])]:
+        names = page.get_by_role("region", name=region).get_by_role("rowheader").all_inner_texts()
+        assert names[:len(first)] == first and len(names) < 10
+    follow(page, "app:session:* (600)")
+    assert page.get_by_role("rowheader").count() > 3
+    for letters in itertools.product("abcd", repeat=3):
+        console.client.set(f"account:{''.join(letters)}:session", "x" * 100, nx=True, ex=600)
+    page.goto(f"{console.url}/locks")
+    expect(page.get_by_role("link", name="account:* (64)")).to_be_visible()
+    expect(page.get_by_role("rowheader").first).to_have_text("mutex")
+
+
+def test_indexes_can_be_queried_and_vectors_and_json_are_formatted(page, console):
+    client = console.client
+    client.execute_command(*"FT.CREATE docs PREFIX 1 doc: SCHEMA body TEXT v VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC L2".split())
+    for number in range(13):
+        client.hset(f"doc:{number}", mapping={"body": "refund" if number else f"rare {SCRIPT}", "v": struct.pack("<2e", 0.5, -2)})
+    client.mset({"embedding": struct.pack("<3f", 0.1, -0.25, 3), "session": '{"id":12345678901234567890,"roles":["a"]}'})
+    open_console(page, f"{console.url}/indexes")
+    expect(cells(page, "docs")).to_contain_text(["doc:*", "2 × FLOAT16", "13"])
+    for query, text in [("@nothing:[", "returned an error"), ("refund", "12 matches"), ("rare", SCRIPT)]:
+        page.get_by_label("Query").fill(query)
+        follow(page, "Search", "button")
+        expect(page.get_by_role("region", name="Results")).to_contain_text(text)
+    follow(page, "doc:0")
+    expect(page.locator("summary")).to_have_text("2 × FLOAT16 0.5, -2.0")
+    page.goto(f"{console.url}/key?name=embedding")
+    expect(page.locator("summary")).to_have_text("probably 3 × FLOAT32 0.1, -0.25, 3.0")
+    page.goto(f"{console.url}/key?name=session")
+    assert page.locator("pre").inner_text() == '{\n  "id": 12345678901234567890,\n  "roles": [\n    "a"\n  ]\n}'
+    client.execute_command("ACL SETUSER default -ft.search")
+    page.goto(f"{console.url}/indexes?index=docs&query=refund")
+    expect(page.get_by_role("region", name="Results")).to_contain_text("NOPERM")
+
+
+# The command that creates the data, the page, the link, the user's input, and a script that returns true only after the action.
+ACTIONS = {
+    "delete": ("SET k v", "/key?name=k", "Delete key", None, "r('EXISTS', 'k') == 0"),
+    "expire": ("SET k v", "/key?name=k", "Expire key", "5000", "r('TTL', 'k') > 4000"),
+    "persist": ("SET k v EX 5000", "/key?name=k", "Expire key", "", "r('TTL', 'k') == -1"),
+    "string": ("SET k v EX 5000", "/key?name=k", "Edit key", "a\nb\\x00", r"r('GET', 'k') == 'a\nb\0' and r('TTL', 'k') > 0"),
+    "json": ("JSON.SET k $ [1]", "/key?name=k", "Edit key", "[1, 2]", "r('JSON.GET', 'k') == '[1,2]'"),
+    "field": ("HSETEX k EX 5000 FIELDS 1 f v", "/key?name=k", "Edit f", "new",
+              "r('HGET', 'k', 'f') == 'new' and r('HTTL', 'k', 'FIELDS', 1, 'f')[1] > 0"),
+    "element": ("RPUSH k a b", "/key?name=k", "Edit 1", "c", "table.concat(r('LRANGE', 'k', 0, -1)) == 'ac'"),
+    "member": ("SADD k a", "/key?name=k", "Edit a", "b", "table.concat(r('SMEMBERS', 'k')) == 'b'"),
+    "score": ("ZADD k 1 a", "/key?name=k", "Edit a", "2.5", "r('ZSCORE', 'k', 'a') == '2.5'"),
+    "release": ("BSETNX k holder 5000000 0", "/locks", "Release k", None, "r('EXISTS', 'k') == 0"),
+    "retry": ("RPUSH k:dead a b c", "/key?name=k:dead", "Retry 1", None,
+              "r('LINDEX', 'k', 0) == 'b' and table.concat(r('LRANGE', 'k:dead', 0, -1)) == 'ac'"),
+}
+
+
+def check_action(page, node, path, link, value, is_done):
+    """Checks that an action needs the permission, a password, the session's token and a confirmation, and then works."""
+    for user, refusal in [("reader", "NOPERM"), ("admin", None)]:
+        log_in(page, node.url, user, "pw")
+        page.goto(node.url + path)
+        follow(page, link)
+        if refusal:
+            confirm(page, value)
+            expect(page.get_by_role("alert")).to_contain_text(f"Nothing was changed. {refusal}")
+    form = page.locator(".confirm").evaluate("form => Object.fromEntries(new FormData(form))") | ({} if value is None else {"value": value})
+    for token, origin in [("guessed", node.url), (form["token"], "http://evil.example")]:
+        assert page.request.post(f"{node.url}/action", form=form | {"token": token}, headers={"Origin": origin}).status == 403
+    node.client.execute_command("ACL SETUSER admin nopass")
+    confirm(page, value)
+    expect(page.get_by_role("alert")).to_contain_text("read-only")
+    node.client.execute_command("ACL SETUSER admin >pw")
+    assert not is_done()
+    confirm(page)  # the form has kept the input
+    expect(page.get_by_role("status")).to_be_visible()
+    assert is_done()
+
+
+@pytest.mark.parametrize("name", ACTIONS)
+def test_an_action_on_a_key(page, admin, name):
+    setup, path, link, value, condition = ACTIONS[name]
+    admin.client.execute_command(*setup.split())
+    check_action(page, admin, path, link, value, lambda: admin.client.eval(f"local r = redis.call return {condition}", 0))
+
+
+def test_disconnecting_a_client(page, admin):
+    victim = redis.Redis(port=admin.port, single_connection_client=True)
+    number = victim.client_id()
+    check_action(page, admin, "/clients", f"Disconnect {number}", None, lambda: not admin.client.client_list(client_id=[str(number)]))
+
+
+def test_an_action_fails_if_its_subject_has_changed(page, admin):
+    client = admin.client
+    for name, changes in [("string", ["SET k other"]), ("string", ["DEL k"]), ("element", ["LPUSH k x"]), ("retry", ["LPOP k:dead"]),
+                          ("retry", ["SET k string"]), ("release", ["DEL k", "SET k holder NX EX 5000"])]:
+        setup, path, link, value, _ = ACTIONS[name]
+        client.delete("k", "k:dead")
+        client.execute_command(*setup.split())
+        page.goto(admin.url + path)
+        follow(page, link)
+        for change in changes:
+            client.execute_command(*change.split())
+        before = client.dump("k"), client.dump("k:dead")
+        confirm(page, value)
+        expect(page.get_by_role("alert")).to_contain_text("Nothing was changed")
+        assert (client.dump("k"), client.dump("k:dead")) == before
+
+
+def test_saving_an_unedited_value_changes_no_byte(page, admin):
+    for value in [b"\n\r\n\\x41\\\\n</textarea>&amp;\xc2\xa0 " + bytes(range(256)), b"\xff" * 16_384, b""]:
+        admin.client.set(b"\r\n\xff", value)
+        page.goto(admin.url + r"/key?name=\x0d\x0a\xff")
+        follow(page, "Edit key")
+        confirm(page)
+        expect(page.get_by_role("status")).to_contain_text("replaced")
+        assert admin.client.get(b"\r\n\xff") == value
+
+
+def test_a_retry_on_a_full_node_loses_no_job(page, admin):
+    client = admin.client
+    client.execute_command("QUEUE SET jobs DEADLETTER failed")
+    client.rpush("failed", "x" * 900_000)
+    client.set("filler", "x" * 3_000_000)
+    page.goto(f"{admin.url}/key?name=failed")
+    follow(page, "Retry 0")
+    client.config_set("maxmemory", "2mb")
+    confirm(page)
+    expect(page.get_by_role("alert")).to_contain_text("OOM")
+    assert (client.llen("failed"), client.llen("jobs")) == (1, 0)
+    client.config_set("maxmemory", 0)
+    confirm(page)
+    assert (client.llen("failed"), client.llen("jobs")) == (0, 1)
+
+
+def test_the_prompt_runs_commands_as_the_user(page, admin):
+    admin.client.rpush("long", *range(50_000))
+    follow(page, "Prompt")
+    output = run_at_prompt(page, "LRANGE long 0 -1\nDEL long")
+    assert "not shown" in output and "were not sent" in output and len(output) < 20_000 and admin.client.exists("long")
+    assert run_at_prompt(page, 'SELECT 2\nset "a b" "<b>\\xff"') == "OK\nOK"
+    assert run_at_prompt(page, "MGET 'a b' missing") == "1) <b>\\xff\n2) (nil)"
+    assert run_at_prompt(page, "MULTI\nINCR n\nLPOP n\nEXEC").startswith("OK\nQUEUED\nQUEUED\n1) (integer) 1\n2) (error) WRONGTYPE")
+    page.reload()
+    for commands in ["INCR n\nMULTI", "AUTH default x\nINCR n", '"RESET"', "MONITOR"]:
+        assert run_at_prompt(page, commands).endswith("No command was run.")
+    log_in(page, admin.url, "reader", "pw")
+    page.goto(f"{admin.url}/prompt?db=2&commands=INCR+n")
+    assert run_at_prompt(page, "GET n\nINCR n").startswith("1\n(error) NOPERM")
+
+
+def test_without_a_password_only_a_setting_lets_the_prompt_write(page, console, start_console):
+    console.client.set("k", "v")
+    log_in(page, console.url, "default", "any password is accepted")
+    follow(page, "Prompt")
+    assert run_at_prompt(page, "GET k\nOBJECT ENCODING k\nPING") == "v\nembstr\nPONG"
+    for command in ["DEL k", "EVAL \"redis.call('DEL', 'k')\" 0", "CONFIG SET requirepass x", "ACL SETUSER x on >x +@all", "SHUTDOWN",
+                    "ONCE s 1 DEL k", "PUBLISH a b", "CONFIG 'SET' maxmemory 1", 'GET"DEL" k']:
+        assert run_at_prompt(page, command).endswith("No command was run."), command
+    open_console(page, start_console("--console-writes-without-password", "yes").url + "/prompt")
+    assert run_at_prompt(page, "SET k v") == "OK"

@@ -424,7 +424,8 @@ fn scan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let cursor = scan::cursor(&mut args)?;
     let options = ScanOptions::parse(&mut args, ScanTarget::Keys)?;
     let mut found = Vec::new();
-    let next = view.scan(cursor, options.count, &mut |key, kind| {
+    let next = view.scan(cursor, options.count, &mut |item| {
+        let (key, kind) = (item.key, item.record.value.type_name());
         let has_type = |type_name: &[u8]| kind.name().as_bytes().eq_ignore_ascii_case(type_name);
         if options.accepts(view, key) && options.type_filter.is_none_or(has_type) {
             found.push(Reply::bulk(key));

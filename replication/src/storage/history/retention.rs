@@ -34,7 +34,7 @@ pub struct HistoryPolicy {
     pub state_bytes: u64,
 }
 
-/// The size and extent of a node's history.
+/// The size and extent of a node's history, and the space on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HistorySummary {
     /// The total size of the history files.
@@ -43,6 +43,10 @@ pub struct HistorySummary {
     pub oldest_ms: u64,
     /// Whether the disk would lack space for the next files even without the history.
     pub is_space_low: bool,
+    /// The approximate size of the log, the snapshots and the history.
+    pub used_bytes: u64,
+    /// The free space on the disk, or 0 if it is unknown.
+    pub free_bytes: u64,
 }
 
 /// Whether the log in this directory began with entry 1.
@@ -177,7 +181,7 @@ impl RetainedFiles {
             LogStart::At(ms) => ms,
             _ => saved.min().unwrap_or(0),
         };
-        HistorySummary { bytes: self.bytes(), oldest_ms, is_space_low: false }
+        HistorySummary { bytes: self.bytes(), oldest_ms, ..HistorySummary::default() }
     }
 
     /// Drops what exceeds the limits, and the segments that no base needs. `tail_bytes` of the log

@@ -518,9 +518,17 @@ impl LogStore {
     }
 
     pub(super) fn history_summary(&self) -> HistorySummary {
-        let free = self.disk.free_bytes().unwrap_or(u64::MAX);
-        let is_space_low = free.saturating_add(self.history.bytes()) < self.needed_bytes();
-        HistorySummary { is_space_low, ..self.history.summary(self.snapshots.headers()) }
+        let (free, headers) = (self.disk.free_bytes().ok(), self.snapshots.headers());
+        let history = self.history.summary(headers);
+        let snapshots: u64 = headers.iter().map(|header| header.meta.bytes).sum();
+        let log = (self.wal.segments().len() as u64).saturating_mul(self.config.segment_bytes);
+        HistorySummary {
+            is_space_low: free
+                .is_some_and(|free| free.saturating_add(history.bytes) < self.needed_bytes()),
+            used_bytes: log.saturating_add(snapshots + history.bytes),
+            free_bytes: free.unwrap_or(0),
+            ..history
+        }
     }
 
     /// Returns the free space that the next segments, a snapshot and an RDB file need.

@@ -9,6 +9,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::action::Kind;
 use crate::failure::Result;
 use crate::info::{Info, attribute};
 use crate::layout::{Page, empty, section, summary, table};
@@ -55,7 +56,7 @@ async fn content(request: &PageRequest, query: &ClientsQuery) -> Result<Markup> 
             }
         })
     } else {
-        client_table(&mut reader.node).await
+        client_table(&mut reader.node, id.or(query.node)).await
     };
     let slow_log = reader.node.call(&[b"SLOWLOG", b"GET", SLOW_COMMANDS_MAX]).await;
     let targets: Vec<u64> = request.access.targets().into_iter().flatten().collect();
@@ -82,7 +83,8 @@ async fn content(request: &PageRequest, query: &ClientsQuery) -> Result<Markup> 
     })
 }
 
-async fn client_table(node: &mut NodeConnection) -> Result<Markup> {
+async fn client_table(node: &mut NodeConnection, id: Option<u64>) -> Result<Markup> {
+    let id = id.map(|id| id.to_string()).unwrap_or_default();
     let reply = node.call(&[b"CLIENT", b"LIST"]).await?;
     let list = reply.text();
     let number =
@@ -106,11 +108,12 @@ async fn client_table(node: &mut NodeConnection) -> Result<Markup> {
                     td.number { @match number(client, name) { 0 => "0 s", it => (duration(it * 1000)), } }
                 }
                 td.number { (text::bytes(number(client, "tot-mem"))) }
+                td.number { (Kind::Disconnect.link(field("id").as_bytes(), &[("node", &id), ("name", field("id"))])) }
             }
         }
     };
     Ok(html! {
-        (table(&["ID", "Address", "Name", "User", "Last command", ">Age", ">Idle", ">Memory"], &rows))
+        (table(&["ID", "Address", "Name", "User", "Last command", ">Age", ">Idle", ">Memory", ">Actions"], &rows))
         @if clients.len() > SHOWN_CLIENTS_MAX {
             p.note { "Showing " (SHOWN_CLIENTS_MAX) " of " (count(clients.len() as u64)) " clients." }
         }

@@ -25,7 +25,6 @@ pub(super) fn render(cluster: &ClusterStatus) -> Markup {
     let position = |index: usize| {
         let angle = TAU * index as f64 / count as f64;
         let (radius, center_y): (f64, f64) = match count {
-            1 => (0.0, 115.0),
             3 => (76.0, 134.0),
             _ => (68.0, 115.0),
         };

@@ -1,5 +1,6 @@
 //! The page of locks, queues and consumer groups. Keys that clients are waiting for are found
-//! directly. All others are found by a search, because the node keeps no index of them.
+//! directly. All others are found by a scan, because the node keeps no index of them. The scan
+//! groups similar keys, so that many sessions or chat histories cannot hide a few locks or queues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,17 +10,21 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::search::{Scan, Search, key_link, key_url};
+use super::action::Kind;
+use super::search::{Scan, Search, key_link};
 use crate::failure::Result;
+use crate::key_groups::{Group, Grouping, Groups};
 use crate::layout::{Page, empty, section, staleness, table};
 use crate::page_request::{DataConnection, NodeConnection, PageRequest};
 use crate::resp::Value;
-use crate::text::{UNKNOWN, binary, count, duration, shortened};
+use crate::text::{UNKNOWN, binary, count, duration, escape, shortened, url};
 
 const PAGE: Page =
     Page { tab: "/locks", title: "Locks and queues", refresh: Some(Duration::from_secs(2)) };
-/// The most keys that one refresh examines.
-const EXAMINED_KEYS_MAX: u64 = 20_000;
+/// The most keys of each kind that are taken from the scan.
+const SHOWN_KEYS_MAX: usize = 50;
+/// How many keys are shown of a group that is too large to show in full.
+const EXAMPLES_MAX: usize = 3;
 /// The most keys with waiters or pending jobs that the first page adds.
 const AWAITED_KEYS_MAX: &[u8] = b"50";
 /// The most consumer groups that are shown for one stream.
@@ -32,9 +37,11 @@ pub(crate) async fn show(
     Query(search): Query<Search>,
 ) -> Response {
     let reader = request.open(None, search.db).await;
-    let form = search.form(PAGE.tab, reader.as_ref().ok());
-    let content = async { content(reader?, &search).await }.await;
-    PAGE.render(&request, &form, content)
+    let form = search.form(Scan::LocksAndQueues, reader.as_ref().ok());
+    let content = async { content(&request, reader?, &search).await }.await;
+    // A search starts from the beginning each time, which is too expensive to repeat.
+    Page { refresh: PAGE.refresh.filter(|_| !search.is_filtered()), ..PAGE }
+        .render(&request, &form, content)
 }
 
 /// The table rows of the page.
@@ -45,63 +52,122 @@ struct Rows {
     groups: Vec<Markup>,
 }
 
-async fn content(mut reader: DataConnection, search: &Search) -> Result<Markup> {
+async fn content(
+    request: &PageRequest,
+    mut reader: DataConnection,
+    search: &Search,
+) -> Result<Markup> {
     let node = &mut reader.node;
     node.avoid_touching_keys().await;
-    let mut found = search.run(node, Scan::LocksAndQueues, EXAMINED_KEYS_MAX).await?;
-    let mut keys = std::mem::take(&mut found.keys);
-    if search.cursor == 0 && !search.is_filtered() {
-        keys.extend_from_slice(
-            node.call(&[b"INSPECT", b"AWAITED", AWAITED_KEYS_MAX]).await?.items(),
-        );
-    }
-    let mut usages = BTreeMap::new();
-    for key in &keys {
-        usages.insert(key.bytes(), (key, node.call(&[b"INSPECT", b"KEY", key.bytes()]).await?));
-    }
-    // A dead-letter list appears in the row of its queue. If it matches its own rule, it may be its
-    // own dead-letter list.
-    let dead_letters: Vec<&Value> = usages
-        .values()
-        .filter_map(|(key, usage)| Some(usage.field("deadletter")).filter(|list| list != key))
-        .collect();
-    let mut rows = Rows::default();
-    for (key, usage) in usages.values() {
-        if !dead_letters.contains(key) {
-            rows.add(node, search.db, key, usage).await;
-        }
-    }
-    let list = |headings: &[&str], rows: &[Markup], title: &str, advice: &str| {
-        Ok(match rows {
-            [] if found.next != 0 => empty(title, "Other pages may have some."),
-            [] => empty(title, advice),
-            _ => table(headings, &html! { @for row in rows { (row) } }),
+    let (mut keys, groups, footer, is_partial) = if search.is_filtered() {
+        let found = search.run(node, Scan::LocksAndQueues).await?;
+        let pager = search.pager(Scan::LocksAndQueues, &found);
+        (found.keys, Groups::default(), pager, found.next != 0)
+    } else {
+        let scan = request.scan(node, search.db, Grouping::LocksAndQueues).await?;
+        let awaited = node.call(&[b"INSPECT", b"AWAITED", AWAITED_KEYS_MAX]).await?;
+        let note = scan.note();
+        (awaited.items().to_vec(), scan.groups, note, scan.progress.is_some())
+    };
+    let mut examples = Vec::new();
+    let [more_locks, more_lists, more_streams, more_others] = ["lock", "list", "stream", "other"]
+        .map(|kind| select_keys(groups.of_kind(kind).collect(), &mut keys, &mut examples));
+    keys.sort_by(|one, other| one.bytes().cmp(other.bytes()));
+    keys.extend(examples);
+    let rows = Rows::read(node, search.db, &keys).await?;
+    let list = |headings: &[&str], rows: &[Markup], more: &[&Group], title: &str, advice: &str| {
+        Ok(html! {
+            @match rows {
+                [] if is_partial => (empty(title, "Not all keys have been examined yet.")),
+                [] => (empty(title, advice)),
+                _ => (table(headings, &html! { @for row in rows { (row) } })),
+            }
+            (large_groups(search, more))
         })
     };
-    let locks = ["Lock", "Holder", ">Fencing token", ">Time left", ">Waiters"];
+    let locks = ["Lock", "Holder", ">Fencing token", ">Time left", ">Waiters", ">Actions"];
     let queues = ["Queue", ">Depth", ">Waiting workers", ">Pending jobs", ">Dead jobs"];
     let groups = ["Stream", "Group", ">Depth", ">Consumers", ">Waiting workers", ">Pending jobs"];
     Ok(html! {
         (staleness(&reader))
         (section("Locks", "Keys taken with BSETNX, or with SET NX and a TTL", list(
-            &locks, &rows.locks, "No locks", "A lock appears here while a client holds it.",
+            &locks, &rows.locks, &more_locks, "No locks", "A lock appears here while a client holds it.",
         )))
         (section("Queues", "Lists, and missing keys that clients are waiting for", list(
-            &queues, &rows.queues, "No queues", "A queue appears here when it has jobs or workers.",
+            &queues, &rows.queues, &more_lists, "No queues", "A queue appears here when it has jobs or workers.",
         )))
         (section("Consumer groups", "Waiting workers are counted for the whole stream", list(
-            &groups, &rows.groups, "No consumer groups", "Create one with XGROUP CREATE.",
+            &groups, &rows.groups, &more_streams, "No consumer groups", "Create one with XGROUP CREATE.",
         )))
-        (search.pager(PAGE.tab, &found))
+        (large_groups(search, &more_others))
+        (footer)
     })
 }
 
+/// Adds all keys of the smallest groups to `keys`, and a few keys of the others to `examples`.
+/// Returns those other groups.
+fn select_keys<'a>(
+    mut groups: Vec<&'a Group>,
+    keys: &mut Vec<Value>,
+    examples: &mut Vec<Value>,
+) -> Vec<&'a Group> {
+    let mut room = SHOWN_KEYS_MAX;
+    groups.sort_by_key(|group| group.keys);
+    groups.retain(|group| {
+        let is_complete = group.keys <= group.largest.len().min(room) as u64;
+        let names = group.largest.iter().map(|(name, _)| name.clone());
+        let names = names.take(if is_complete { room } else { room.min(EXAMPLES_MAX) });
+        room -= names.len();
+        if is_complete { &mut *keys } else { &mut *examples }.extend(names);
+        !is_complete
+    });
+    groups
+}
+
+/// Links to the full list of each group.
+fn large_groups(search: &Search, groups: &[&Group]) -> Markup {
+    let mut totals: BTreeMap<&[u8], u64> = BTreeMap::new();
+    groups.iter().for_each(|group| *totals.entry(&group.prefix).or_default() += group.keys);
+    html! {
+        p.note.switcher hidden[totals.is_empty()] {
+            "Shown only in part:"
+            @for (prefix, keys) in totals {
+                " " a href=(search.list_url(Scan::LocksAndQueues, prefix)) { (binary(prefix)) "* (" (count(keys)) ")" }
+            }
+        }
+    }
+}
+
 impl Rows {
+    async fn read(node: &mut NodeConnection, db: u16, keys: &[Value]) -> Result<Self> {
+        let mut usages: Vec<(&Value, Value)> = Vec::new();
+        for key in keys {
+            if usages.iter().all(|(known, _)| *known != key) {
+                usages.push((key, node.call(&[b"INSPECT", b"KEY", key.bytes()]).await?));
+            }
+        }
+        // A lock that was released since the scan is missing too, but nothing refers to it.
+        usages.retain(|(_, usage)| {
+            usage.field("type").bytes() != b"none"
+                || ["waiters", "pending"].map(|it| usage.field(it).number()) != [Some(0); 2]
+        });
+        let mut rows = Self::default();
+        for (key, usage) in &usages {
+            // A dead-letter list appears in the row of its queue. If it matches its own rule, it may
+            // be its own dead-letter list.
+            if !usages.iter().any(|(queue, it)| queue != key && it.field("deadletter") == *key) {
+                rows.add(node, db, key, usage).await;
+            }
+        }
+        Ok(rows)
+    }
+
     /// Adds the rows for one key. `usage` is its reply to `INSPECT KEY`. A value is shown as unknown
     /// if its command fails, because the user may lack the command or the key may have changed.
     async fn add(&mut self, node: &mut NodeConnection, db: u16, key: &Value, usage: &Value) {
         let name = html! { th.key scope="row" { (key_link(db, key)) } };
         let (kind, waiters) = (usage.field("type").text(), number(usage.field("waiters")));
+        let (db, escaped) = (db.to_string(), escape(key.bytes()));
         match &*kind {
             "string" => {
                 let holder = node.call(&[b"GETRANGE", key.bytes(), b"0", HOLDER_LAST_BYTE]).await;
@@ -112,10 +178,8 @@ impl Rows {
                     td.number { @if let Some(it) = usage.field("token").number() { (it) } @else { (UNKNOWN) } }
                     td.number { (time_left.as_deref().unwrap_or("No expiry")) }
                     (waiters)
+                    td.number { (Kind::Release.link(key.bytes(), &[("db", &db), ("name", &escaped)])) }
                 } });
-            }
-            // A lock that was released since the search is missing too, but nothing refers to it.
-            "none" if ["waiters", "pending"].map(|it| usage.field(it).number()) == [Some(0); 2] => {
             }
             "list" | "none" => {
                 let depth = node.call(&[b"LLEN", key.bytes()]).await;
@@ -126,6 +190,10 @@ impl Rows {
                         node.call(&[b"LLEN", list.bytes()]).await.ok().and_then(|it| it.number())
                     }
                 };
+                let dead_jobs = url(
+                    "/key",
+                    &[("db", &db), ("name", &escape(dead_letter.bytes())), ("queue", &escaped)],
+                );
                 self.queues.push(html! { tr {
                     (name)
                     @match &depth {
@@ -137,7 +205,7 @@ impl Rows {
                         @match dead {
                             None => (UNKNOWN),
                             Some(0) => "0",
-                            Some(dead) => a.bad href=(key_url(db, dead_letter)) { (count(dead)) },
+                            Some(dead) => a.bad href=(dead_jobs) { (count(dead)) },
                         }
                     }
                 } });

@@ -12,6 +12,7 @@ use axum::{Extension, Form};
 use maud::html;
 use serde::Deserialize;
 
+use crate::charts::Period;
 use crate::cluster_status::ClusterStatus;
 use crate::failure::Failure;
 use crate::guard::{authority, header};
@@ -69,7 +70,10 @@ pub(crate) async fn require_session(
     match access.check_login(None).await {
         Ok(()) if request.uri().path() == "/" => {
             let request = PageRequest { access, session: Session::new(None, ip, Instant::now()) };
-            start_page(StatusCode::OK, ClusterStatus::take(&request).await.ok().as_ref())
+            start_page(
+                StatusCode::OK,
+                ClusterStatus::take(&request, Period::Minute).await.ok().as_ref(),
+            )
         }
         Ok(()) => start_page(StatusCode::FORBIDDEN, None),
         Err(Failure::Credentials) => Redirect::to("/login").into_response(),

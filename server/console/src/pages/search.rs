@@ -5,19 +5,22 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::Deserialize;
+use tokio::time::Instant;
 
 use crate::failure::Result;
+use crate::key_groups::{STEP_KEYS, pause_after_step};
 use crate::page_request::{DataConnection, NodeConnection};
 use crate::resp::Value;
 use crate::text::{self, count, escape, unescape, unescape_pattern, url};
 
 /// A page ends once it has this many keys. Its last step may add more.
 const PAGE_KEYS: u64 = 50;
-/// The most keys that one command examines.
-const STEP_KEYS_MAX: u64 = 200;
-/// Without a pause, the console's thread and the event loop wake each other continuously. If they
-/// share a core, clients then wait for many steps.
-const PAUSE: Duration = Duration::from_millis(1);
+/// A page also ends after examining this many keys, or after this time.
+const EXAMINED_KEYS_MAX: u64 = 500_000;
+const PAGE_TIME: Duration = Duration::from_secs(2);
+/// The name that TYPE reports for a JSON document.
+pub(super) const JSON_TYPE: &str = "ReJSON-RL";
+const TYPES: [&str; 7] = ["string", "hash", "list", "set", "zset", "stream", JSON_TYPE];
 /// How much of a key's name a list shows.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -27,6 +30,11 @@ const NAME_BYTES_MAX: usize = 200;
 pub(crate) struct Search {
     pub(super) db: u16,
     pattern: String,
+    /// The position in the tree of keys, which is shown if there is no pattern.
+    pub(super) prefix: String,
+    /// The type of the keys, or empty for all types.
+    #[serde(rename = "type")]
+    pub(super) kind: String,
     pub(super) cursor: u64,
 }
 
@@ -35,6 +43,15 @@ pub(crate) struct Search {
 pub(super) enum Scan {
     AllKeys,
     LocksAndQueues,
+}
+
+impl Scan {
+    const fn path(self) -> &'static str {
+        match self {
+            Self::AllKeys => "/keys",
+            Self::LocksAndQueues => "/locks",
+        }
+    }
 }
 
 /// The result of a search for one page.
@@ -53,44 +70,54 @@ impl Search {
     /// Returns the only key that can match, if the pattern has no wildcards.
     pub(super) fn exact_key(&self) -> Option<Vec<u8>> {
         let key = unescape(&self.pattern);
-        (!key.is_empty() && !key.iter().any(|byte| b"*?[\\".contains(byte))).then_some(key)
+        (!key.is_empty() && !has_wildcards(&key)).then_some(key)
     }
 
-    /// Examines about `keys_max` keys, or fewer if the page is full before that.
-    pub(super) async fn run(
-        &self,
-        node: &mut NodeConnection,
-        scan: Scan,
-        keys_max: u64,
-    ) -> Result<Found> {
-        let pattern =
-            if self.is_filtered() { unescape_pattern(&self.pattern) } else { b"*".to_vec() };
+    /// Finds the keys of one page.
+    pub(super) async fn run(&self, node: &mut NodeConnection, scan: Scan) -> Result<Found> {
+        let pattern = unescape_pattern(if self.is_filtered() { &self.pattern } else { "*" });
+        let until = Instant::now() + PAGE_TIME;
         let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
         loop {
             // Examine as many keys as should fill the page at the rate of matches so far.
-            let matches = found.keys.len() as u64;
+            let (matches, began) = (found.keys.len() as u64, Instant::now());
             let step =
-                ((PAGE_KEYS - matches) * (found.examined + 1) / (matches + 1)).min(STEP_KEYS_MAX);
+                ((PAGE_KEYS - matches) * (found.examined + 1) / (matches + 1)).min(STEP_KEYS);
             let (cursor, count) = (found.next.to_string(), step.to_string());
             let (cursor, count) = (cursor.as_bytes(), count.as_bytes());
             let argv: &[&[u8]] = match scan {
-                Scan::AllKeys => &[b"SCAN", cursor, b"MATCH", &pattern, b"COUNT", count],
+                Scan::AllKeys if self.kind.is_empty() => {
+                    &[b"SCAN", cursor, b"MATCH", &pattern, b"COUNT", count]
+                }
+                Scan::AllKeys => &[
+                    b"SCAN",
+                    cursor,
+                    b"MATCH",
+                    &pattern,
+                    b"COUNT",
+                    count,
+                    b"TYPE",
+                    self.kind.as_bytes(),
+                ],
                 Scan::LocksAndQueues => &[b"INSPECT", b"SCAN", cursor, &pattern, count],
             };
             let reply = node.call(argv).await?;
             found.next = reply.at(0).text().parse().unwrap_or(0);
             found.keys.extend_from_slice(reply.at(1).items());
             found.examined += step;
-            if found.next == 0 || found.keys.len() as u64 >= PAGE_KEYS || found.examined >= keys_max
+            if found.next == 0
+                || found.keys.len() as u64 >= PAGE_KEYS
+                || found.examined >= EXAMINED_KEYS_MAX
+                || began >= until
             {
                 return Ok(found);
             }
-            tokio::time::sleep(PAUSE).await;
+            pause_after_step(began).await;
         }
     }
 
     /// Renders the search form. It offers the databases that have keys, if `reader` knows them.
-    pub(super) fn form(&self, path: &str, reader: Option<&DataConnection>) -> Markup {
+    pub(super) fn form(&self, scan: Scan, reader: Option<&DataConnection>) -> Markup {
         let info = reader.and_then(|reader| reader.info.as_ref().ok());
         let databases = info.map(|info| {
             let mut databases = info.key_counts();
@@ -98,9 +125,16 @@ impl Search {
             databases
         });
         html! {
-            form.search role="search" action=(path) {
+            form.search role="search" action=(scan.path()) {
                 input type="search" name="pattern" value=(self.pattern) aria-label="Key pattern"
                     placeholder="Pattern, such as user:*" spellcheck="false" autocapitalize="none";
+                @if matches!(scan, Scan::AllKeys) {
+                    input type="hidden" name="prefix" value=(self.prefix);
+                    select name="type" aria-label="Type" {
+                        option value="" { "All types" }
+                        @for kind in TYPES { option value=(kind) selected[kind == self.kind] { (type_label(kind)) } }
+                    }
+                }
                 @if let Some(databases) = databases {
                     select name="db" aria-label="Database" {
                         @for (db, keys) in databases {
@@ -117,10 +151,20 @@ impl Search {
         }
     }
 
-    pub(super) fn pager(&self, path: &str, found: &Found) -> Markup {
+    /// Returns the URL of a page with the same database and type, and these other parameters.
+    pub(super) fn url(&self, scan: Scan, parameters: &[(&str, &str)]) -> String {
         let db = self.db.to_string();
+        url(scan.path(), &[&[("db", &*db), ("type", &*self.kind)], parameters].concat())
+    }
+
+    /// Returns the URL of the list of keys that begin with `prefix`.
+    pub(super) fn list_url(&self, scan: Scan, prefix: &[u8]) -> String {
+        self.url(scan, &[("pattern", &text::prefix_pattern(prefix))])
+    }
+
+    pub(super) fn pager(&self, scan: Scan, found: &Found) -> Markup {
         let link = |cursor: u64| {
-            url(path, &[("db", &db), ("pattern", &self.pattern), ("cursor", &cursor.to_string())])
+            self.url(scan, &[("pattern", &self.pattern), ("cursor", &cursor.to_string())])
         };
         let note = match found.next {
             0 => "End of the search.".to_owned(),
@@ -147,14 +191,22 @@ pub(super) fn pager(note: &str, first: Option<String>, next: Option<String>) -> 
     }
 }
 
+pub(super) fn has_wildcards(pattern: &[u8]) -> bool {
+    pattern.iter().any(|byte| b"*?[\\".contains(byte))
+}
+
+pub(super) fn type_label(kind: &str) -> &str {
+    if kind == JSON_TYPE { "JSON" } else { kind }
+}
+
 /// Whether the console has the whole name of a key, so that it can send commands for the key.
 pub(super) fn is_complete(key: &Value) -> bool {
     key.bytes().len() == key.length()
 }
 
 /// Returns the URL of the page that shows a key's value.
-pub(super) fn key_url(db: u16, key: &Value) -> String {
-    url("/key", &[("db", &db.to_string()), ("name", &escape(key.bytes()))])
+pub(super) fn key_url(db: u16, key: &[u8]) -> String {
+    url("/key", &[("db", &db.to_string()), ("name", &escape(key))])
 }
 
 /// Shows the name of a key as a link to its value.
@@ -162,7 +214,7 @@ pub(super) fn key_link(db: u16, key: &Value) -> Markup {
     let name = text::shortened(key, NAME_BYTES_MAX);
     html! {
         @if is_complete(key) {
-            a href=(key_url(db, key)) {
+            a href=(key_url(db, key.bytes())) {
                 @if key.length() == 0 { em { "empty name" } } @else { (name) }
             }
         } @else {

@@ -7,19 +7,22 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::action::{EDITED_BYTES_MAX, Kind};
+use super::indexes::vector_fields;
 use super::keys::KeySummary;
-use super::search::pager;
+use super::search::{JSON_TYPE, has_wildcards, pager};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, section, staleness, summary, table};
 use crate::page_request::{NodeConnection, PageRequest};
+use crate::preview::{self, indent_json};
 use crate::resp::Value;
-use crate::text::{self, binary, binary_block, count, shortened, unescape, url};
+use crate::text::{self, binary, binary_block, count, escape, shortened, unescape, url};
 
 const PAGE: Page = Page { tab: "/keys", title: "Key", refresh: None };
 /// How much of a string one page shows.
 const STRING_BYTES: u64 = 16 << 10;
-/// The name that TYPE reports for a JSON document.
-const JSON_TYPE: &str = "ReJSON-RL";
+/// The size of the largest JSON document that is shown.
+const JSON_BYTES_MAX: u64 = 128 << 10;
 const ELEMENTS_MAX: u64 = 100;
 /// A page requests about this much of a collection, estimated from the average element.
 const COLLECTION_BYTES: u64 = 256 << 10;
@@ -36,6 +39,31 @@ pub(crate) struct KeyQuery {
     name: String,
     /// An offset, a cursor or a stream ID, depending on the type. Empty for the first page.
     from: String,
+    /// For a dead-letter list, the queue from whose row the user has come.
+    queue: String,
+}
+
+impl KeyQuery {
+    /// Links to an action on this key, or on a part of it.
+    fn link(&self, kind: Kind, part: Option<&[u8]>, value: &str) -> Markup {
+        let (db, escaped) = (self.db.to_string(), escape(part.unwrap_or_default()));
+        let parameters = [("db", &*db), ("name", &self.name), ("part", &escaped), ("value", value)];
+        kind.link(part.unwrap_or(b"key"), &parameters)
+    }
+
+    /// Links to the page that edits `value`, unless it or the name of its part is too large.
+    fn edit_link(&self, kind: Kind, part: &[u8], value: &Value) -> Markup {
+        let fits = part.len() <= SHOWN_BYTES_MAX && value.length() <= EDITED_BYTES_MAX;
+        html! { @if fits { (self.link(kind, Some(part), "")) } }
+    }
+
+    fn key_actions(&self, edit: Option<Kind>) -> Markup {
+        html! {
+            .actions {
+                @for kind in edit.into_iter().chain([Kind::Expire, Kind::Delete]) { (self.link(kind, None, "")) }
+            }
+        }
+    }
 }
 
 /// A part of a value, and the position of the next part if there is one.
@@ -59,7 +87,9 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
     let (length_command, unit) = match key_summary.kind.as_str() {
         "string" => ("STRLEN", "Bytes"),
         JSON_TYPE => {
-            return json_content(node, key, key_summary).await.map(|it| html! { (warning) (it) });
+            return json_content(node, query, key, key_summary)
+                .await
+                .map(|it| html! { (warning) (it) });
         }
         "list" => ("LLEN", "Elements"),
         "hash" => ("HLEN", "Fields"),
@@ -72,11 +102,14 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
         }
     };
     let length = node.call(&[length_command.as_bytes(), key]).await?.number().unwrap_or(0);
-    let part = read_part(node, key, &key_summary, length, &query.from).await;
+    let part = read_part(node, key, &key_summary, length, query).await;
     let next = part.as_ref().ok().and_then(|(_, next)| next.clone());
     let db = query.db.to_string();
-    let link = |from: &str| url("/key", &[("db", &db), ("name", &query.name), ("from", from)]);
+    let link = |from: &str| {
+        url("/key", &[("db", &db), ("name", &query.name), ("from", from), ("queue", &query.queue)])
+    };
     let first = (!query.from.is_empty()).then(|| link(""));
+    let is_editable = key_summary.kind == "string" && length <= EDITED_BYTES_MAX as u64;
     Ok(html! {
         (warning)
         (summary(&[
@@ -85,6 +118,7 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
             ("Size", key_summary.size()),
             ("TTL", key_summary.ttl),
         ]))
+        (query.key_actions(is_editable.then_some(Kind::EditString)))
         (section("Value", "", part.map(|(markup, _)| markup)))
         (pager("This page shows a part of the value.", first, next.map(|next| link(&next))))
     })
@@ -93,18 +127,23 @@ async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<
 /// JSON.GET cannot return a part of a document, so a large one is not requested.
 async fn json_content(
     node: &mut NodeConnection,
+    query: &KeyQuery,
     key: &[u8],
     key_summary: KeySummary,
 ) -> Result<Markup> {
-    let value = if key_summary.bytes.is_none_or(|bytes| bytes > STRING_BYTES) {
-        Ok(empty(Failure::TooLarge.title(), "Read this document with JSON.GET and a path."))
+    let (value, is_editable) = if key_summary.bytes.is_none_or(|bytes| bytes > JSON_BYTES_MAX) {
+        (
+            Ok(empty(Failure::TooLarge.title(), "Read this document with JSON.GET and a path.")),
+            false,
+        )
     } else {
-        let argv: [&[u8]; 8] =
-            [b"JSON.GET", key, b"INDENT", b"  ", b"NEWLINE", b"\n", b"SPACE", b" "];
-        node.call(&argv).await.map(|text| binary_block(text.bytes()))
+        let text = node.call(&[b"JSON.GET", key]).await;
+        let is_editable = text.as_ref().is_ok_and(|text| text.length() <= EDITED_BYTES_MAX);
+        (text.map(|text| binary_block(&indent_json(text.bytes()))), is_editable)
     };
     Ok(html! {
         (summary(&[("Type", "JSON".to_owned()), ("Size", key_summary.size()), ("TTL", key_summary.ttl)]))
+        (query.key_actions(is_editable.then_some(Kind::EditJson)))
         (section("Value", "", value))
     })
 }
@@ -114,13 +153,16 @@ async fn read_part(
     key: &[u8],
     summary: &KeySummary,
     length: u64,
-    from: &str,
+    query: &KeyQuery,
 ) -> Result<Part> {
+    let from = &query.from;
     let offset = from.parse::<u64>().unwrap_or(0).min(length);
     if summary.kind == "string" {
         let (value, next) =
             read_range(node, b"GETRANGE", key, (offset, STRING_BYTES), length).await?;
-        return Ok((binary_block(value.bytes()), next));
+        let start = (offset == 0).then(|| Value::Text(value.bytes().to_vec(), length as usize));
+        let formatted = start.and_then(|start| preview::formatted(&start, usize::MAX, None));
+        return Ok((formatted.unwrap_or_else(|| binary_block(value.bytes())), next));
     }
     let average = summary.bytes.map_or(COLLECTION_BYTES / 10, |bytes| bytes / length.max(1));
     if average > AVERAGE_ELEMENT_BYTES_MAX {
@@ -134,27 +176,50 @@ async fn read_part(
     match summary.kind.as_str() {
         "list" => {
             let (list, next) = read_range(node, b"LRANGE", key, (offset, elements), length).await?;
-            let rows = html! {
-                @for (index, element) in (offset..).zip(list.items()) {
-                    tr { td.index { (index) } (cell(element)) }
-                }
-            };
-            Ok((table(&["Index", "Element"], &rows), next))
+            let queue = queue_of_dead_jobs(node, query, key).await;
+            Ok((list_table(query, &list, offset, queue.as_deref()), next))
         }
         "zset" => {
             let (set, next) = read_range(node, b"ZRANGE", key, (offset, elements), length).await?;
-            Ok((pair_table(["Member", "Score"], &set), next))
+            Ok((pair_table(query, Kind::EditScore, &set, &[]), next))
         }
         "hash" => {
             let (fields, next) = read_scan(node, b"HSCAN", key, from, elements).await?;
-            Ok((pair_table(["Field", "Value"], &fields), next))
+            let vectors = if query.db == 0 { vector_fields(node, key).await } else { Vec::new() };
+            Ok((pair_table(query, Kind::EditField, &fields, &vectors), next))
         }
         "set" => {
             let (set, next) = read_scan(node, b"SSCAN", key, from, elements).await?;
-            let rows = html! { @for member in set.items() { tr { (cell(member)) } } };
-            Ok((table(&["Member"], &rows), next))
+            let rows = html! {
+                @for member in set.items() {
+                    tr { (cell(member, None)) td.number { (query.edit_link(Kind::EditMember, member.bytes(), member)) } }
+                }
+            };
+            Ok((table(&["Member", ">Actions"], &rows), next))
         }
         _ => read_stream(node, key, from, elements).await,
+    }
+}
+
+/// If `key` is a dead-letter list, returns the name of its queue. The name is empty if several queues
+/// share the list, because a job does not record where it came from.
+async fn queue_of_dead_jobs(
+    node: &mut NodeConnection,
+    query: &KeyQuery,
+    key: &[u8],
+) -> Option<String> {
+    let rules = node.call(&[b"QUEUE", b"LIST"]).await.unwrap_or(Value::Nil);
+    let names_key = |rule: &&Value| {
+        rule.field("db").number() == Some(query.db.into())
+            && rule.field("deadletter").bytes() == key
+    };
+    let patterns: Vec<_> =
+        rules.items().iter().filter(names_key).map(|it| it.field("pattern").bytes()).collect();
+    match patterns[..] {
+        [] if query.queue.is_empty() => key.strip_suffix(b":dead").map(escape),
+        [] => Some(query.queue.clone()),
+        [queue] if !has_wildcards(queue) => Some(escape(queue)),
+        _ => Some(String::new()),
     }
 }
 
@@ -206,7 +271,7 @@ async fn read_stream(
                     @for [name, value] in fields.iter().take(SHOWN_FIELDS_MAX) {
                         div {
                             span.muted { (shortened(name, SHOWN_BYTES_MAX)) " " }
-                            (shortened(value, SHOWN_BYTES_MAX))
+                            (preview::show(value, SHOWN_BYTES_MAX, None))
                         }
                     }
                     @if fields.len() > SHOWN_FIELDS_MAX {
@@ -219,13 +284,40 @@ async fn read_stream(
     Ok((table(&["ID, newest first", "Fields"], &rows), next))
 }
 
-fn pair_table(headings: [&str; 2], pairs: &Value) -> Markup {
-    table(
-        &headings,
-        &html! { @for [name, value] in pairs.pairs() { tr { (cell(name)) (cell(value)) } } },
-    )
+/// `queue` is set for a dead-letter list.
+fn list_table(query: &KeyQuery, list: &Value, offset: u64, queue: Option<&str>) -> Markup {
+    let rows = html! {
+        @for (index, element) in (offset..).map(|it| it.to_string()).zip(list.items()) {
+            tr {
+                td.index { (index) }
+                (cell(element, None))
+                td.number {
+                    @if let Some(queue) = queue { (query.link(Kind::Retry, Some(index.as_bytes()), queue)) " " }
+                    (query.edit_link(Kind::EditElement, index.as_bytes(), element))
+                }
+            }
+        }
+    };
+    table(&["Index", "Element", ">Actions"], &rows)
 }
 
-fn cell(value: &Value) -> Markup {
-    html! { td.key { (shortened(value, SHOWN_BYTES_MAX)) } }
+/// Shows a hash or a sorted set. `vectors` has the name and the element type of each vector field.
+fn pair_table(query: &KeyQuery, edit: Kind, pairs: &Value, vectors: &[(Value, String)]) -> Markup {
+    let rows = html! {
+        @for [name, value] in pairs.pairs() {
+            @let vector = vectors.iter().find(|(field, _)| field == name);
+            tr {
+                (cell(name, None))
+                (cell(value, vector.map(|(_, kind)| &**kind)))
+                td.number { (query.edit_link(edit, name.bytes(), value)) }
+            }
+        }
+    };
+    let [name, value] =
+        if edit == Kind::EditScore { ["Member", "Score"] } else { ["Field", "Value"] };
+    table(&[name, value, ">Actions"], &rows)
+}
+
+fn cell(value: &Value, vector_type: Option<&str>) -> Markup {
+    html! { td.key { (preview::show(value, SHOWN_BYTES_MAX, vector_type)) } }
 }

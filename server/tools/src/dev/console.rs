@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use steadfast_console::{
-    Browser, ConnectError, Connecting, Connector, DemoReport, NodeAction, NodeState, Stream,
+    Browser, ConnectError, Connected, Connecting, Connector, DemoReport, NodeAction, NodeState,
 };
 use steadfast_server::os::spawn_http_server;
 use tokio::net::{TcpListener, TcpStream};
@@ -30,7 +30,7 @@ struct LocalCluster {
 }
 
 impl Connector for LocalCluster {
-    fn connect(&self, node: Option<u64>, browser: Browser) -> Connecting<'_> {
+    fn connect(&self, node: Option<u64>, browser: Browser, _user: String) -> Connecting<'_> {
         Box::pin(async move {
             // The nodes see this process as a local client, so the browser must be one too.
             if !browser.is_local() {
@@ -43,7 +43,7 @@ impl Connector for LocalCluster {
             let status = self.supervisor.nodes().into_iter().find(|it| Some(it.id) == node);
             let status = status.ok_or_else(|| unreachable(io::ErrorKind::NotFound.into()))?;
             let stream = TcpStream::connect(status.addresses.client).await.map_err(unreachable)?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
+            Ok(Connected { stream: Box::new(stream), may_write: true })
         })
     }
 

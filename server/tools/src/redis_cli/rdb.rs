@@ -121,6 +121,11 @@ impl Download {
         Ok(Some(String::from_utf8_lossy(&info).split([':', ',']).filter_map(count).sum()))
     }
 
+    /// Tells the node that a backup has been verified and stored, for `INFO` and the console.
+    pub(crate) fn report_stored(node: &NodeArgs) -> Result<(), CliError> {
+        Self::connect(node)?.0.call(&["REPLCONF", "backup-stored", "1"]).map(drop)
+    }
+
     /// Writes the RDB data to `out`, which errors call `file`. Returns its size in bytes.
     pub(crate) fn copy_to(
         &mut self,

@@ -142,6 +142,7 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
     let name = if file.as_os_str() == "-" { Path::new("standard output") } else { file };
     let print = if is_stream(file) { print_notice } else { print_result };
     print(format!("wrote {} to {}, {bytes} bytes", counted(keys, "key"), name.display()));
+    let _ = Download::report_stored(node); // the backup is good even if the node has stopped
     Ok(())
 }
 

@@ -1,7 +1,8 @@
-//! The Cluster page: the nodes, charts and recent events, and the actions on nodes.
+//! The Overview page: the nodes, charts and recent events, and the actions on nodes.
 
 use std::time::{Duration, Instant};
 
+use axum::extract::Query;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
 use maud::{Markup, html};
@@ -9,21 +10,44 @@ use serde::Deserialize;
 
 use super::diagram::{self, describe};
 use super::login::outdated_form;
+use super::resources;
+use crate::charts::Period;
 use crate::cluster_status::{ClusterStatus, Event, Health, Member};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, form_token, section, table};
 use crate::page_request::PageRequest;
 use crate::ports::{DemoReport, NodeAction, Supervisor};
-use crate::text::{UNKNOWN, ago, count, plural};
+use crate::text::{UNKNOWN, ago, count, duration, plural};
 
-const PAGE: Page = Page { tab: "/", title: "Cluster", refresh: Some(Duration::from_secs(1)) };
+const PAGE: Page = Page { tab: "/", title: "Overview", refresh: Some(Duration::from_secs(1)) };
 const EVENTS_MAX: usize = 10;
+/// A node reports the lag from the time of the previous request. An older value is not shown.
+const LAG_AGE_MAX: Duration = Duration::from_secs(6);
 
-pub(crate) async fn show(Extension(request): Extension<PageRequest>) -> Response {
-    let may_control = request.access.supervisor().is_some() && update_may_control(&request).await;
-    let cluster = ClusterStatus::take(&request).await;
-    let content = cluster.map(|cluster| content(&request, cluster, may_control));
-    PAGE.render(&request, &html! {}, content)
+#[derive(Deserialize)]
+pub(crate) struct OverviewQuery {
+    period: Option<Period>,
+}
+
+pub(crate) async fn show(
+    Extension(request): Extension<PageRequest>,
+    Query(query): Query<OverviewQuery>,
+) -> Response {
+    let supervisor = request.access.supervisor();
+    let may_control = supervisor.is_some() && update_may_control(&request).await;
+    let is_demo = supervisor.and_then(Supervisor::demo).is_some();
+    let period = query.period.unwrap_or(if is_demo { Period::Minute } else { Period::Hour });
+    let cluster = ClusterStatus::take(&request, period).await;
+    let content = cluster.map(|cluster| content(&request, cluster, period, may_control));
+    let periods = html! {
+        nav.switcher aria-label="Period of the charts" {
+            @for choice in [Period::Minute, Period::Hour] {
+                a.button href={ "/?period=" (choice.name()) }
+                    aria-current=[(choice == period).then_some("true")] { "Last " (choice.name()) }
+            }
+        }
+    };
+    PAGE.render(&request, &periods, content)
 }
 
 #[derive(Deserialize)]
@@ -77,7 +101,7 @@ pub(crate) async fn control(
 async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
     let target = if request.access.supervisor().is_some() {
         let no_leader = || Failure::Unreachable("The cluster has no leader.".to_owned());
-        Some(ClusterStatus::take(request).await?.leader.ok_or_else(no_leader)?.0)
+        Some(ClusterStatus::take(request, Period::Minute).await?.leader.ok_or_else(no_leader)?.0)
     } else {
         None
     };
@@ -110,38 +134,63 @@ async fn update_may_control(request: &PageRequest) -> bool {
     !has_failed && request.session.state().may_control
 }
 
-fn content(request: &PageRequest, mut cluster: ClusterStatus, may_control: bool) -> Markup {
-    let (now, mut state) = (Instant::now(), request.session.state());
-    // A node reports the lag from the time of the previous request, which may be long ago.
-    if !state.timeline.is_current(now) || cluster.leader.is_none() {
+fn content(
+    request: &PageRequest,
+    mut cluster: ClusterStatus,
+    period: Period,
+    may_control: bool,
+) -> Markup {
+    let shown = request.session.state().overview_shown.replace(Instant::now());
+    if shown.is_none_or(|at| at.elapsed() > LAG_AGE_MAX) || cluster.leader.is_none() {
         cluster.members.iter_mut().for_each(|member| member.lag = None);
     }
-    state.timeline.record(&cluster.infos(), cluster.leader.map(|(_, term)| term), now);
-    let charts = state.timeline.render();
-    drop(state);
-    let supervisor = request.access.supervisor();
-    let scope = match cluster.infos().first() {
-        Some(info) if supervisor.is_none() => format!("Node {}", info.node_id()),
-        _ => "All nodes".to_owned(),
+    let (supervisor, infos) = (request.access.supervisor(), cluster.infos());
+    let scope = match infos.first() {
+        _ if cluster.is_single_node() => String::new(),
+        Some(info) if supervisor.is_none() => {
+            format!("The clients of node {}. A dashed line marks an election.", info.node_id())
+        }
+        _ => "All nodes. A dashed line marks an election.".to_owned(),
     };
-    let events = cluster.events().map(|events| event_list(&events));
+    let is_upgrading = infos.iter().any(|info| {
+        (1..info.number("raft_supported_level")).contains(&info.number("raft_semantics_level"))
+    });
+    let events = cluster.events().map(|mut events| {
+        events.retain(|it| !cluster.is_single_node() || it.fields.field("term").number().is_none());
+        event_list(&events)
+    });
     html! {
-        (overview(&cluster, supervisor.and_then(Supervisor::demo)))
-        section.card.topology aria-label="Nodes" {
-            (diagram::render(&cluster))
-            (node_table(request, &cluster, may_control))
+        (status(&cluster, supervisor.and_then(Supervisor::demo)))
+        @if !cluster.is_single_node() {
+            section.card.topology aria-label="Nodes" {
+                (diagram::render(&cluster))
+                (node_table(request, &cluster, may_control))
+            }
+        } @else if supervisor.is_some() {
+            (actions(request, &cluster.members[0], None, Some(may_control)))
         }
         div #problems {
             @for (id, problem) in cluster.problems() {
-                p.banner.bad[!problem.is_warning] { "Node " (id) ": " (problem.message) "." }
+                p.banner.warn.bad[!problem.is_warning] { "Node " (id) ": " (problem.message) "." }
+            }
+            @if is_upgrading {
+                p.banner {
+                    "An upgrade is not final, so you can still roll back. Once every node runs the new \
+                     release, run " code { "steadfast cluster finalize-upgrade" } "."
+                }
             }
         }
-        (section("Activity", &format!("{scope}, last minute. A dashed line marks an election."), Ok(charts)))
+        (resources::render(&cluster))
+        (section("Activity", &scope, cluster.charts(period).map(|charts| charts.render())))
         (section("Recent events", "", events))
     }
 }
 
-fn overview(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
+fn version(member: &Member) -> &str {
+    member.info.as_ref().map_or(UNKNOWN, |info| info.text("steadfast_version"))
+}
+
+fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
     let total = cluster.members.len();
     let up = cluster.members.iter().filter(|member| member.health.is_up()).count();
     let (tone, status, detail) = cluster.summary();
@@ -153,7 +202,17 @@ fn overview(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
                 dd #status role="status" { span class={ "state " (tone) } { (status) } }
                 dd #detail .muted { (detail) }
             }
-            div { dt { "Nodes up" } dd { (up) " of " (total) } }
+            @if let [node] = &cluster.members[..] {
+                div { dt { "Address" } dd { (node.address.as_deref().unwrap_or(UNKNOWN)) } }
+                div { dt { "Version" } dd { (version(node)) } }
+                @if let Some(info) = &node.info {
+                    div { dt { "Uptime" } dd { (duration(info.number("uptime_in_seconds").max(1) * 1000)) } }
+                }
+            } @else {
+                div { dt { "Nodes up" } dd { (up) " of " (total) } }
+                @let failures = cluster.tolerated_failures();
+                div { dt { "Failures tolerated" } dd #tolerated .warn[failures == 0] { (failures) } }
+            }
             div { dt { "Keys" } dd { (keys.as_deref().unwrap_or(UNKNOWN)) } }
             @if let Some(demo) = &demo {
                 div { dt { "Acknowledged writes" } dd #acknowledged { (count(demo.acknowledged)) } }
@@ -186,20 +245,21 @@ fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool)
                 th scope="row" {
                     "Node " (member.id)
                     @if own_id == Some(member.id) { small.muted { " this node" } }
+                    small.address.muted { (member.address.as_deref().unwrap_or_default()) }
                 }
                 td { span.tag[leader == Some(member.id)] { (member.role.unwrap_or(UNKNOWN)) } }
                 td { span class={ "state " (tone) } { (condition) } }
-                td.number data-label="Term" { (optional(member.term)) }
-                td.number data-label="Lag" title="Committed entries that the node lacks" {
+                td { (version(member)) }
+                td.number title="Committed entries that the node lacks" {
                     (optional(member.lag))
                 }
-                td { (actions(request, member, may_lead, is_supervised.then_some(may_control))) }
+                td { (actions(request, member, Some(may_lead), is_supervised.then_some(may_control))) }
             }
         }
     };
     html! {
         .nodes {
-            (table(&["Node", "Role", "Health", ">Term", ">Lag", ">Actions"], &rows))
+            (table(&["Node", "Role", "Health", "Version", ">Lag", ">Actions"], &rows))
             @if let Some(id) = leader.filter(|_| !reaches_leader && !is_supervised) {
                 p.note { "To transfer leadership, open the console of node " (id) "." }
             }
@@ -208,11 +268,11 @@ fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool)
 }
 
 /// The buttons of one node. They keep their positions, so that an update does not move one away
-/// from the pointer. `may_control` is `None` without a supervisor.
+/// from the pointer. `may_lead` is `None` for a single node, and `may_control` without a supervisor.
 fn actions(
     request: &PageRequest,
     member: &Member,
-    may_lead: bool,
+    may_lead: Option<bool>,
     may_control: Option<bool>,
 ) -> Markup {
     let (id, is_stopped) = (member.id, member.health == Health::Stopped);
@@ -221,8 +281,10 @@ fn actions(
         form.actions method="post" action="/process" {
             (form_token(request))
             input type="hidden" name="node" value=(id);
-            button formaction="/transfer" disabled[!may_lead]
-                aria-label={ "Make leader: node " (id) } { "Make leader" }
+            @if let Some(may_lead) = may_lead {
+                button formaction="/transfer" disabled[!may_lead]
+                    aria-label={ "Make leader: node " (id) } { "Make leader" }
+            }
             @if let Some(is_allowed) = may_control {
                 @for (label, applies) in [(pause, !is_stopped), ("Restart", true), ("Kill", !is_stopped)] {
                     button.danger[label == "Kill"] name="action" value=(label.to_lowercase())
@@ -237,7 +299,7 @@ fn actions(
 
 fn event_list(events: &[Event]) -> Markup {
     if events.is_empty() {
-        return empty("No events", "Elections, snapshots and flushes appear here.");
+        return empty("No events", "Events such as snapshots and flushes appear here.");
     }
     html! {
         ol.events {
