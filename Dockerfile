@@ -1,8 +1,18 @@
 # A drop-in replacement for the redis:7-alpine image, for amd64 and arm64. Build it with `docker build --tag steadfast .`.
-# server/tests/end_to_end/test_containers.py builds and runs this image, with stubs for cargo and apt-get.
+# With `--platform`, it cross-compiles for the other architecture, and needs no emulator.
 
-FROM rust:1.95-slim-bookworm AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
+# Only BuildKit sets the platform arguments. The legacy builder builds for its own architecture.
+FROM --platform=${BUILDPLATFORM:-linux} rust:1.95-slim-bookworm AS build
+ARG TARGETARCH
+# glibc becomes part of the binary, so it must have the latest fixes. The cross compiler's own copy gets none.
+RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates libc6-dev \
+ && busybox --list > /applets \
+ && echo ${TARGETARCH:-$(uname -m)} | sed 's/amd64/x86_64/; s/arm64/aarch64/' > /cpu \
+ && if [ $(cat /cpu) != $(uname -m) ]; then \
+      dpkg --add-architecture $TARGETARCH && apt-get update \
+      && apt-get install --yes --no-install-recommends gcc-$(tr _ - < /cpu)-linux-gnu busybox-static:$TARGETARCH libc6-dev:$TARGETARCH \
+      && mkdir /.cargo && echo "target.$(cat /cpu)-unknown-linux-gnu.linker = '$(cat /cpu)-linux-gnu-gcc'" > /.cargo/config.toml \
+      && rustup target add $(cat /cpu)-unknown-linux-gnu; fi
 ENV CARGO_TARGET_DIR=/src/target
 
 # Build the dependencies in their own layer, with empty sources for our packages. Then delete the fingerprints of those packages: the real
@@ -28,33 +38,40 @@ COPY .ci/style/Cargo.toml .ci/style/
 RUN for package in core core/* replication server server/* sim fuzz fuzz/* .ci/style; do \
       if [ -d $package ]; then mkdir $package/src && touch $package/src/lib.rs; fi; done \
  && echo 'fn main() {}' | tee server/cli/src/main.rs > sim/src/main.rs \
- && cargo static -p steadfast \
+ && cargo static -p steadfast --target $(cat /cpu)-unknown-linux-gnu \
  && rm -rf $CARGO_TARGET_DIR/*/dist/.fingerprint/steadfast-*
 
 WORKDIR /src
-COPY . .
+COPY Cargo.toml Cargo.lock LICENSE ./
+COPY .cargo .cargo
+COPY .ci/style .ci/style
+COPY core core
+COPY fuzz fuzz
+COPY replication replication
+COPY server server
+COPY sim sim
 # A release is optimized with the profile that .ci/profile has recorded.
 RUN if [ -f .cargo/release.profdata ]; then export CARGO_BUILD_RUSTFLAGS=-Cprofile-use=/src/.cargo/release.profdata; fi \
- && cargo static -p steadfast && target/*/dist/steadfast --version | grep steadfast
+ && cargo static -p steadfast --target $(cat /cpu)-unknown-linux-gnu
 
 # The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
 # certificates for `redis-cli --tls`, and the users of the official image. For backtraces, the executable keeps the names of the node's
 # own functions. The other symbols would take 4 MB.
 RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin data \
  && chmod 1777 image/tmp \
- && strip --wildcard --keep-symbol '*steadfast*' --keep-symbol '*raft*' --keep-symbol '!*drop_in_place*' \
+ && $(cat /cpu)-linux-gnu-strip --wildcard --keep-symbol '*steadfast*' --keep-symbol '*raft*' --keep-symbol '!*drop_in_place*' \
       --keep-symbol '!*core..fmt*' --keep-symbol '!*steadfast_console*' --keep-symbol '!*steadfast_tools*' \
-      -o image/usr/local/bin/steadfast target/*/dist/steadfast \
+      --keep-symbol '!*__CALLSITE*' -o image/usr/local/bin/steadfast target/*/dist/steadfast \
  && ln -s steadfast image/usr/local/bin/redis-server \
  && ln -s steadfast image/usr/local/bin/redis-cli \
  && cp /bin/busybox image/bin/ \
- && for tool in $(busybox --list); do [ $tool = busybox ] || ln -s busybox image/bin/$tool; done \
+ && for tool in $(cat /applets); do [ $tool = busybox ] || ln -s busybox image/bin/$tool; done \
  && cp LICENSE image/ \
  && cp /etc/ssl/certs/ca-certificates.crt image/etc/ssl/certs/ \
  && printf '%s\n' root:x:0:0:root:/tmp:/bin/sh redis:x:999:1000:redis:/tmp:/bin/sh > image/etc/passwd \
  && printf '%s\n' root:x:0: redis:x:1000: > image/etc/group
 
-FROM scratch
+FROM scratch AS image
 COPY --from=build /src/image /
 COPY --from=build --chown=999:1000 /src/data /data
 ENV PATH=/usr/local/bin:/bin

@@ -18,12 +18,18 @@ if not defined TASK (
 
 rem Read services.config. Ignore case, spaces, quotes and comments.
 set ENABLED=
+set IMAGE=
 for /f "usebackq eol=# tokens=1* delims==" %%a in ("services.config") do (
   for /f "tokens=1" %%n in ("%%a") do if /i "%%n"=="ENABLE_REDIS" (
     set ENABLED=
     for /f "tokens=1 delims=# " %%v in ("%%b") do set ENABLED=%%~v
   )
+  for /f "tokens=1" %%n in ("%%a") do if /i "%%n"=="STEADFAST_IMAGE" (
+    set IMAGE=
+    for /f "eol=# tokens=1" %%v in ("%%b") do set IMAGE=%%~v
+  )
 )
+if defined IMAGE set IMAGE=%IMAGE:'=%
 if defined ENABLED set ENABLED=%ENABLED:'=%
 set COMPOSE_FILE=
 for %%v in (true yes on 1) do if /i "%ENABLED%"=="%%v" set COMPOSE_FILE=docker-compose.redis.yml
@@ -49,5 +55,23 @@ if errorlevel 1 (
   echo Docker Compose is not installed. Install Docker Desktop: https://docs.docker.com/compose/install
   exit /b 1
 )
+
+rem Give the prebuilt image the name that the Compose files use.
+if not defined STARTS goto compose
+if not defined IMAGE goto compose
+docker image inspect steadfast >nul 2>&1
+if not errorlevel 1 if "%~1"=="run-local" goto compose
+docker image inspect %IMAGE% >nul 2>&1
+if errorlevel 1 docker pull %IMAGE%
+if errorlevel 1 (
+  echo Docker cannot find or pull %IMAGE%. Nothing was changed. Run 'docker load', or correct STEADFAST_IMAGE in services.config.
+  exit /b 1
+)
+docker tag %IMAGE% steadfast
+if errorlevel 1 exit /b 1
+echo Tagged %IMAGE% as steadfast.
+if "%~1"=="build-local" exit /b 0
+
+:compose
 %COMPOSE% %TASK% %2 %3 %4 %5
 exit /b %ERRORLEVEL%

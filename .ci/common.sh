@@ -12,6 +12,12 @@ build_release() {
   cargo build --release --locked --workspace "${@/#/--bin=}"
 }
 
+# emulate_arm64 BINARY SCRIPT: writes a script that runs the binary under QEMU.
+emulate_arm64() {
+  printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "%s" "$@"\n' "$1" >"$2"
+  chmod +x "$2"
+}
+
 # Step NAME is the shell function step_NAME. A script defines its steps, lists them in `steps`, and calls select_steps with its arguments.
 select_steps() {
   local name

@@ -43,27 +43,64 @@ jobs:
     needs: profile
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        include:
+          - { part: linux-amd64, runner: ubuntu-24.04 }
+          - { part: linux-arm64, runner: ubuntu-24.04-arm }
+          - { part: macos-amd64, runner: macos-15-intel }
+          - { part: macos-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - if: runner.os == 'Linux'
+        uses: actions/download-artifact@v5
         with:
           name: profile-${{ matrix.runner }}
           path: .cargo
-      - run: .ci/release build "$GITHUB_REF_NAME" target/release-files
+      - if: runner.os == 'macOS'
+        run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: .ci/release build "$GITHUB_REF_NAME" target/release-files ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         with:
-          name: release-${{ matrix.runner }}
-          path: target/release-files
+          name: part-${{ matrix.part }}
+          path: target/release-files/steadfast*
           if-no-files-found: error
           retention-days: 7
 
+  # Adds the remaining files and the checksums, and tests the very files that will be published.
+  complete:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init # the tests start a Docker Engine
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: part-*
+          merge-multiple: true
+          path: target/release-files
+      - run: .ci/release build "$GITHUB_REF_NAME" target/release-files packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: target/release-files
+          if-no-files-found: error
+          retention-days: 7
+      - run: RELEASE_FILES=target/release-files .ci/full release
+
   publish:
-    needs: [check, build]
+    needs: [check, complete]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -75,8 +112,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v5
         with:
-          pattern: release-*
-          merge-multiple: true
+          name: release
           path: target/release-files
       - name: Push the image and create the release
         shell: bash

@@ -11,7 +11,7 @@ pytest.register_assert_rewrite("harness")  # only affects modules that are impor
 
 from harness import isolation
 from harness.clients import Clients
-from harness.docker import build_image, docker_engine
+from harness.docker import build_image, docker_engine, load_image
 from harness.namespaces import Network
 from harness.nodes import Cluster, Node, RedisServer
 from harness.pages import ROOT
@@ -46,6 +46,7 @@ ENVIRONMENTS = {
 
 def pytest_addoption(parser):
     parser.addoption("--binary", type=Path, help="the steadfast executable to test")
+    parser.addoption("--release", type=Path, help="the directory of the release files to test")
     parser.addoption("--environment", default="base", help="the file in requirements/ that this interpreter was installed from")
     parser.addoption("--memory-seconds", type=float, help="how long the memory limit tests write to a full node")
     parser.addoption("--busy-keys", type=int, default=200_000, help="how many keys the test with a slow KEYS command creates")
@@ -242,6 +243,9 @@ def engine(require, tools):
 
 
 @pytest.fixture(scope="module")
-def image(engine, binary):
-    """Builds the image `steadfast` with the executable under test."""
-    build_image(binary, engine.directory)
+def image(engine, binary, pytestconfig):
+    """Builds the image `steadfast` with the executable under test, or loads it from the release files."""
+    if release := pytestconfig.getoption("release"):
+        load_image(release)
+    else:
+        build_image(binary, engine.directory)

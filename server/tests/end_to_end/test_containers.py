@@ -11,7 +11,6 @@ import re
 import subprocess
 import textwrap
 import threading
-import tomllib
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -26,7 +25,7 @@ from harness.processes import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.containers, pytest.mark.timeout(600)]
 
-IMAGE_BYTES_MAX = 30_000_000
+IMAGE_BYTES_MAX = 30_000_000  # the users' document plans for a base image of about this size
 CONTAINER, VOLUME = "ai-launchpad_redis_1", "ai-launchpad_redis_data"
 
 # The commands and YAML fragments of the users' document, and the upgrade procedure of docs/upgrades.md.
@@ -136,21 +135,17 @@ def test_image_is_small():
     assert int(shell("docker image inspect --format '{{.Size}}' steadfast")) <= IMAGE_BYTES_MAX
 
 
-def test_release_build_packs_the_binary_and_the_image():
-    version = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert "the tag is v0.0.0" in shell("! .ci/release build v0.0.0 files")
-    assert not Path("files").exists()
-
-    shell(f".ci/release build v{version} files")
-    architecture = shell("dpkg --print-architecture")
-    name = f"steadfast-{version}-linux-{architecture}"
-    assert sorted(os.listdir("files")) == [f"image-{architecture}.tar", f"{name}.tar.gz"]
-    shell(f"tar xzf files/{name}.tar.gz")
-    shell(f"docker run --rm steadfast cat /usr/local/bin/steadfast | cmp - {name}/steadfast")
-    assert shell(f"{name}/steadfast --version") == f"steadfast {version}"
-    shell(f"docker image rm steadfast:{version} && docker load --input files/image-{architecture}.tar")
-    assert shell(f"docker run --rm steadfast:{version} steadfast --version") == f"steadfast {version}"
-    assert "Nothing was published" in shell(f"! .ci/release publish v{version} files example.invalid/steadfast")
+def test_launchpad_uses_a_prebuilt_image():
+    Path("Dockerfile").unlink()
+    Path("services.config").write_text('ENABLE_REDIS=true\r\nSTEADFAST_IMAGE = "prebuilt:RC1" # tags are case-sensitive\r\n')
+    assert "Nothing was changed" in shell("! ./launchpad.sh build-local")
+    shell("docker tag steadfast prebuilt:RC1 && docker tag alpine steadfast")
+    try:
+        shell("./launchpad.sh build-local")
+        run_local()
+        assert inspect(".Image") == inspect(".Id", "prebuilt:RC1")
+    finally:
+        shell("docker tag prebuilt:RC1 steadfast")
 
 
 def test_launchpad_starts_nothing_when_redis_is_disabled():

@@ -1,14 +1,14 @@
 """The package in server/python-client can be installed with pip, and is typed."""
 
 import os
+import re
 import subprocess
 import sys
-import tomllib
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[3]
+from harness.pages import ROOT, VERSION
+
 PACKAGE = ROOT / "server/python-client"
 
 # With --strict, mypy also fails if the line with the ignored error is accepted.
@@ -52,8 +52,15 @@ import importlib.metadata, steadfast
 assert steadfast.__file__.startswith({installed!r})
 print(steadfast.Redis(port={node.port}).incr("counter"), importlib.metadata.version("steadfast-client"))
 """
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert python("-c", program, directory=tmp_path, PYTHONPATH=installed) == f"1 {version}\n"
+    assert python("-c", program, directory=tmp_path, PYTHONPATH=installed) == f"1 {VERSION}\n"
+
+
+def test_the_documentation_installs_the_package_only_by_path():
+    """With a name instead of a path, pip would install someone else's package from PyPI."""
+    text = "".join(page.read_text() for page in [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), PACKAGE / "README.md"])
+    arguments = " ".join(re.findall(r"pip3?\s+install\s([^`]+)", text)).split()
+    ours = [argument for argument in arguments if re.search("steadfast|python-client", argument, re.IGNORECASE)]
+    assert ours and [argument for argument in ours if not argument.startswith("./")] == []
 
 
 def test_the_package_and_a_program_that_uses_it_pass_mypy_strict(installed, tmp_path):

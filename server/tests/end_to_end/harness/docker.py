@@ -15,16 +15,17 @@ from pathlib import Path
 import pytest
 
 from .isolation import private_host
-from .pages import ROOT
+from .pages import ROOT, VERSION
 from .processes import wait_until
 
 BUSYBOX = "/bin/busybox"
+BASE_IMAGE = re.search(r"(\S+) AS build$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[1]
 
 # Like cargo, the stub fails if the manifest of a workspace member is missing. It then copies the executable under test.
 CARGO_STUB = """\
 #!/bin/sh
 set -ex
-[ "$*" = "static -p steadfast" ]
+[ "$*" = "static -p steadfast --target $(uname -m)-unknown-linux-gnu" ]
 for member in {members}; do [ -f $member/Cargo.toml ]; done
 mkdir -p $CARGO_TARGET_DIR/host/dist
 cp /prebuilt $CARGO_TARGET_DIR/host/dist/steadfast
@@ -70,7 +71,6 @@ def copy_workspace(parent):
 
 def build_image(binary, directory):
     """Builds the image `steadfast` from the Dockerfile. The base image of its build stage has stubs for cargo and apt-get."""
-    base_image = re.search(r"^FROM (\S+) AS build$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[1]
     members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
     files = {
         "bin/cargo": CARGO_STUB.format(members=" ".join(members)).encode(),
@@ -78,10 +78,16 @@ def build_image(binary, directory):
         "prebuilt": Path(binary).read_bytes(),
         "etc/ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_bytes(),
     }
-    create_image(base_image, files | program_files(shutil.which("strip")))
+    create_image(BASE_IMAGE, files | program_files(shutil.which(f"{os.uname().machine}-linux-gnu-strip")))
     create_image("alpine")
     with contextlib.chdir(copy_workspace(directory)):
         shell("./launchpad.sh build-local")
+
+
+def load_image(release):
+    """Loads the image `steadfast` from a directory of release files."""
+    create_image("alpine")
+    shell(f"docker load --input '{release}/steadfast-{VERSION}-linux-amd64-image.tar.gz' && docker tag steadfast:{VERSION} steadfast")
 
 
 @contextlib.contextmanager
