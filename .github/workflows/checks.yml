@@ -28,6 +28,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0 # the upgrade step builds an earlier commit
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

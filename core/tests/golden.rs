@@ -140,6 +140,7 @@ impl GoldenRunner {
             self.world.now.wrapping_mul(index),
         );
         let payload = steadfast_core::entry::encode_entry(stamp, [op]);
+        world::recording::add(index, &payload);
         let mut sink = ReplySink::default();
         let world = &mut self.world;
         world

@@ -23,6 +23,7 @@ mod fair_locks;
 mod feeds;
 mod index_costs;
 mod key_tracking;
+mod levels;
 mod loads;
 mod memory;
 mod min_replicas;

@@ -3,14 +3,16 @@
 
 #![allow(dead_code, unreachable_pub)] // each test crate uses only part of this module
 
+pub mod recording;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
-    BatchPart, WatchedKey, encode_bootstrap, encode_entry, encode_proposal, encode_register,
-    push_command, push_transaction,
+    BatchPart, SEMANTICS_LEVEL, WatchedKey, encode_bootstrap, encode_entry, encode_level,
+    encode_proposal, encode_register, push_command, push_transaction,
 };
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
@@ -301,7 +303,11 @@ impl World {
 
     /// Applies the first entry of a cluster.
     pub fn bootstrap(&mut self) {
-        let ops = [encode_bootstrap(0xC1, [11, 22], &[], &[]), encode_register(NODE, 1, "")];
+        let ops = [
+            encode_bootstrap(0xC1, [11, 22], &[], &[]),
+            encode_level(SEMANTICS_LEVEL),
+            encode_register(NODE, 1, ""),
+        ];
         self.entry(&ops);
     }
 
@@ -349,6 +355,7 @@ impl World {
         let wall_offset = WallOffset(self.wall_offset);
         let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
+        recording::add(index, &payload);
         let mut recorded = Recorded { muted: self.muted, ..Recorded::default() };
         let applied = self
             .machine

@@ -295,7 +295,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "rolling-upgrade",
         description: "nodes are upgraded and downgraded; the new semantics level takes effect once all are \
-             upgraded",
+             upgraded and an operator finalizes",
         plan: rolling_upgrade::plan,
     },
     Scenario {

@@ -1,18 +1,23 @@
-//! Checks that the data directories of past releases stay readable. `tests/golden/RELEASE` holds
-//! the directories of a single node and of a three-node cluster.
+//! Checks that the files of past releases stay readable. `tests/golden/RELEASE` holds the data
+//! directories of a single node and of a three-node cluster, a backup, an archive, the replies that
+//! their data must give, and the names of the release's commands, settings and `INFO` fields.
 //!
-//! Until a release is published, regenerate its directories with `UPDATE_GOLDENFILES=1` when a
-//! format changes. Never regenerate them after the release: a changed format gets a new version
-//! number, and the old format must remain readable.
+//! `UPDATE_GOLDENFILES=1` generates the files of the current release if its directory is missing.
+//! Never replace them after the release: a changed format gets a new version number, and the old
+//! format must remain readable.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use steadfast_core::base::reply::Reply;
 
 use crate::blocking::blocked_client;
-use crate::harness::{Client, Node, TempDir, free_port, query, wait_for};
+use crate::harness::{Client, Node, TempDir, format_reply, free_port, query, steadfast, wait_for};
 
 /// The release under development.
-const CURRENT_RELEASE: &str = "0.1";
+const CURRENT_RELEASE: &str =
+    concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
 /// Small segments, so that there are several.
 const FLAGS: [&str; 2] = ["--segment-bytes", "4096"];
 
@@ -25,11 +30,14 @@ fn golden_dir() -> PathBuf {
 const FILL: &str = "EVAL for\ti=1,130\tdo\tlocal\tcall=redis.call;call('rpush',KEYS[1],i..('x'):rep(70));call('sadd',KEYS[3],'m'..i);\
                     for\tn=4*i,4*i+3\tdo\tcall('hset',KEYS[2],'f'..n,i);call('sadd',KEYS[4],n)end;call('zadd',KEYS[5],i/4,'m'..i)end \
                     5 list:large hash:large set:large ints:large zset:large";
+/// Adds enough vectors for their index to compute its centers.
+const FILL_VECTORS: &str =
+    "EVAL for\ti=1,20\tdo\tredis.call('hset','v:'..i,'v',struct.pack('<f',i):rep(64))end 0";
 /// Commands of the clients that are blocked or subscribed while the snapshot is taken.
 const BLOCKING_COMMANDS: &[&str] =
     &["BLPOP jobs 0", "BLMOVE served taken LEFT LEFT 0", "BZPOPMIN board 0"];
 const SUBSCRIPTIONS: &[&str] = &["SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE shard"];
-/// The writes before the snapshot. See also `AFTER_SNAPSHOT` and `EXPECTED`.
+/// The writes before the snapshot. See also `AFTER_SNAPSHOT`, `DATA` and `STATE`.
 const BEFORE_SNAPSHOT: &[&str] = &[
     "CONFIG SET notify-keyspace-events KEA",
     "SET kept before",
@@ -48,6 +56,22 @@ const BEFORE_SNAPSHOT: &[&str] = &[
     FILL,
     "JSON.SET json $ {\"n\":[1.0]}",
     "FT.CREATE index ON JSON SCHEMA $.n AS n NUMERIC",
+    "FT.CREATE texts PREFIX 1 t: SCHEMA body TEXT tag TAG place GEO",
+    "FT.ALIASADD alias texts",
+    "HSET t:1 body running,dogs tag red place 13.4,52.5",
+    "FT.CREATE vectors PREFIX 1 v: SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 64 DISTANCE_METRIC L2 TRAINING_THRESHOLD 16",
+    FILL_VECTORS,
+    "HSETEX fields EXAT 4102444803 FIELDS 1 ends x",
+    "XADD stream 1-1 a 1",
+    "XADD stream 2-1 b 2",
+    "XGROUP CREATE stream group 0",
+    "XREADGROUP GROUP group worker STREAMS stream >",
+    "PFADD visitors a b c",
+    "SETBIT bits 100 1",
+    "GEOADD places 13.4 52.5 berlin",
+    "FUNCTION LOAD #!lua\tname=library\nredis.register_function('seven',function()return(7)end)",
+    "ACL SETUSER reader on >secret %R~kept +get",
+    "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lfu evict-protect-keys kept",
     "EXPIREAT hash 4102444800",
     "EXPIREAT zset:large 4102444801",
     "SELECT 3",
@@ -79,11 +103,30 @@ const AFTER_SNAPSHOT: &[&str] = &[
     "SREM set:large m1",
     "ZINCRBY zset 2 a",
     "ZREM zset:large m1",
+    "XACK stream group 1-1",
+    "HSET t:2 body sleeping,cats tag blue",
+    "HSET fields stays y",
+    "DEL v:1",
+    "ACL SETUSER reader +strlen",
+    "SELECT 9",
+    "SET flushed x",
+    "FLUSHDB",
     "SWAPDB 3 5",
     "CONFIG SET script-instructions-max 12345678 cluster-announce-port 7",
 ];
-const EXPECTED: &[(&str, &str)] = &[
-    ("DBSIZE", "21"),
+/// The commands and replies that check the data which a backup contains.
+const DATA: &[(&str, &str)] = &[
+    ("DBSIZE", "47"),
+    ("FT.SEARCH alias run NOCONTENT", "[1 t:1]"),
+    ("FT.SEARCH texts @tag:{blue} NOCONTENT", "[1 t:2]"),
+    ("FT.SEARCH vectors *=>[KNN\t1\t@v\t$q] NOCONTENT PARAMS 2 q {vector} DIALECT 2", "[1 v:12]"),
+    ("HEXPIRETIME fields FIELDS 2 ends stays", "[4102444803 -1]"),
+    ("XRANGE stream - +", "[[1-1 [a 1]] [2-1 [b 2]]]"),
+    ("XPENDING stream group", "[1 2-1 2-1 [[worker 1]]]"),
+    ("PFCOUNT visitors", "3"),
+    ("BITPOS bits 1", "100"),
+    ("GEOSEARCH places FROMLONLAT 13.4 52.5 BYRADIUS 1 km", "[berlin]"),
+    ("FCALL seven 0", "7"),
     ("FT.SEARCH index @n:[1]", "[1 json [$ {\"n\":[1.0]}]]"),
     ("GET kept", "before,after"),
     ("GET replaced", "after"),
@@ -94,7 +137,6 @@ const EXPECTED: &[(&str, &str)] = &[
     ("GET count", "42"),
     ("SET fence other NX", "Nil"),
     ("GET fence", "token"),
-    ("EVALSHA {sha} 1 count", "43"),
     ("MGET one two", "[1 2]"),
     ("LRANGE list 0 -1", "[a b c]"),
     ("HGETALL hash", "[two 2]"),
@@ -121,17 +163,31 @@ const EXPECTED: &[(&str, &str)] = &[
     ("LLEN jobs", "1"),
     ("PUBSUB NUMSUB news", "[news 0]"),
     ("PUBSUB NUMPAT", "0"),
-    ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events AKE]"),
-    ("CONFIG GET script-instructions-max", "[script-instructions-max 12345678]"),
     ("SELECT 5", "OK"),
     ("LRANGE elsewhere 0 -1", "[a b]"),
     ("EXPIRETIME elsewhere:ends", "4102444802"),
     ("SELECT 7", "OK"),
     ("GET lock", "holder"),
-    ("ONCE session 2 RPUSH tasks a b", "2"),
+    ("QUEUE LIST", "[[pattern tasks db 7 timeout 0 retries 3 deadletter Nil]]"),
     ("LRANGE tasks 0 -1", "[a b]"),
     ("PUBLISH alerts after", "0"),
     ("FEED LIST", "[[key feed db 7 maxlen 10000 events Nil pattern alerts seq 2]]"),
+];
+/// Checks the users and settings, which a backup also contains.
+const SETTINGS: &[(&str, &str)] = &[
+    ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events AKE]"),
+    ("CONFIG GET script-instructions-max", "[script-instructions-max 12345678]"),
+    ("CONFIG GET maxmemory-policy", "[maxmemory-policy allkeys-lfu]"),
+    ("CONFIG GET evict-protect-keys", "[evict-protect-keys kept]"),
+    ("AUTH reader secret", "OK"),
+    ("STRLEN kept", "12"),
+];
+/// Checks what only a data directory contains.
+const STATE: &[(&str, &str)] = &[
+    ("EVALSHA a79a73d4efb6d4d8861290b54f6770d6422c2144 1 count", "43"),
+    ("SELECT 7", "OK"),
+    ("ONCE session 2 RPUSH tasks a b", "2"),
+    ("LLEN tasks", "2"),
 ];
 
 fn copy(from: &Path, to: &Path) {
@@ -195,15 +251,23 @@ fn generate(kind: &str, count: usize) {
     }
     write(&mut client, AFTER_SNAPSHOT);
     wait_until_in_sync(&nodes);
+    let release = golden_dir().join(CURRENT_RELEASE);
+    if let [node] = &nodes[..] {
+        run(steadfast(&["backup", "--port", &node.port.to_string()])
+            .arg(release.join("backup.rdb")));
+        run(steadfast(&["archive", "--once", "--dir"])
+            .arg(paths[0])
+            .arg("--to")
+            .arg(release.join("archive")));
+        fs::write(release.join("names.txt"), names(node).join("\n")).expect("write file");
+    }
     for node in &mut nodes {
         node.signal("TERM");
         node.exit_code();
     }
     drop((waiting, subscribers)); // dropping them earlier would put the disconnects in the log
-    let release = golden_dir().join(CURRENT_RELEASE).join(kind);
-    let _ = fs::remove_dir_all(&release); // it does not exist on the first run
     for (at, path) in paths.iter().enumerate() {
-        copy(path, &release.join((at + 1).to_string()));
+        copy(path, &release.join(kind).join((at + 1).to_string()));
     }
 }
 
@@ -215,37 +279,112 @@ fn subdirectories(parent: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Starts nodes on copies of a release's directories and verifies the data.
-fn check(release: &Path) {
-    let golden_dirs = subdirectories(release);
+fn run(command: &mut Command) {
+    let output = command.output().expect("the tool starts");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+/// Returns the names of a node's commands, settings and `INFO` fields, sorted.
+fn names(node: &Node) -> Vec<String> {
+    let mut client = node.client();
+    let mut list = |argv: &[&str], step| {
+        let Ok(Reply::Array(items)) = client.call(argv) else { panic!("{argv:?} has failed") };
+        items
+            .iter()
+            .step_by(step)
+            .map(|it| format!("{} {}", argv[0], format_reply(it)))
+            .collect::<Vec<_>>()
+    };
+    let mut names = [list(&["COMMAND", "LIST"], 1), list(&["CONFIG", "GET", "*"], 2)].concat();
+    let info = query(&mut client, "INFO server clients memory persistence stats raft");
+    names.extend(info.lines().filter_map(|line| Some(format!("INFO {}", line.split_once(':')?.0))));
+    names.sort();
+    names
+}
+
+/// Runs the commands of a file such as `data.txt`, and compares the replies.
+fn check_replies(node: &Node, release: &Path, file: &str, source: &str) {
+    let (text, mut client) =
+        (fs::read_to_string(release.join(file)).expect("read file"), node.client());
+    wait_for("the indexes are complete", || {
+        let indexes = query(&mut client, "FT._LIST");
+        let mut indexes = indexes.trim_matches(['[', ']']).split(' ');
+        indexes
+            .all(|name| !query(&mut client, &format!("FT.INFO {name}")).contains("indexing 1"))
+            .then_some(())
+    });
+    for line in text.split('\n') {
+        let (command, expected) = line.split_once(" → ").expect("each line has a reply");
+        assert_eq!(
+            query(&mut client, command),
+            expected,
+            "{command} on {source} of {}",
+            release.display()
+        );
+    }
+}
+
+/// Starts nodes on copies of a release's directories and verifies the data. A node also compares its
+/// state with the digests in its log.
+fn check_directories(release: &Path, kind: &str) {
+    let golden_dirs = subdirectories(&release.join(kind));
     let dirs: Vec<TempDir> = golden_dirs.iter().map(|_| TempDir::new()).collect();
     for (from, to) in golden_dirs.iter().zip(&dirs) {
         copy(from, to.path());
     }
     let paths: Vec<&Path> = dirs.iter().map(TempDir::path).collect();
     let nodes = start(&paths, if paths.len() > 1 { &["--adopt-copy"] } else { &[] });
-    let mut client = nodes[0].client();
-    let sha = query(&mut client, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))");
-    for (line, expected) in EXPECTED {
-        let reply = query(&mut client, &line.replace("{sha}", &sha));
-        assert_eq!(reply, *expected, "{line} on {}", release.display());
+    for file in ["data.txt", "settings.txt", "state.txt"] {
+        check_replies(&nodes[0], release, file, kind);
     }
-    wait_until_in_sync(&nodes);
     assert!(nodes.iter().all(|node| query(&mut node.client(), "GET count") == "43"));
 }
 
+/// Restores a file into a new node.
+fn restore(file: &Path, flags: &[&str]) -> (Node, TempDir) {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    drop(node.client());
+    run(steadfast(&["restore", "--port", &node.port.to_string()]).args(flags).arg(file));
+    (node, dir)
+}
+
+fn check_backups(release: &Path) {
+    let restored = restore(&release.join("backup.rdb"), &["--with-settings"]);
+    check_replies(&restored.0, release, "data.txt", "backup.rdb");
+    check_replies(&restored.0, release, "settings.txt", "backup.rdb");
+    let (current, earlier) = (names(&restored.0), fs::read_to_string(release.join("names.txt")));
+    for name in earlier.expect("read file").lines() {
+        assert!(current.iter().any(|it| it == name), "{name} of {} is missing", release.display());
+    }
+
+    let archive = TempDir::new();
+    copy(&release.join("archive"), archive.path());
+    let restored =
+        restore(archive.path(), &["--to", "latest", "--with-locks", "--other-cluster", "--dir"]);
+    check_replies(&restored.0, release, "data.txt", "archive");
+}
+
 #[test]
-fn data_directories_of_all_releases_are_readable() {
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+fn files_of_all_releases_give_the_same_data() {
+    let current = golden_dir().join(CURRENT_RELEASE);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && !current.exists() {
+        fs::create_dir(&current).expect("create directory");
         generate("alone", 1);
         generate("three", 3);
-    }
-    let mut checked = 0;
-    for release in subdirectories(&golden_dir()) {
-        for kind in subdirectories(&release) {
-            check(&kind);
-            checked += 1;
+        for (file, pairs) in [("data.txt", DATA), ("settings.txt", SETTINGS), ("state.txt", STATE)]
+        {
+            let lines: Vec<_> =
+                pairs.iter().map(|(line, reply)| format!("{line} → {reply}")).collect();
+            let vector = "AAAA".repeat(64); // each component is about 12.08
+            fs::write(current.join(file), lines.join("\n").replace("{vector}", &vector))
+                .expect("write file");
         }
     }
-    assert!(checked >= 2, "only {checked} configurations were checked");
+    assert!(current.exists(), "generate the files of {CURRENT_RELEASE} with UPDATE_GOLDENFILES=1");
+    for release in subdirectories(&golden_dir()) {
+        check_directories(&release, "alone");
+        check_directories(&release, "three");
+        check_backups(&release);
+    }
 }
