@@ -73,6 +73,11 @@ impl Failure {
             Self::Refused(_) | Self::Credentials | Self::ReadOnly => StatusCode::FORBIDDEN,
             Self::Rejected(_) => StatusCode::CONFLICT,
             _ if self.is_denied() => StatusCode::FORBIDDEN,
+            Self::Reply(text)
+                if ["ERR", "WRONGTYPE", "FENCED"].iter().any(|code| text.starts_with(code)) =>
+            {
+                StatusCode::BAD_REQUEST
+            }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         }
     }

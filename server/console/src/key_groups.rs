@@ -32,7 +32,7 @@ const GROUPS_MAX: usize = 200;
 const PURPOSES_MAX: usize = 40;
 const DEPTH_MAX: u64 = 3;
 /// How many keys of a group are kept, and how many bytes of their names.
-const LISTED_KEYS_MAX: usize = 10;
+const LISTED_KEYS_MAX: usize = 25;
 const LISTED_BYTES_MAX: usize = 2 << 10;
 /// The upper half of a cursor is the hash slot.
 const SLOTS: u64 = 16_384;
@@ -161,6 +161,7 @@ impl Scan {
             } else if self.cursor == 0 {
                 let reuse = REUSE_PER_STEP * take(&mut self.steps).saturating_sub(FREE_STEPS);
                 self.complete = Some((take(&mut self.partial), Instant::now(), reuse));
+                self.depth = DEPTH_MAX;
                 return Ok(());
             } else if began >= until {
                 return Ok(());

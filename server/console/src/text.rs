@@ -10,6 +10,7 @@ use crate::resp::Value;
 
 /// Shown in place of a value that is not known.
 pub(crate) const UNKNOWN: &str = "–";
+const HIGHLIGHTED_RUNS_MAX: usize = 32;
 
 /// Formats an integer with thousands separators.
 pub(crate) fn count(number: u64) -> String {
@@ -95,7 +96,11 @@ fn runs(bytes: &[u8], must_escape: fn(char) -> bool) -> Vec<(bool, String)> {
     runs
 }
 
-fn highlight(runs: Vec<(bool, String)>) -> Markup {
+fn highlight(mut runs: Vec<(bool, String)>) -> Markup {
+    // With an element for each run, the HTML of binary data would be twenty times its size.
+    if runs.len() > HIGHLIGHTED_RUNS_MAX {
+        runs = vec![(false, runs.into_iter().map(|(_, text)| text).collect())];
+    }
     html! {
         @for (is_escaped, text) in runs {
             @if is_escaped { span.escape { (text) } } @else { (text) }

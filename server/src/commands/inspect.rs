@@ -234,9 +234,16 @@ fn scan(
 ) -> Result<Reply<'static>, ReplyError> {
     let (cursor, pattern, count) = (cursor(argv[2])?, argv[3], count(argv[4])?);
     glob::check(pattern)?;
-    let mut keys = Vec::new();
+    // A queue that has only waiters or pending jobs has no key for the scan to find.
+    let awaited_max = if cursor == 0 { COUNT_MAX as usize } else { 0 };
+    let mut keys = node.machine().awaited_keys(session.db, awaited_max);
+    keys.retain(|key| key.len() <= KEY_BYTES_MAX && glob::matches(pattern, key));
+    keys.truncate(count);
     let next = node.machine().scan_keys(session.db, cursor, count, &mut |key| {
-        if GroupId::by_use(key, 0).is_some() && glob::matches(pattern, key.name) {
+        if key.name.len() <= KEY_BYTES_MAX
+            && GroupId::by_use(key, 0).is_some()
+            && glob::matches(pattern, key.name)
+        {
             keys.push(key.name);
         }
     });

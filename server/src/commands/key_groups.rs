@@ -12,15 +12,18 @@ use super::replies::integer;
 /// The most groups in one reply.
 const GROUPS_MAX: usize = 50;
 /// The most keys that a reply lists for one group.
-const LISTED_KEYS_MAX: usize = 10;
+const LISTED_KEYS_MAX: usize = 25;
 const SEPARATOR: u8 = b':';
+/// Words that the names of locks and queues often contain.
+const PURPOSE_WORDS: [&str; 4] = ["lock", "mutex", "queue", "job"];
 
 /// What the keys of a group have in common.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GroupId<'a> {
     kind: &'static str,
     prefix: &'a [u8],
-    lock_class: u8,
+    /// Distinguishes groups with the same prefix. The value has no other meaning.
+    class: u32,
 }
 
 impl<'a> GroupId<'a> {
@@ -29,12 +32,12 @@ impl<'a> GroupId<'a> {
     pub(super) fn by_prefix(name: &'a [u8], parent: &[u8]) -> Option<Self> {
         let separator = name.strip_prefix(parent)?.iter().position(|byte| *byte == SEPARATOR);
         let (kind, length) = separator.map_or(("keys", 0), |at| ("prefix", at + 1));
-        Some(Self { kind, prefix: &name[..parent.len() + length], lock_class: 0 })
+        Some(Self { kind, prefix: &name[..parent.len() + length], class: 0 })
     }
 
     /// Groups locks, lists and streams by their likely purpose. A session that was set with `NX`
-    /// looks like a lock, but rarely has both the TTL and the prefix of one. The prefix has at most
-    /// `depth` parts, and ends before the first part with a digit, which is usually an ID.
+    /// looks like a lock, but rarely has both the TTL and the kind of name that a lock has. The
+    /// prefix has at most `depth` parts, and ends before the first digit, which suggests an ID.
     pub(super) fn by_use(key: ScannedKey<'a>, depth: usize) -> Option<Self> {
         let (kind, lock_class) = match key.type_name {
             TypeName::List => ("list", 0),
@@ -44,7 +47,11 @@ impl<'a> GroupId<'a> {
         let before_id = key.name.split(u8::is_ascii_digit).next().unwrap_or_default();
         let parts = before_id.split_inclusive(|byte| *byte == SEPARATOR).take(depth);
         let length = parts.filter(|part| part.ends_with(&[SEPARATOR])).map(<[u8]>::len).sum();
-        Some(Self { kind, prefix: &key.name[..length], lock_class })
+        let name = String::from_utf8_lossy(key.name).to_ascii_lowercase();
+        let names_purpose = PURPOSE_WORDS.iter().any(|word| name.contains(word));
+        let has_id = before_id.len() < key.name.len();
+        let class = u32::from_le_bytes([lock_class, has_id.into(), names_purpose.into(), 0]);
+        Some(Self { kind, prefix: &key.name[..length], class })
     }
 }
 
@@ -85,7 +92,7 @@ impl<'a> KeyGroups<'a> {
                 other.keys += group.keys;
                 other.bytes += group.bytes;
             }
-            groups.push((GroupId { kind: "other", prefix: b"", lock_class: 0 }, other));
+            groups.push((GroupId { kind: "other", prefix: b"", class: 0 }, other));
         }
         let describe = |(id, group): (GroupId<'_>, Group<'_>)| {
             let largest = group.largest.into_iter();
@@ -94,7 +101,7 @@ impl<'a> KeyGroups<'a> {
             Reply::Array(vec![
                 Reply::bulk(id.kind.as_bytes()),
                 Reply::bulk_owned(id.prefix),
-                integer(id.lock_class),
+                integer(id.class),
                 integer(group.keys),
                 integer(group.bytes),
                 Reply::Array(largest.collect()),

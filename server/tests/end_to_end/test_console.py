@@ -251,6 +251,17 @@ def test_pages_read_a_bounded_part_of_large_data(console):
         assert client.info("stats")["total_net_output_bytes"] < 300_000, path
 
 
+def test_binary_values_do_not_make_a_huge_page(console):
+    value = b'\x01"' * 512
+    with console.client.pipeline(transaction=False) as pipeline:
+        for number in range(1100):
+            pipeline.xadd("stream", {"a": 1} if number < 1000 else dict.fromkeys(range(20), value))
+        pipeline.hset("hash", mapping=dict.fromkeys(range(100), value)).execute()
+    for key in ("stream", "hash"):
+        response = request_in_session(console.http_port, f"/key?name={key}")
+        assert response.status == 200 and len(response.text) < 1_000_000
+
+
 def test_hostile_names_and_values_are_shown_as_text(page, console):
     client, binary = console.client, b"\xff\x00\\x41&name=%2e#\xe2\x80\xae"
     client.config_set("slowlog-log-slower-than", 0)
@@ -297,6 +308,11 @@ def test_locks_queues_and_consumer_groups(page, console):
     expect(page.get_by_role("rowheader")).to_have_text(["lock:fair", "lock:plain", "jobs:empty", "jobs:mail", "orders"])
     client.delete("lock:plain")
     expect(cells(page, "lock:plain")).to_have_count(0)
+    client.rpush("jobs:drained:dead", "x")
+    expect(cells(page, "jobs:drained:dead")).to_have_text(["–", "0", "0", "1"])
+    client.delete("jobs:mail")
+    page.goto(f"{console.url}/locks?pattern=jobs:m*")
+    expect(cells(page, "jobs:mail")).to_have_text(["0", "0", "1", "2"])
 
 
 def test_inspect_rejects_bad_arguments(console):
@@ -669,7 +685,7 @@ def test_many_similar_keys_do_not_hide_locks_and_queues(page, console):
         for number in range(600):
             pipeline.set(f"app:session:{number}", "x" * 100, nx=True, ex=600)
             pipeline.set(f"{number:x}-token", "x" * 100, nx=True, ex=86_400)
-            pipeline.rpush(f"app:chat:{number}", "x" * 100)
+            pipeline.rpush(f"chat_{number}", "x" * 100)
         pipeline.set("app:lock:report", 1, nx=True, ex=600).set("mutex", 1, nx=True, ex=600).rpush("celery", 1).execute()
     open_console(page, f"{console.url}/locks")
     expect(page.get_by_role("link", name="app:session:* (600)")).to_be_visible()
@@ -682,7 +698,7 @@ def test_many_similar_keys_do_not_hide_locks_and_queues(page, console):
         console.client.set(f"account:{''.join(letters)}:session", "x" * 100, nx=True, ex=600)
     page.goto(f"{console.url}/locks")
     expect(page.get_by_role("link", name="account:* (64)")).to_be_visible()
-    expect(page.get_by_role("rowheader").first).to_have_text("mutex")
+    expect(page.get_by_role("rowheader")).to_contain_text(["app:lock:report", "mutex", "celery"])
 
 
 def test_indexes_can_be_queried_and_vectors_and_json_are_formatted(page, console):
@@ -764,7 +780,7 @@ def test_disconnecting_a_client(page, admin):
 def test_an_action_fails_if_its_subject_has_changed(page, admin):
     client = admin.client
     for name, changes in [("string", ["SET k other"]), ("string", ["DEL k"]), ("element", ["LPUSH k x"]), ("retry", ["LPOP k:dead"]),
-                          ("retry", ["SET k string"]), ("release", ["DEL k", "SET k holder NX EX 5000"])]:
+                          ("persist", ["DEL k"]), ("retry", ["SET k string"]), ("release", ["DEL k", "SET k holder NX EX 5000"])]:
         setup, path, link, value, _ = ACTIONS[name]
         client.delete("k", "k:dead")
         client.execute_command(*setup.split())

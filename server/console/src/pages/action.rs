@@ -54,7 +54,12 @@ impl Kind {
             Self::Expire => {
                 ("Expire", "Set expiry", "Leave the field empty to keep the key forever.")
             }
-            Self::EditString | Self::EditField | Self::EditElement | Self::EditMember => {
+            Self::EditString => (
+                "Edit",
+                "Replace value",
+                "The TTL stays the same, but a lock becomes an ordinary key. \\xNN stands for one byte.",
+            ),
+            Self::EditField | Self::EditElement | Self::EditMember => {
                 ("Edit", "Replace value", "The TTL stays the same. \\xNN stands for one byte.")
             }
             Self::EditJson | Self::EditScore => {
@@ -106,7 +111,7 @@ pub(crate) struct Action {
     /// What the user enters: a value, a number of seconds or the name of a queue.
     #[serde(default)]
     value: String,
-    /// Identifies what the user has seen: a hash of the value, a fencing token or an address.
+    /// Identifies what the user has seen: a hash of the value, a TTL, a fencing token or an address.
     #[serde(default)]
     expected: String,
     #[serde(default)]
@@ -163,8 +168,9 @@ impl Action {
         match self.kind {
             Kind::Delete => {}
             Kind::Expire => {
-                let seconds = node.call(&[b"TTL", key]).await?.number();
-                self.value = seconds.map(|it| it.to_string()).unwrap_or_default();
+                let ttl = Some(node.call(&[b"TTL", key]).await?).filter(|it| *it != Value::Int(-2));
+                self.value = ttl.ok_or(GONE)?.number().map(|it| it.to_string()).unwrap_or_default();
+                self.expected.clone_from(&self.value);
             }
             Kind::Release => {
                 let holder = self.read(node).await?;
@@ -222,9 +228,9 @@ impl Action {
         let (key, expected) = (&unescape(&self.name)[..], self.expected.as_bytes());
         let (argv, message): (&[&[u8]], _) = match self.kind {
             Kind::Delete => (&[b"DEL", key], "The key was deleted."),
-            Kind::Expire if self.value.is_empty() => {
-                node.call(&[b"PERSIST", key]).await?;
-                return Ok("The key has no expiry.");
+            // Only an expiry that the user has seen is removed.
+            Kind::Expire if self.value.is_empty() && !expected.is_empty() => {
+                (&[b"PERSIST", key], "The expiry was removed.")
             }
             // EXPIRE would delete the key.
             Kind::Expire if !self.value.parse::<u64>().is_ok_and(|seconds| seconds > 0) => {

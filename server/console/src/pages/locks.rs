@@ -11,7 +11,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::action::Kind;
-use super::search::{Scan, Search, key_link};
+use super::search::{Scan, Search, has_wildcards, key_link, key_url};
 use crate::failure::Result;
 use crate::key_groups::{Group, Grouping, Groups};
 use crate::layout::{Page, empty, section, staleness, table};
@@ -26,7 +26,7 @@ const SHOWN_KEYS_MAX: usize = 50;
 /// How many keys are shown of a group that is too large to show in full.
 const EXAMPLES_MAX: usize = 3;
 /// The most keys with waiters or pending jobs that the first page adds.
-const AWAITED_KEYS_MAX: &[u8] = b"50";
+const AWAITED_KEYS_MAX: usize = 50;
 /// The most consumer groups that are shown for one stream.
 const GROUPS_MAX: usize = 20;
 /// How much of a lock's value is read.
@@ -42,6 +42,36 @@ pub(crate) async fn show(
     // A search starts from the beginning each time, which is too expensive to repeat.
     Page { refresh: PAGE.refresh.filter(|_| !search.is_filtered()), ..PAGE }
         .render(&request, &form, content)
+}
+
+/// The rules of `QUEUE SET` for one database. It has none if the user may not list them.
+pub(super) struct QueueRules(Vec<Value>);
+
+impl QueueRules {
+    pub(super) async fn read(node: &mut NodeConnection, db: u16) -> Self {
+        let all = node.call(&[b"QUEUE", b"LIST"]).await.unwrap_or(Value::Nil);
+        Self(
+            all.items()
+                .iter()
+                .filter(|it| it.field("db").number() == Some(db.into()))
+                .cloned()
+                .collect(),
+        )
+    }
+
+    /// If the list `key` holds dead jobs, returns the escaped name of their queue. The name is empty
+    /// if several queues share the list, because a job does not record where it came from.
+    pub(super) fn queue_of_dead_jobs(&self, key: &[u8]) -> Option<String> {
+        let rules = self
+            .0
+            .iter()
+            .filter(|it| matches!(it.field("deadletter"), Value::Text(list, _) if list == key));
+        match rules.map(|rule| rule.field("pattern").bytes()).collect::<Vec<_>>()[..] {
+            [] => key.strip_suffix(b":dead").map(escape),
+            [queue] if !has_wildcards(queue) => Some(escape(queue)),
+            _ => Some(String::new()),
+        }
+    }
 }
 
 /// The table rows of the page.
@@ -65,8 +95,14 @@ async fn content(
         (found.keys, Groups::default(), pager, found.next != 0)
     } else {
         let scan = request.scan(node, search.db, Grouping::LocksAndQueues).await?;
-        let awaited = node.call(&[b"INSPECT", b"AWAITED", AWAITED_KEYS_MAX]).await?;
-        let note = scan.note();
+        let awaited =
+            node.call(&[b"INSPECT", b"AWAITED", AWAITED_KEYS_MAX.to_string().as_bytes()]).await?;
+        let note = html! {
+            (scan.note())
+            @if awaited.items().len() == AWAITED_KEYS_MAX {
+                p.muted { "More keys may have waiters or pending jobs. Search for them by pattern." }
+            }
+        };
         (awaited.items().to_vec(), scan.groups, note, scan.progress.is_some())
     };
     let mut examples = Vec::new();
@@ -96,7 +132,7 @@ async fn content(
         (section("Queues", "Lists, and missing keys that clients are waiting for", list(
             &queues, &rows.queues, &more_lists, "No queues", "A queue appears here when it has jobs or workers.",
         )))
-        (section("Consumer groups", "Waiting workers are counted for the whole stream", list(
+        (section("Consumer groups", "Up to 20 for each stream. Waiting workers are counted for the whole stream", list(
             &groups, &rows.groups, &more_streams, "No consumer groups", "Create one with XGROUP CREATE.",
         )))
         (large_groups(search, &more_others))
@@ -151,11 +187,24 @@ impl Rows {
             usage.field("type").bytes() != b"none"
                 || ["waiters", "pending"].map(|it| usage.field(it).number()) != [Some(0); 2]
         });
-        let mut rows = Self::default();
+        let (mut rows, rules) = (Self::default(), QueueRules::read(node, db).await);
         for (key, usage) in &usages {
             // A dead-letter list appears in the row of its queue. If it matches its own rule, it may
             // be its own dead-letter list.
-            if !usages.iter().any(|(queue, it)| queue != key && it.field("deadletter") == *key) {
+            if usages.iter().any(|(queue, it)| queue != key && it.field("deadletter") == *key) {
+                continue;
+            }
+            // An empty queue without workers has no row.
+            if usage.field("type").bytes() == b"list"
+                && rules.queue_of_dead_jobs(key.bytes()).is_some()
+                && let Ok(Value::Int(dead)) = node.call(&[b"LLEN", key.bytes()]).await
+            {
+                rows.queues.push(html! { tr {
+                    th.key scope="row" { (key_link(db, key)) }
+                    (number(&Value::Nil)) (number(usage.field("waiters"))) (number(usage.field("pending")))
+                    td.number { a.bad href=(key_url(db, key.bytes())) { (count(dead as u64)) } }
+                } });
+            } else {
                 rows.add(node, db, key, usage).await;
             }
         }

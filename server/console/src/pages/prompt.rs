@@ -20,9 +20,10 @@ const LINES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
 const TRANSCRIPT_BYTES_MAX: usize = 32 << 10;
 
-/// Commands that change the connection's user or protocol, or that have no single reply.
+/// Commands that change the connection's user or protocol, that have no single reply, or whose
+/// job would return to its queue when the connection closes.
 const UNSUPPORTED: &str = "auth hello reset monitor subscribe psubscribe ssubscribe unsubscribe \
-    punsubscribe sunsubscribe sync psync client|reply";
+    punsubscribe sunsubscribe sync psync client|reply blpop brpop";
 /// Commands that change nothing, although they lack the flag `readonly`.
 const HARMLESS: &str = "ping echo time info role lastsave select command inspect pubsub acl|whoami \
     client|list client|info config|get feed|list function|list latency|doctor latency|history \

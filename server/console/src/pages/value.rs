@@ -10,7 +10,8 @@ use serde::Deserialize;
 use super::action::{EDITED_BYTES_MAX, Kind};
 use super::indexes::vector_fields;
 use super::keys::KeySummary;
-use super::search::{JSON_TYPE, has_wildcards, pager};
+use super::locks::QueueRules;
+use super::search::{JSON_TYPE, pager};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, section, staleness, summary, table};
 use crate::page_request::{NodeConnection, PageRequest};
@@ -23,6 +24,8 @@ const PAGE: Page = Page { tab: "/keys", title: "Key", refresh: None };
 const STRING_BYTES: u64 = 16 << 10;
 /// The size of the largest JSON document that is shown.
 const JSON_BYTES_MAX: u64 = 128 << 10;
+/// A page of a stream ends after this many bytes.
+const STREAM_BYTES: usize = 64 << 10;
 const ELEMENTS_MAX: u64 = 100;
 /// A page requests about this much of a collection, estimated from the average element.
 const COLLECTION_BYTES: u64 = 256 << 10;
@@ -176,7 +179,8 @@ async fn read_part(
     match summary.kind.as_str() {
         "list" => {
             let (list, next) = read_range(node, b"LRANGE", key, (offset, elements), length).await?;
-            let queue = queue_of_dead_jobs(node, query, key).await;
+            let queue = QueueRules::read(node, query.db).await.queue_of_dead_jobs(key);
+            let queue = queue.or_else(|| Some(query.queue.clone()).filter(|it| !it.is_empty()));
             Ok((list_table(query, &list, offset, queue.as_deref()), next))
         }
         "zset" => {
@@ -198,28 +202,6 @@ async fn read_part(
             Ok((table(&["Member", ">Actions"], &rows), next))
         }
         _ => read_stream(node, key, from, elements).await,
-    }
-}
-
-/// If `key` is a dead-letter list, returns the name of its queue. The name is empty if several queues
-/// share the list, because a job does not record where it came from.
-async fn queue_of_dead_jobs(
-    node: &mut NodeConnection,
-    query: &KeyQuery,
-    key: &[u8],
-) -> Option<String> {
-    let rules = node.call(&[b"QUEUE", b"LIST"]).await.unwrap_or(Value::Nil);
-    let names_key = |rule: &&Value| {
-        rule.field("db").number() == Some(query.db.into())
-            && rule.field("deadletter").bytes() == key
-    };
-    let patterns: Vec<_> =
-        rules.items().iter().filter(names_key).map(|it| it.field("pattern").bytes()).collect();
-    match patterns[..] {
-        [] if query.queue.is_empty() => key.strip_suffix(b":dead").map(escape),
-        [] => Some(query.queue.clone()),
-        [queue] if !has_wildcards(queue) => Some(escape(queue)),
-        _ => Some(String::new()),
     }
 }
 
@@ -261,9 +243,18 @@ async fn read_stream(
     let (end, limit) = (if from.is_empty() { "+" } else { from }, (count + 1).to_string());
     let reply =
         node.call(&[b"XREVRANGE", key, end.as_bytes(), b"-", b"COUNT", limit.as_bytes()]).await?;
-    let next = reply.items().get(count as usize).map(|entry| entry.at(0).text().into_owned());
+    // The newest entries can be much larger than the average one.
+    let mut bytes = 0;
+    let fits = |entry: &&Value| {
+        let had_room = bytes < STREAM_BYTES;
+        bytes +=
+            entry.at(1).items().iter().map(|it| it.length().min(SHOWN_BYTES_MAX)).sum::<usize>();
+        had_room
+    };
+    let shown = reply.items().iter().take(count as usize).take_while(fits).count();
+    let next = reply.items().get(shown).map(|entry| entry.at(0).text().into_owned());
     let rows = html! {
-        @for entry in reply.items().iter().take(count as usize) {
+        @for entry in &reply.items()[..shown] {
             @let fields = entry.at(1).pairs();
             tr {
                 td.index { (entry.at(0).text()) }
