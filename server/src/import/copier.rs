@@ -604,6 +604,7 @@ impl Copier {
             self.check_target().await?;
             self.record_queues().await?;
             let (own_user, users) = self.options.users.take().unwrap_or_default().into_commands();
+            self.stats.restored_users = (own_user.len() + users.len()) as u64;
             let users = users.into_iter().map(|command| (0, command));
             for (db, command) in users.chain(std::mem::take(&mut self.deferred).into_iter().rev()) {
                 self.send_in(db, &command).await?;

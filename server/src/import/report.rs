@@ -48,6 +48,8 @@ pub struct ImportStats {
     pub(crate) evicted_bytes: u64,
     /// Number of users in a backup that were ignored.
     pub ignored_users: u64,
+    /// Number of users in a backup that were sent to the target.
+    pub restored_users: u64,
     /// The settings of a backup that differ from those of the target, each as `name value`.
     pub other_settings: Vec<String>,
     /// Descriptions of skipped metadata. No key or value depends on this metadata.

@@ -95,7 +95,7 @@ def test_every_file_is_present_and_has_a_checksum():
 
 
 def test_archive_and_image_have_the_same_static_binary(architecture):
-    assert sorted(os.listdir("archive")) == ["LICENSE", "THIRD-PARTY-LICENSES", "steadfast", "steadfast.service"]
+    assert sorted(os.listdir("archive")) == ["CHANGELOG.md", "LICENSE", "THIRD-PARTY-LICENSES", "docs", "steadfast", "steadfast.service"]
     assert shell(f"docker image inspect --format '{{{{.Architecture}}}}' steadfast:{VERSION}") == architecture
     shell("cmp archive/steadfast image/usr/local/bin/steadfast")
     assert "INTERP" not in shell("readelf --program-headers archive/steadfast image/bin/busybox")

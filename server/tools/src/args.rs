@@ -111,10 +111,11 @@ pub(crate) enum Command {
     Cluster(Box<ClusterArgs>),
     /// Import data from Redis files or from a running Redis server.
     Import(ImportArgs),
-    /// Back up a running node or cluster to an RDB file that `restore` and Redis can load.
+    /// Back up a running node or cluster to an RDB file for `restore`. Redis can load it too, but
+    /// needs the JSON module for JSON documents.
     Backup(BackupArgs),
-    /// Load a backup or a dump.rdb into a node or a new cluster, including users and replicated
-    /// settings. With --to, bring back the keys of an earlier point in time instead.
+    /// Load a backup or a dump.rdb into a node or a new cluster, including its ACL users. With
+    /// --to, bring back the keys of an earlier point in time instead.
     Restore(RestoreArgs),
     /// Export a data directory to an RDB file that Redis can load.
     Export(ExportArgs),

@@ -214,3 +214,18 @@ fn single_node_cannot_step_down() {
     let (success, message) = run_cluster_tool(1, &["status"]);
     assert!(!success && message.contains("cannot get the node list from 127.0.0.1:1"), "{message}");
 }
+
+#[test]
+fn an_upgrade_is_not_finalized_while_a_member_is_down() {
+    let mut cluster = Cluster::start(&[]);
+    let port = cluster.nodes[0].port;
+    let wait_for_result = |expected_success: bool, text: &str| {
+        wait_for(text, || {
+            let (success, message) = run_cluster_tool(port, &["finalize-upgrade"]);
+            (success == expected_success && message.contains(text)).then_some(())
+        });
+    };
+    wait_for_result(true, "nothing to finalize");
+    cluster.nodes[2].kill();
+    wait_for_result(false, "node 3 is unreachable");
+}

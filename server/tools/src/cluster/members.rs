@@ -66,10 +66,12 @@ pub(super) fn finalize_upgrade(args: &ClusterArgs) -> Result<String, ClusterErro
     let not_started = |error: ClusterError| ClusterError::NotStarted(error.into());
     let leader = discovery::leader(args).map_err(not_started)?.report;
     let level = leader.supported_level;
-    // A leader that still runs the old release would reply that there is nothing to do.
+    // A leader without a new level replies that there is nothing to do, whatever the others run.
     let nodes = discovery::probe_all(args).map_err(not_started)?;
-    if nodes.iter().flat_map(|(_, report)| report).any(|it| it.supported_level > level) {
-        return Err(ClusterError::Rejected(ChangeError::NotUpgraded(leader.id).to_string()));
+    let reports = || nodes.iter().flat_map(|(_, report)| report);
+    let older = reports().find(|one| reports().any(|it| it.supported_level > one.supported_level));
+    if let Some(id) = older.map(|it| it.id).or_else(|| leader.links_down.first().copied()) {
+        return Err(ClusterError::Rejected(ChangeError::NotUpgraded(id).to_string()));
     }
     if leader.level >= level {
         return Ok(format!(

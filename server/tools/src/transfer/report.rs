@@ -142,6 +142,11 @@ pub(super) fn notes(stats: &ImportStats) -> String {
         let text = "keys were evicted meanwhile, because the node's memory is full";
         notes = format!(". {} {text}", stats.evicted);
     }
+    if stats.restored_users > 0 {
+        let users = counted(stats.restored_users, "ACL user");
+        notes =
+            format!("{notes}. The backup also defines {users}, so clients may now need a password");
+    }
     if stats.ignored_users > 0 {
         let text = "users in the file were not imported; use `steadfast restore` to load \
              them too";
