@@ -9,7 +9,7 @@ image:
   # The names of Secrets with registry credentials.
   pullSecrets: []
 
-# The number of nodes: 1, 3, 5 or 7. It cannot be changed after the installation.
+# The number of nodes: 1, 3, 5 or 7. An upgrade with another number adds or removes nodes.
 replicas: 3
 
 # The name of the StatefulSet and of the client Service. The default is the release name, followed by "-steadfast" unless it contains
@@ -33,6 +33,11 @@ auth:
   existingSecret: ""
   existingSecretKey: password
 
+acl:
+  # The Secret that holds an ACL file. If the name is empty, there is no such file.
+  existingSecret: ""
+  existingSecretKey: users.acl
+
 clusterSecret:
   # The Secret with which the nodes authenticate each other. If the name is empty, the chart generates one.
   existingSecret: ""
@@ -46,7 +51,7 @@ tls:
   # Whether clients must present a certificate: "yes", "no" or "optional".
   authClients: "no"
 
-# One volume per node. These values cannot be changed after the installation.
+# One volume per node. The storage class cannot be changed. To change the size, see "Grow the volumes" in docs/kubernetes.md.
 persistence:
   # Allow 14 times the data limit.
   size: 10Gi
@@ -61,11 +66,34 @@ resources:
   limits:
     memory: 1Gi
 
+# Archives the log of each node to a bucket continuously.
+backup:
+  # s3://BUCKET/PATH, with a path that no other release uses. If it is empty, there is no archiver.
+  url: ""
+  # The Secret whose keys are the variables of docs/buckets.md, such as AWS_ACCESS_KEY_ID.
+  existingSecret: ""
+  # How far back the archive reaches. If it is empty, nothing is deleted.
+  keep: 7d
+  # A restore also runs in the archiver's container and rebuilds all data, so the memory limit defaults to that of the node.
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+
 # The Service for clients.
 service:
   type: ClusterIP
   port: 6379
   annotations: {}
+
+# Restricts connections to the pods. Each list has the format of `from` in a NetworkPolicy, but an empty list admits no one.
+networkPolicy:
+  enabled: false
+  # The sources that may reach the client port. The default is every pod in the namespace.
+  clients:
+    - podSelector: {}
+  # The sources that may reach the metrics and the web console.
+  monitoring: []
 
 # Needs the Prometheus Operator.
 serviceMonitor:
@@ -75,11 +103,18 @@ serviceMonitor:
 
 # "required" never puts two pods on one machine. "preferred" allows that if there are too few machines.
 podAntiAffinity: required
+# A constraint without a labelSelector applies to the pods of this release.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
+
+# More containers and volumes for each pod, and more mounts for the node and its archiver, as in a pod's specification.
+sidecars: []
+extraVolumes: []
+extraVolumeMounts: []
 
 # How long a terminating pod keeps serving, so that the Service stops sending new connections to it first.
 shutdownDelaySeconds: 5

@@ -1,141 +1,257 @@
-"""The Helm chart on a real Kubernetes control plane. Its controllers create, schedule, update and evict the pods, which run as processes."""
+"""The Helm chart and the commands of docs/kubernetes.md, on a Kubernetes cluster with a real kubelet."""
 
 import base64
+import collections
 import contextlib
-import itertools
 import json
-import random
 import re
-import shlex
+import time
 from pathlib import Path
 
 import pytest
 import redis
 import yaml
 from harness.authority import Authority
-from harness.chart import NAMESPACE, RELEASE, pod_host, render
-from harness.kubernetes import CORE, MACHINES, ControlPlane, Kubelet
-from harness.pods import PodNetwork
-from harness.processes import wait_until
-from harness.workers import Workers
+from harness.bucket import Bucket, http
+from harness.chart import CHART, IMAGE, RELEASE, ROOT, helm, pod_host, render, run
+from harness.helm_release import PODS, Release, Writer, documented, eventually, kubectl, load, shell
+from harness.kubernetes import CORE, kubernetes
+from harness.machine import ADDRESS, NEXT_TAG
+from harness.processes import Processes
+from production.data import Data
 
-pytestmark = [pytest.mark.full, pytest.mark.kubernetes, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.kubernetes, pytest.mark.timeout(1200)]
 
-PODS = [f"{RELEASE}-{ordinal}" for ordinal in range(3)]
-STATEFUL_SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
-DNS_DELAY_SECONDS = 3
-
-
-@pytest.fixture
-def pod_network(private_host, require, processes):
-    require("bwrap", "dnsmasq", group="chart")
-    return PodNetwork(processes)
+THREE = PODS[:3]
 
 
-@pytest.fixture
-def api(pod_network, processes):
-    return ControlPlane(processes)
+@pytest.fixture(scope="module")
+def daemons():
+    """The components of Kubernetes. Their directory is removed even after a failure, because it holds the images and the volumes."""
+    with Processes() as started:
+        yield started
 
 
-class Deployment:
-    """The release on a control plane with a running kubelet."""
-
-    def __init__(self, api, kubelet, background):
-        self.api, self.kubelet, self._background = api, kubelet, background
-        self.tls = {}  # the TLS options of clients
-
-    def wait_until(self, description, condition):
-        return self._background.wait_until(description, condition, timeout=240)
-
-    def addresses(self):
-        return {name: pod.address for name, pod in dict(self.kubelet.pods).items()}
-
-    @contextlib.contextmanager
-    def replacing(self, names):
-        """On exit, waits until these pods run at new addresses, and until all pods are up to date and ready."""
-        old = self.addresses()
-        yield
-
-        def is_done():
-            current = self.addresses()
-            if any(current.get(name) in (None, old.get(name)) for name in names):
-                return False
-            status = self.api.items(STATEFUL_SETS)[RELEASE]["status"]
-            ready = {endpoint["addresses"][0] for endpoint in self.api.endpoints(RELEASE)}
-            return status.get("updatedReplicas") == len(PODS) == len(ready) and ready == set(current.values())
-
-        self.wait_until(f"{names} are replaced and all pods are ready", is_done)
-
-    def connect(self, address=None):
-        """Connects to a pod, by default to a random endpoint of the client Service."""
-        address = address or random.choice(self.wait_until("the Service has an endpoint", lambda: self.api.endpoints(RELEASE)))["addresses"][0]
-        password = base64.b64decode(self.api.secrets()[f"{RELEASE}-password"]["password"])
-        return redis.Redis(address, password=password, socket_connect_timeout=5, socket_timeout=30, **self.tls)
-
-    def status(self, pod):
-        """Returns the output of `steadfast cluster status`, which must report a healthy cluster."""
-        return json.loads(pod.execute("steadfast", "cluster", "status", "--json"))
-
-    def evict(self, name):
-        """Requests an eviction, as `kubectl drain` does. Returns whether the disruption budget has allowed it."""
-        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
-        return self.api.request("POST", f"{CORE}/pods/{name}/eviction", eviction, accept=(201, 429)) == 201
+@pytest.fixture(scope="module")
+def api(require, daemons, binary):
+    require("ip", root=True)
+    require("busybox", "iptables", "runc", group="kubernetes")
+    with kubernetes(daemons, binary) as control_plane:
+        yield control_plane
 
 
 @pytest.fixture
-def deployment(api, pod_network, processes, binary):
-    kubelet = Kubelet(api, pod_network, processes, binary)
-    with Workers([kubelet.step]) as background:
-        yield Deployment(api, kubelet, background)
+def release(api, tmp_path):
+    """A release that is not installed yet."""
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    with contextlib.chdir(tmp_path), api.empty_namespace():
+        yield (created := Release(api))
+        created.print_logs()
 
 
-@pytest.fixture
-def installed(deployment):
-    """The release with its default values, once it is ready."""
-    deployment.kubelet.dns_delay = DNS_DELAY_SECONDS
-    with deployment.replacing(PODS):
-        deployment.api.deploy()
-    return deployment
+def example(heading, index=0):
+    """Returns values from docs/kubernetes.md."""
+    return yaml.safe_load(documented(heading, index))
 
 
-class Writer:
-    """Appends increasing numbers to a list through the client Service, and records the outcome of each write."""
+def lose_volume(name):
+    shell(documented("Replace a lost volume").replace(PODS[1], name))
 
-    def __init__(self, deployment, key):
-        self.key, self.acknowledged, self.unknown, self.errors = key, set(), set(), []
-        self._deployment, self._client, self._numbers = deployment, None, itertools.count()
 
-    def write(self):
-        """Returns after one acknowledged write."""
-        for number in self._numbers:
-            self._client = self._client or self._deployment.connect()
-            try:
-                self._client.rpush(self.key, number)
-                return self.acknowledged.add(number)
-            except (redis.ConnectionError, redis.TimeoutError):
-                self.unknown.add(number)
-            except redis.ResponseError as error:
-                self.errors.append(str(error))
-            self._client = None
+def uninstall():
+    run("helm", "uninstall", RELEASE, "--cascade=foreground", "--wait")
 
 
 @contextlib.contextmanager
-def load(deployment):
-    """Runs writers. Afterwards, every pod must have each acknowledged write once and in order, and no rejected write."""
-    writers = [Writer(deployment, f"list:{random.getrandbits(64)}") for _ in range(4)]
-    with Workers(writer.write for writer in writers) as workers:
-        workers.wait_for_progress(50)
+def no_new_pods():
+    """Keeps new pods pending, by tainting the machine."""
+    kubectl("taint", "node", "machine", "full:NoSchedule")
+    try:
         yield
-        workers.wait_for_progress(50)
-    for writer, address in itertools.product(writers, deployment.addresses().values()):
-        stored = list(map(int, deployment.connect(address).lrange(writer.key, 0, -1)))
-        assert stored == sorted(set(stored)) and set(stored) - writer.unknown == writer.acknowledged
-    errors = [error for writer in writers for error in writer.errors]
-    print(f"{sum(workers.counts)} acknowledged, {sum(len(writer.unknown) for writer in writers)} unknown, errors: {errors}")
-    assert errors == []
+    finally:
+        kubectl("taint", "node", "machine", "full-")
 
 
-def test_api_server_accepts_the_chart(api):
+@contextlib.contextmanager
+def cut_off(release, name):
+    """Breaks the connections between a pod and its peers, and waits until the pod is not ready."""
+    address = release.addresses()[name]
+    rules = [["FORWARD", side, address, "-p", "tcp", "--dport", 7000, "-j", "DROP"] for side in ("--source", "--destination")]
+    for rule in rules:
+        run("iptables", "--insert", *rule)
+    eventually(f"{name} is not ready", lambda: not release.container(name)["ready"])
+    yield
+    for rule in rules:
+        run("iptables", "--delete", *rule)
+
+
+def configure_bucket(release, variables):
+    Path("bucket.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
+    shell(documented("Back up to a bucket"))
+    release.configure(**example("Back up to a bucket", 1))
+
+
+def wait_for_archivers(release):
+    """Waits until every archiver has completed an update that began after this call."""
+    called = time.monotonic()
+
+    def is_current(address):
+        elapsed = time.monotonic() - called
+        return float(re.search(rb"(?m)^steadfast_backup_age_seconds\S* (\S+)", http(f"http://{address}:9122/metrics"))[1]) + 1 < elapsed
+
+    for name, address in release.addresses().items():
+        eventually(f"the archive of {name} is current", lambda: is_current(address))
+
+
+@pytest.fixture
+def bucket(release, processes):
+    """A bucket with TLS, to which the release archives."""
+    started = Bucket(processes, ADDRESS)
+    configure_bucket(release, started.variables | {"AWS_CA_BUNDLE": "/bucket/ca.crt"})
+    kubectl("create", "configmap", "bucket", f"--from-file=ca.crt={started.variables['AWS_CA_BUNDLE']}")
+    release.configure(extraVolumes=[{"name": "bucket", "configMap": {"name": "bucket"}}])
+    release.configure(extraVolumeMounts=[{"name": "bucket", "mountPath": "/bucket"}])
+    return started
+
+
+def test_full_cluster_is_resized_upgraded_repaired_and_restored(release, bucket):
+    release.install(
+        resources={"requests": {"memory": "256Mi"}, "limits": {"memory": "256Mi"}},
+        config={"maxmemory-policy": "allkeys-lru", "evict-protect-keys": "list:*"},
+    )
+    data, writers = Data(release.connect(PODS[0]), is_plain=False), [Writer(release) for _ in range(4)]
+    data.expect_eviction(0.5)
+
+    def check_data(names):
+        for name in names:
+            for check in data.checks().values():
+                check(release.connect(name))
+
+    original = release.addresses()
+    with load(release, writers):
+        release.resize(5)
+        release.wait_for_voters(1, 2, 3, 4, 5)
+    check_data(PODS[3:5])
+    with load(release, writers):
+        release.execute(PODS[0], "steadfast", "cluster", "transfer", 5)
+        release.resize(3)
+        release.wait_for_voters(1, 2, 3)
+    assert release.addresses() == original
+
+    with load(release, writers), release.replacing(THREE):
+        release.configure(image=IMAGE | {"tag": NEXT_TAG})
+        shell(documented("Upgrade"))
+    with load(release, writers), release.replacing([PODS[1]]):
+        lose_volume(PODS[1])
+    check_data(THREE)
+
+    wait_for_archivers(release)
+    for name in THREE:
+        assert "The archiver exited" not in kubectl("logs", name, "--container=archiver")
+    uninstall()
+    shell(documented("Uninstall"))
+    release.install()
+    assert release.connect(PODS[0]).dbsize() == 0
+    print(shell(documented("Restore from a bucket")))
+    check_data(THREE)
+    for writer in writers:
+        writer.check(release.connect())
+    release.wait()
+
+
+def test_pods_get_new_ids_when_the_cluster_grows_again(release):
+    release.install(replicas=1, config={"maxmemory-policy": "volatile-lru"})
+    release.connect(PODS[0]).config_set("maxmemory-policy", "volatile-ttl")
+    with load(release):
+        release.deploy("--wait", replicas=3)
+        release.wait_for_voters(1, 2, 3)
+        release.resize(1)
+        release.wait_for_voters(1)
+
+        # One pod finds the volume of a removed node, and the other gets an empty volume.
+        kubectl("delete", "pvc", f"data-{PODS[2]}")
+        release.resize(3)
+        release.wait_for_voters(1, 12, 13)
+        for name in PODS[:2]:
+            with release.replacing([name]):
+                lose_volume(name)
+        with release.replacing([PODS[2]]):
+            kubectl("delete", "pod", PODS[2])
+        assert [node["id"] for node in release.nodes()] == [1, 12, 13]
+
+        for voters in [(1,), (1, 22, 23)]:
+            run("helm", "rollback", RELEASE)
+            release.wait()
+            release.wait_for_voters(*voters)
+    assert release.connect().config_get("maxmemory-policy") == {"maxmemory-policy": "volatile-ttl"}
+
+
+def test_shrinking_needs_only_the_remaining_pods(release, bucket):
+    release.install(replicas=5)
+    wait_for_archivers(release)
+    with cut_off(release, PODS[1]):
+        error = release.deploy(replicas=3, fails=True)
+        assert f"{PODS[1]} would remain, but is not a ready voter. No node was removed" in error
+    release.wait()
+    release.wait_for_voters(1, 2, 3, 4, 5)
+
+    kubectl("create", "secret", "generic", "other", "--from-literal=password=other")
+    assert "do not change the password or TLS" in release.deploy("--set=auth.existingSecret=other", fails=True)
+
+    # Only the Job has the toleration, so a node is down while it is removed. Its volume does not record the removal.
+    with load(release):
+        with no_new_pods():
+            kubectl("delete", "pod", PODS[3])
+            release.deploy(tolerations=[{"operator": "Exists"}])
+        release.wait()
+        release.wait_for_voters(1, 2, 3)
+        release.may_restart.add(PODS[3])
+        release.resize(5)
+        release.wait_for_voters(1, 2, 3, 14, 15)
+    eventually("the erased volumes have new archives", lambda: len(bucket.names("cache")) == 7)
+    wait_for_archivers(release)
+
+
+def test_interrupted_changes_are_completed_or_undone(api, release, processes):
+    def start_shrinking():
+        return processes.start(["helm", "upgrade", RELEASE, CHART, "--reuse-values", "--set=replicas=3"])
+
+    release.install(replicas=5)
+    with load(release):
+        # Helm dies, but its Job removes the nodes.
+        with no_new_pods():
+            upgrade = start_shrinking()
+            eventually("Helm waits for its Job", lambda: kubectl("get", "jobs", "--output=name"))
+            upgrade.kill()
+        for name in PODS[3:5]:
+            release.wait_for_exit(name, "replicas was last set to 3")
+        release.wait_for_voters(1, 2, 3)
+        run("helm", "rollback", RELEASE)
+        release.wait_for_voters(1, 2, 3, 14, 15)
+        release.wait()
+
+        # The API server rejects this StatefulSet, but only after the Job has run.
+        assert "Forbidden" in release.deploy("--set=persistence.storageClass=other", replicas=3, fails=True)
+        release.resize(3)
+        release.wait_for_voters(1, 2, 3)
+
+        # The new pods are trying to add themselves when the next upgrade begins, but get their DNS records only while its Job runs.
+        api.serve_dns({pod_host(PODS.index(name)): address for name, address in release.addresses().items()})
+        with release.replacing(PODS[3:5], ready=False):
+            release.deploy(replicas=5)
+        upgrade = start_shrinking()
+        eventually("the Job runs", lambda: kubectl("get", "pods", "--selector=job-name", "--field-selector=status.phase=Running"))
+        api.serve_dns()
+        assert upgrade.wait() == 0
+        release.wait()
+        release.wait_for_voters(1, 2, 3)
+
+    kubectl("scale", f"statefulset/{RELEASE}", "--replicas=4")
+    assert release.wait_for_exit(PODS[3], "replicas was last set to 3") == 1
+    assert len(release.nodes()) == 3
+
+
+def test_api_server_accepts_the_chart(api, release):
     """The definition of ServiceMonitor has no schema here, so the API server checks only that object's metadata."""
     version = {"name": "v1", "served": True, "storage": True}
     version["schema"] = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -143,148 +259,231 @@ def test_api_server_accepts_the_chart(api):
     spec["names"] = {"kind": "ServiceMonitor", "plural": "servicemonitors"}
     name = "servicemonitors.monitoring.coreos.com"
     api.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {"metadata": {"name": name}, "spec": spec})
-    api.kubectl("wait", "--for=condition=Established", f"customresourcedefinition/{name}")
+    kubectl("wait", "--for=condition=Established", f"customresourcedefinition/{name}")
 
-    api.deploy("apart", replicas=5)
-    api.deploy("together", replicas=5, podAntiAffinity="preferred")
-    api.deploy(
-        "options", replicas=1, fullnameOverride="n" * 52, clusterDomain="example.org", shutdownDelaySeconds=0,
+    helm(
+        "install", "options", replicas=1, fullnameOverride="n" * 52, clusterDomain="example.org", shutdownDelaySeconds=0,
         image={"repository": "steadfast", "tag": f"1@sha256:{'0' * 64}", "pullSecrets": ["registry"]},
         tls={"enabled": True, "existingSecret": "certificates", "authClients": "yes"},
         auth={"existingSecret": "mine", "existingSecretKey": "a"}, clusterSecret={"existingSecret": "mine", "existingSecretKey": "b"},
         service={"type": "LoadBalancer", "port": 6380, "annotations": {"a": "b"}}, serviceMonitor={"enabled": True, "labels": {"a": "b"}},
         persistence={"size": "1Gi", "storageClass": "fast"}, podLabels={"a": "b"}, podAnnotations={"a": "b"}, nodeSelector={"a": "b"},
         tolerations=[{"operator": "Exists"}], priorityClassName="system-cluster-critical",
+        **example("Network policy"), **example("Back up to a bucket", 1), **example("ACL users", 2),
     )
 
-    def pods_of(release):
-        return list(api.items(f"{CORE}/pods?labelSelector=app.kubernetes.io/instance%3D{release}").values())
-
-    def machines_of(release):
-        api.provision_volumes()
-        return [pod["spec"]["nodeName"] for pod in pods_of(release) if "nodeName" in pod["spec"]]
-
-    wait_until("the pod with all options is admitted", lambda: pods_of("options"))
-    wait_until("five pods share three machines", lambda: len(machines_of("together")) == 5)
-    wait_until("two pods find no machine", lambda: json.dumps(pods_of("apart")).count("didn't match pod anti-affinity rules") == 2)
-    assert len(set(machines_of("apart"))) == MACHINES
+    eventually("the pod with all options is admitted", release.pods)
 
 
-def test_upgrade_changes_neither_the_secrets_nor_the_members(api):
-    api.deploy()
+def test_scheduler_spreads_the_pods(api, release):
+    """These machines have no kubelet, so their pods never start."""
+    for name in ("a1", "a2", "a3", "a4", "b1"):
+        labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": name[0], "kubelet": "none"}
+        status = {"allocatable": {"cpu": "8", "memory": "32Gi", "pods": "99"}}
+        api.request("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
+
+    def machines(name, scheduled, reason, **values):
+        helm("install", name, nodeSelector={"kubelet": "none"}, **values)
+
+        def find():
+            pods = api.items(f"{CORE}/pods?labelSelector=app.kubernetes.io/instance%3D{name}")
+            found = [pod["spec"]["nodeName"] for pod in pods.values() if "nodeName" in pod["spec"]]
+            return len(found) == scheduled and sum(reason in json.dumps(pod["status"]) for pod in pods.values()) == 2 and found
+
+        return eventually("two pods find no machine", find)
+
+    try:
+        assert len(set(machines("apart", 5, "anti-affinity rules", replicas=7))) == 5
+        spread = machines("spread", 3, "topology spread constraints", replicas=5, **example("Spread the pods over zones"))
+        assert collections.Counter(name[0] for name in spread) == {"a": 2, "b": 1}
+    finally:
+        kubectl("delete", "nodes", "--selector=kubelet=none")
+        kubectl("delete", "statefulsets,pods", "--all", "--force")
+
+
+def test_upgrade_keeps_the_secrets(api, release):
+    release.deploy()
     secrets = api.secrets()
-    api.deploy(config={"maxclients": 100})
+    release.deploy(config={"maxclients": 100})
     assert len(secrets) == 2 and api.secrets() == secrets
-    for replicas in (1, 5):
-        assert f"This cluster has 3 nodes, and replicas cannot be changed to {replicas}" in api.deploy(replicas=replicas, fails=True)
 
-    # Tools that apply the output of `helm template` bypass the chart's own checks.
-    objects = render(replicas=5)
-    for key in [("StatefulSet", RELEASE), *(("Secret", name) for name in secrets)]:
-        error = api.kubectl("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=yaml.safe_dump(objects[key]), fails=True)
-        assert re.search("Forbidden: (updates to statefulset spec|field is immutable)", error), error
-    assert api.items(STATEFUL_SETS)[RELEASE]["spec"]["replicas"] == 3 and api.secrets() == secrets
+    # `helm template` generates new values.
+    for name in secrets:
+        manifest = yaml.safe_dump(render()["Secret", name])
+        assert "field is immutable" in kubectl("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=manifest, fails=True)
 
 
-def test_first_start_with_late_dns_and_rolling_updates(deployment):
-    api, kubelet = deployment.api, deployment.kubelet
-    with deployment.replacing(PODS):
-        api.deploy()
-        deployment.wait_until("all pods run", lambda: len(kubelet.pods) == len(PODS))
-        for pod in kubelet.pods.values():
-            deployment.wait_until(f"{pod.name} has started", lambda: pod.probe("livenessProbe") == (True, "ok\n"))
-        assert api.endpoints(RELEASE) == []
-        kubelet.dns_delay = DNS_DELAY_SECONDS
+def test_pods_start_before_dns_and_ignore_exchanged_addresses(api, release):
+    config = {"maxmemory": 100_000_000, "evict-protect": False, "evict-protect-keys": "$(POD_IP) b", "rename-command": ["KEYS K", 'SORT ""']}
+    api.serve_dns({})
+    with release.replacing(THREE, ready=False):
+        release.deploy(config=config)
+    assert not any(release.passes(name, "readyz") for name in THREE) and api.endpoints(RELEASE) == []
+    api.serve_dns()
+    release.wait()
 
-    # Whenever the controller deletes a pod, all nodes must be healthy. The pod is then made the leader, which is the hardest case.
-    deleted = []
+    with pytest.raises(redis.AuthenticationError):
+        release.connect(PODS[0], password=None).ping()
+    client = release.connect(PODS[0])
+    assert client.set("key", "value") and client.execute_command("K", "*") == ["key"]
+    expected = {"maxmemory": "100000000", "evict-protect": "no", "evict-protect-keys": "$(POD_IP) b"}
+    assert client.config_get("maxmemory") | client.config_get("evict-protect*") == expected
 
-    def check_and_take_leadership(pod):
-        deleted.append(pod.name)
-        assert [node["state"] for node in deployment.status(pod)["nodes"]] == ["ok"] * len(PODS)
-        pod.execute("steadfast", "cluster", "transfer", PODS.index(pod.name) + 1)
+    api.serve_dns({})
+    with release.replacing(THREE, ready=False):
+        kubectl("delete", "pod", *THREE)
+    api.serve_dns({pod_host(ordinal): release.addresses()[THREE[ordinal - 1]] for ordinal in range(3)})
+    for name in THREE:
+        eventually(f"{name} reaches the wrong node", lambda: "tried to reach node" in kubectl("logs", name))
+        assert not release.passes(name, "readyz")
+    api.serve_dns()
+    release.wait()
+    assert [release.execute(name, "redis-cli", "GET", "key") for name in THREE] == ["value\n"] * 3
+    nodes = release.nodes(PODS[0], "-h", pod_host(0))
+    assert [(node["id"], node["address"]) for node in nodes] == [(n + 1, f"{pod_host(n)}:6379") for n in range(3)]
 
-    kubelet.on_delete = check_and_take_leadership
-    with load(deployment):
-        with deployment.replacing(PODS):
-            api.deploy(config={"maxmemory-policy": "volatile-lru"})
-        assert deleted == PODS[::-1]
-        assert deployment.connect().config_get("maxmemory-policy") == {"maxmemory-policy": "volatile-lru"}
 
-        # The rotation of the cluster secret, as docs/kubernetes.md describes it.
+def test_rolling_updates_and_a_new_cluster_secret(api, release):
+    release.install(shutdownDelaySeconds=15)
+    with load(release):
+        with release.replacing(THREE):
+            release.deploy(config={"maxmemory-policy": "volatile-lru"}, shutdownDelaySeconds=1)
+            # Whenever the controller deletes a pod, all nodes must be healthy. The pod is then made the leader, which is the hardest case.
+            for name in reversed(THREE):
+                eventually(f"{name} is deleted", lambda: "deletionTimestamp" in release.pods()[name]["metadata"])
+                assert len(release.nodes(name)) == 3
+                release.execute(name, "steadfast", "cluster", "transfer", PODS.index(name) + 1)
+        assert release.connect().config_get("maxmemory-policy") == {"maxmemory-policy": "volatile-lru"}
+
         old, new = base64.b64decode(api.secrets()[f"{RELEASE}-cluster-secret"]["cluster-secret"]).decode(), "a new secret of the nodes"
         for name, text in [("both", f"{new}\n{old}"), ("new", new)]:
-            api.kubectl("create", "secret", "generic", name, f"--from-literal=cluster-secret={text}")
-            with deployment.replacing(PODS):
-                api.deploy(clusterSecret={"existingSecret": name})
+            kubectl("create", "secret", "generic", name, f"--from-literal=cluster-secret={text}")
+            with release.replacing(THREE):
+                release.deploy(clusterSecret={"existingSecret": name})
 
 
-def test_evictions_and_changed_addresses(installed):
-    api, kubelet = installed.api, installed.kubelet
-    with load(installed), installed.replacing(PODS[:2]):
-        kubelet.dns_delay, old = None, kubelet.pods[PODS[0]]
-        installed.wait_until("the first eviction is allowed", lambda: installed.evict(PODS[0]))
-        pod = installed.wait_until("the pod is replaced", lambda: (new := kubelet.pods.get(PODS[0])) is not old and new)
-        installed.wait_until("the new pod has started", lambda: pod.probe("livenessProbe") == (True, "ok\n"))
-        assert not pod.probe("readinessProbe")[0] and not installed.evict(PODS[1]), "the peers still have the old address"
-        kubelet.dns_delay = DNS_DELAY_SECONDS
-        installed.wait_until("the second eviction is allowed", lambda: installed.evict(PODS[1]))
+def test_evictions_and_a_reinstallation(api, release):
+    release.install()
+    with load(release), release.replacing(PODS[:2]):
+        api.serve_dns({pod_host(PODS.index(name)): address for name, address in release.addresses().items()})
+        with release.replacing([PODS[0]], ready=False):
+            eventually("the first eviction is allowed", lambda: release.evict(PODS[0]))
+        assert not release.passes(PODS[0], "readyz") and not release.evict(PODS[1]), "the peers still have the old address"
+        api.serve_dns()
+        eventually("the second eviction is allowed", lambda: release.evict(PODS[1]))
 
-    with load(installed):
-        with installed.replacing(PODS):
-            api.kubectl("delete", "pod", "--wait=false", *PODS)
-        with installed.replacing(PODS):
-            api.uninstall()
-            installed.wait_until("the pods are gone", lambda: not api.items(f"{CORE}/pods"))
-            api.deploy()
+    writer = Writer(release)
+    with load(release, [writer]), release.replacing(THREE):
+        kubectl("delete", "pod", *THREE)
+    uninstall()
+    assert "belong to a cluster of 3 nodes" in release.deploy("--set=replicas=1", fails=True)
+    release.install()
+    for name in THREE:
+        writer.check(release.connect(name))
 
 
-def test_enabling_tls_and_a_rolling_update_with_tls(installed, tmp_path):
-    api = installed.api
-    installed.connect().set("before", "TLS")
+def test_enabling_tls_and_changes_with_tls(api, release, tmp_path):
+    release.install()
+    release.connect(PODS[0]).set("before", "TLS")
     authority = Authority(tmp_path, "nodes", server_names=f"DNS:*.{pod_host(0).split('.', 1)[1]}")
     files = {"tls.crt": authority.server.certificate, "tls.key": authority.server.key, "ca.crt": authority.ca.certificate}
-    api.request("POST", f"{CORE}/secrets", {"metadata": {"name": "tls"}, "stringData": {k: Path(v).read_text() for k, v in files.items()}})
-    tls = {"enabled": True, "existingSecret": "tls"}
-    with installed.replacing(PODS):
-        old = installed.addresses()[PODS[2]]
-        notes = api.deploy(tls=tls)
-        installed.wait_until("the update has begun", lambda: installed.addresses().get(PODS[2]) != old)
-        api.kubectl("delete", "pod", "--wait=false", *PODS[:2])
+    kubectl("create", "secret", "generic", "steadfast-tls", *(f"--from-file={key}={path}" for key, path in files.items()))
+    with release.replacing(THREE):
+        with release.replacing([PODS[2]], ready=False):
+            notes = release.deploy(**example("TLS"))
+        kubectl("delete", "pod", *PODS[:2])
 
     with pytest.raises(redis.ConnectionError):
-        installed.connect().ping()
-    installed.tls = {"ssl": True, "ssl_ca_certs": authority.ca.certificate}
-    assert installed.connect().get("before") == b"TLS"
-    assert "health: healthy" in installed.kubelet.pods[PODS[0]].execute(*shlex.split(re.search(r" exec \S+ -- (.*)", notes)[1]))
-    password = api.kubectl(*shlex.split(re.search(r"kubectl (.* get secret .*)", notes)[1]))
-    assert installed.connect().execute_command("AUTH", password)
-    with load(installed), installed.replacing(PODS):
-        api.deploy(tls=tls, podAnnotations={"restart": "1"})
+        release.connect(PODS[0]).ping()
+    release.tls = {"ssl": True, "ssl_ca_certs": authority.ca.certificate}
+    assert "health: healthy" in shell(re.search(r"kubectl .* exec .*", notes)[0])
+    assert release.connect(PODS[0], password=shell(re.search(r"kubectl .* get secret .*", notes)[0])).get("before") == "TLS"
+    with load(release):
+        with release.replacing(THREE):
+            release.deploy(podAnnotations={"restart": "1"})
+        for replicas in (5, 3):
+            release.deploy(replicas=replicas)
+            release.wait()
+            release.wait_for_voters(*range(1, replicas + 1))
 
 
-def test_lost_volumes(installed):
-    api, kubelet = installed.api, installed.kubelet
-
+def test_lost_volumes(api, release):
     def volumes():
         return {claim["spec"]["volumeName"] for claim in api.items(f"{CORE}/persistentvolumeclaims").values()}
 
-    def lose_volumes(*names):
-        api.kubectl("delete", "pvc", "--wait=false", *(f"data-{name}" for name in names))
-        api.kubectl("delete", "pod", "--wait=false", *names)
-
+    release.install()
     original = volumes()
-    with load(installed):
-        for name in PODS:
-            with installed.replacing([name]):
-                lose_volumes(name)
-            assert [node["state"] for node in installed.status(kubelet.pods[name])["nodes"]] == ["ok"] * len(PODS)
+    with load(release):
+        for name in THREE:
+            with release.replacing([name]):
+                lose_volume(name)
+            assert len(release.nodes(name)) == 3
     assert volumes().isdisjoint(original)
 
     # Two empty nodes are a majority. They must not form an empty cluster.
-    old = installed.addresses()
-    lose_volumes(*PODS[:2])
-    installed.wait_until("both pods are replaced", lambda: all(installed.addresses().get(name, old[name]) != old[name] for name in PODS[:2]))
-    for name in PODS[:2]:
-        installed.wait_until(f"{name} points to recovery", lambda: "steadfast recover" in kubelet.pods[name].log())
-    installed.wait_until("no pod is ready", lambda: not api.endpoints(RELEASE))
+    with release.replacing(PODS[1:3], ready=False), no_new_pods():
+        for name in PODS[1:3]:
+            lose_volume(name)
+    for name in PODS[1:3]:
+        eventually(f"{name} points to recovery", lambda: "cannot repair itself" in kubectl("logs", name))
+    eventually("no pod is ready", lambda: not api.endpoints(RELEASE))
+    assert "No node was removed" in release.deploy(replicas=1, fails=True)
+    shell(documented("Replace a lost volume", 1))
+    assert Path("node-1/meta").exists()
+
+
+def test_growing_the_volumes_restarts_no_pod(api, release):
+    release.install(replicas=1)
+    original = release.addresses()
+    assert "Grow the volumes" in release.deploy(persistence={"size": "20Gi"}, fails=True)
+    shell(documented("Grow the volumes", 0) + documented("Grow the volumes", 1))
+    release.wait()
+    claims = [*api.items(f"{CORE}/persistentvolumeclaims").values(), *release.stateful_set()["spec"]["volumeClaimTemplates"]]
+    assert [claim["spec"]["resources"]["requests"]["storage"] for claim in claims] == ["20Gi"] * 2
+    assert release.addresses() == original
+
+
+def test_acl_file_and_sidecar(release):
+    users, create, _, update = (documented("ACL users", index) for index in range(4))
+    Path("users.acl").write_text(users)
+    shell(create)
+    release.install(**example("ACL users", 2), **example("Sidecars and extra volumes"))
+    eventually("the sidecar prints the log", lambda: "Ready to accept connections" in kubectl("logs", PODS[0], "--container=logs"))
+    app = release.connect(PODS[1], username="app", password="app-password")
+    assert app.set("app:key", "value")
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        app.set("shop:key", "value")
+
+    Path("users.acl").write_text(users.replace("~app:", "~shop:"))
+    shell(update)
+    assert release.connect(PODS[1], username="app", password="app-password").set("shop:key", "value")
+    with pytest.raises(redis.AuthenticationError):
+        release.connect(PODS[1], password=None).ping()
+
+
+def test_single_node_with_a_failing_archiver(release):
+    configure_bucket(release, {"AWS_CA_BUNDLE": "/missing"})
+    release.install(replicas=1)
+    eventually("the archiver fails twice", lambda: kubectl("logs", PODS[0], "--container=archiver").count("The archiver exited") >= 2)
+    release.wait()
+
+    client = release.connect(PODS[0])
+    assert 512 << 20 < client.info("memory")["maxmemory_effective"] < 1 << 30, "the data limit follows the container's memory limit"
+    client.set("key", "value")
+    shell(documented("Back up and restore", 0))
+    client.flushall()
+    shell(documented("Back up and restore", 1))
+    assert client.get("key") == "value"
+
+    # The script that runs the node passes a stop signal on, and returns the node's exit code.
+    release.execute(PODS[0], "kill", 1)
+    assert release.wait_for_exit(PODS[0]) == 0
+    release.deploy(config={"no-such-setting": 1})
+    assert release.wait_for_exit(PODS[0], "no-such-setting") != 0
+
+
+@pytest.mark.parametrize(("auth", "reply"), [({"enabled": False}, "PONG"), ({"existingSecret": "empty"}, "DENIED")])
+def test_remote_clients_need_a_password_unless_auth_is_disabled(release, auth, reply):
+    kubectl("create", "secret", "generic", "empty", "--from-literal=password=")
+    release.install(replicas=1, auth=auth)
+    assert reply in release.execute(PODS[0], "sh", "-c", "redis-cli -h $POD_IP PING 2>&1; true")

@@ -18,14 +18,6 @@
 {{ include "steadfast.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* The value of --cluster. The pod with the ordinal N is node N + 1. */}}
-{{- define "steadfast.members" -}}
-{{- range $ordinal := until (int .Values.replicas) -}}
-{{- if $ordinal }},{{ end -}}
-{{ add1 $ordinal }}={{ include "steadfast.name" $ }}-{{ $ordinal }}.{{ include "steadfast.podDomain" $ }}:7000
-{{- end -}}
-{{- end -}}
-
 {{/* The name of the Secret that holds the password. */}}
 {{- define "steadfast.passwordSecret" -}}
 {{ .Values.auth.existingSecret | default (printf "%s-password" (include "steadfast.name" .)) }}
@@ -49,6 +41,12 @@
 {{/* The labels that select the pods of this release. */}}
 {{- define "steadfast.selector" -}}
 app.kubernetes.io/name: steadfast
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{/* The labels of the pod that shrinks the cluster. The Services and the disruption budget must not select it. */}}
+{{- define "steadfast.shrinkSelector" -}}
+app.kubernetes.io/name: steadfast-shrink
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 

@@ -5,7 +5,7 @@ YAML reads `yes` and `no` as booleans, Helm would print a large number with an e
 {{- define "steadfast.settings" -}}
 {{- $managed := list "node-id" "cluster" "join" "peer-bind" "cluster-secret-file" "dir" "bind" "port" "protected-mode" "requirepass" -}}
 {{- $managed = concat $managed (list "metrics-port" "metrics-bind" "daemonize" "tls-port" "tls-cluster" "tls-auth-clients") -}}
-{{- $managed = concat $managed (list "tls-cert-file" "tls-key-file" "tls-ca-cert-file") -}}
+{{- $managed = concat $managed (list "tls-cert-file" "tls-key-file" "tls-ca-cert-file" "aclfile") -}}
 {{- range $name, $values := .Values.config }}
 {{- if has $name $managed }}
 {{- fail (printf "The chart controls the setting %s. Nothing was changed. Remove config.%s, and see values.yaml for alternatives." $name $name) }}

@@ -20,4 +20,12 @@ spec:
       relabelings:
         - targetLabel: job
           replacement: steadfast/{{ .Release.Namespace }}/{{ include "steadfast.name" . }}
+    {{- if .Values.backup.url }}
+    - port: archiver
+      path: /metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      relabelings:
+        - targetLabel: job
+          replacement: steadfast-backups/{{ .Release.Namespace }}/{{ include "steadfast.name" . }}
+    {{- end }}
 {{- end }}

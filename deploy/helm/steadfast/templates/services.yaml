@@ -44,3 +44,8 @@ spec:
     - name: http
       port: 9121
       targetPort: http
+    {{- if .Values.backup.url }}
+    - name: archiver
+      port: 9122
+      targetPort: archiver
+    {{- end }}

@@ -1,15 +1,11 @@
 {{- $name := include "steadfast.name" . }}
-{{- $noImage := "No image is published yet. Build one, push it to your registry, and set image.repository and image.tag." }}
-{{- /*
-The members of a Raft cluster change only through its log, never through --cluster. The number of members is therefore part of the
-selector, which the API server does not let anyone change. The check below only gives a clearer error, where Helm can query the server.
-*/}}
-{{- $members := int .Values.replicas | toString }}
-{{- $selector := set (include "steadfast.selector" . | fromYaml) "steadfast/members" $members }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "selector" "matchLabels" "steadfast/members" $members }}
-{{- if ne $installed $members }}
-{{- $problem := printf "This cluster has %s nodes, and replicas cannot be changed to %s. Nothing was changed." $installed $members }}
-{{- fail (printf "%s Set replicas=%s, or restore a backup into a new release (docs/kubernetes.md)." $problem $installed) }}
+{{- $selector := include "steadfast.selector" . | fromYaml }}
+{{- /* The API server would reject another size too, but without a remedy. It normalizes quantities, so an annotation keeps the text. */}}
+{{- $size := .Values.persistence.size }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "steadfast/volume-size" $size }}
+{{- if ne $installed $size }}
+{{- $problem := printf "An upgrade alone cannot change persistence.size from %s to %s. Nothing was changed." $installed $size }}
+{{- fail (printf "%s Follow \"Grow the volumes\" in docs/kubernetes.md." $problem) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -18,8 +14,10 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "steadfast.labels" . | nindent 4 }}
+  annotations:
+    steadfast/volume-size: {{ $size }}
 spec:
-  replicas: {{ $members }}
+  replicas: {{ int .Values.replicas }}
   serviceName: {{ include "steadfast.headless" . }}
   # No pod is ready before its peers run, so the pods must start together. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -30,32 +28,16 @@ spec:
     metadata:
       labels:
         {{- merge (dict) $selector .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
       annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- merge (dict) .Values.podAnnotations (dict "kubectl.kubernetes.io/default-container" "steadfast") | toYaml | nindent 8 }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "steadfast.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds 30 }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
         {{- range . }}
-        - name: {{ quote . }}
+        - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" $selector)) | toJson }}
         {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity:
         podAntiAffinity:
@@ -80,13 +62,11 @@ spec:
             {{- end }}
       containers:
         - name: steadfast
-          image: {{ printf "%s:%s" (required $noImage .Values.image.repository) (required $noImage .Values.image.tag) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "steadfast.container" . | nindent 10 }}
+          {{- include "steadfast.script" (.Files.Get "scripts/run-node.sh") | nindent 10 }}
           args:
             - redis-server
             {{- include "steadfast.settings" . | trim | nindent 12 }}
-            - --node-id=hostname
-            - --cluster={{ include "steadfast.members" . }}
             # The pod's own DNS record may be missing or outdated when the server starts.
             - --peer-bind=$(POD_IP)
             - --cluster-secret-file=/etc/steadfast/cluster/secret
@@ -96,6 +76,9 @@ spec:
             - "--metrics-bind=* -::*"
             # With auth.enabled, protected mode rejects remote clients if the Secret holds an empty password.
             - --protected-mode={{ ternary "yes" "no" .Values.auth.enabled }}
+            {{- if .Values.acl.existingSecret }}
+            - --aclfile=/etc/steadfast/acl/users.acl
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - --port=0
             - --tls-port=6379
@@ -112,12 +95,15 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            {{- if .Values.auth.enabled }}
-            - name: REDIS_PASSWORD
+            {{- include "steadfast.scriptVariables" . | nindent 12 }}
+            - name: REPLICAS
               valueFrom:
-                secretKeyRef:
-                  name: {{ include "steadfast.passwordSecret" . | quote }}
-                  key: {{ include "steadfast.passwordKey" . | quote }}
+                configMapKeyRef: {name: {{ $name }}-replicas, key: replicas}
+            - name: REQUESTED_REPLICAS
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-requested, key: replicas, optional: true}
+            {{- if .Values.auth.enabled }}
+            {{- include "steadfast.passwordVariable" . | nindent 12 }}
             {{- end }}
           ports:
             - name: redis
@@ -137,30 +123,61 @@ spec:
               path: /readyz
               port: http
             {{- toYaml .Values.readinessProbe | nindent 12 }}
-          {{- with .Values.shutdownDelaySeconds }}
-          lifecycle:
-            preStop:
-              exec:
-                command: [sleep, {{ int . | quote }}]
-          {{- end }}
+          {{- include "steadfast.shutdownDelay" . | nindent 10 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            {{- toYaml .Values.securityContext | nindent 12 }}
-          terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: tmp
-              mountPath: /tmp
             - name: cluster-secret
               mountPath: /etc/steadfast/cluster
               readOnly: true
-            {{- if .Values.tls.enabled }}
-            - name: tls
-              mountPath: /etc/steadfast/tls
+            {{- if .Values.acl.existingSecret }}
+            - name: acl
+              mountPath: /etc/steadfast/acl
               readOnly: true
             {{- end }}
+            {{- include "steadfast.sharedMounts" . | nindent 12 }}
+        {{- if .Values.backup.url }}
+        - name: archiver
+          {{- include "steadfast.container" . | nindent 10 }}
+          {{- include "steadfast.script" (.Files.Get "scripts/run-archiver.sh") | nindent 10 }}
+          args:
+            - --dir=/data
+            - {{ printf "--to=%s" .Values.backup.url | replace "$" "$$" | quote }}
+            {{- with .Values.backup.keep }}
+            - --keep={{ . }}
+            {{- end }}
+            - --metrics-port=9122
+            - --metrics-bind=$(POD_IP)
+          envFrom:
+            - secretRef:
+                {{- $noCredentials := "backup.url needs backup.existingSecret: the name of a Secret with the AWS_ variables." }}
+                name: {{ required $noCredentials .Values.backup.existingSecret | quote }}
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            {{- if .Values.auth.enabled }}
+            {{- include "steadfast.passwordVariable" . | nindent 12 }}
+            {{- end }}
+          ports:
+            - name: archiver
+              containerPort: 9122
+          {{- include "steadfast.shutdownDelay" . | nindent 10 }}
+          resources:
+            {{- $nodeLimit := pick ((.Values.resources).limits | default dict) "memory" }}
+            {{- merge (dict) (.Values.backup.resources | default dict) (dict "limits" $nodeLimit) | toYaml | nindent 12 }}
+          volumeMounts:
+            - name: data
+              mountPath: /data
+              readOnly: true
+            {{- include "steadfast.sharedMounts" . | nindent 12 }}
+        {{- end }}
+        {{- with .Values.sidecars }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
@@ -172,11 +189,19 @@ spec:
               - key: {{ include "steadfast.clusterSecretKey" . | quote }}
                 path: secret
         {{- if .Values.tls.enabled }}
-        - name: tls
+        {{- include "steadfast.tlsVolume" . | nindent 8 }}
+        {{- end }}
+        {{- with .Values.acl.existingSecret }}
+        - name: acl
           secret:
-            {{- $noCertificate := "tls.enabled needs tls.existingSecret: the name of a Secret with tls.crt, tls.key and ca.crt." }}
-            secretName: {{ required $noCertificate .Values.tls.existingSecret | quote }}
+            secretName: {{ quote . }}
             defaultMode: 288 # 0440
+            items:
+              - key: {{ quote $.Values.acl.existingSecretKey }}
+                path: users.acl
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
@@ -190,4 +215,4 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ $size }}

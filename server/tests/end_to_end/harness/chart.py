@@ -9,7 +9,7 @@ import yaml
 ROOT = Path(__file__).resolve().parents[4]
 CHART = ROOT / "deploy/helm/steadfast"
 RELEASE, NAMESPACE = "steadfast", "cache"
-IMAGE = {"repository": "registry.example/steadfast", "tag": "test"}
+IMAGE = {"repository": "registry.example.com/steadfast", "tag": "0.1.0"}
 
 
 def tool(group, name):

@@ -86,7 +86,8 @@ def _turn_over_twice(client):
 
 def _collection_client(client):
     settings = client.get_connection_kwargs()
-    return redis.Redis(settings["host"], db=COLLECTION_DB, decode_responses=True, socket_timeout=settings["socket_timeout"])
+    shared = {name: settings.get(name) for name in ("host", "password", "socket_timeout")}
+    return redis.Redis(db=COLLECTION_DB, decode_responses=True, **shared)
 
 
 def _write_collection(client):
