@@ -7,7 +7,7 @@ use std::thread;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Node, TempDir, steadfast, wait_for};
+use crate::harness::{Node, TempDir, query, steadfast, wait_for};
 use crate::three_nodes::{Cluster, increment_until_stopped};
 
 /// Runs `steadfast cluster`. Returns whether it succeeded, and its output.
@@ -226,6 +226,10 @@ fn an_upgrade_is_not_finalized_while_a_member_is_down() {
         });
     };
     wait_for_result(true, "nothing to finalize");
+    wait_for("the leader has nothing to do", || {
+        let mut leader = cluster.nodes[cluster.leader()].client();
+        (query(&mut leader, "RAFT FINALIZE") == "OK").then_some(())
+    });
     cluster.nodes[2].kill();
     wait_for_result(false, "node 3 is unreachable");
 }

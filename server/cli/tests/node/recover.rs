@@ -73,7 +73,7 @@ pub(crate) fn locate(dir: &Path, marker: &str) -> (u64, u64) {
 /// Leaves the record of a node that has died twice in this request.
 pub(crate) fn record_two_deaths(dir: &Path, (index, request): (u64, u64)) {
     let mut record = [0; size_of::<ApplyRecord>() / 8];
-    for word in [0, record.len() - 5] {
+    for word in [0, record.len() - 9] {
         record[word..word + 2].copy_from_slice(&[index, request]);
     }
     let bytes = record.map(u64::to_le_bytes);
