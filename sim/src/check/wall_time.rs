@@ -5,7 +5,8 @@
 //! majority of the clocks agree and no other fault is active, wall time must converge to those
 //! clocks.
 //!
-//! If no machine restarts, log time must not be ahead even if all clocks are wrong.
+//! If the clocks are correct at first and no machine restarts, log time must not be ahead even
+//! after a step of all clocks.
 //!
 //! `log_time` and the model check that a step does not affect TTLs.
 
@@ -38,8 +39,9 @@ pub struct ClockHistory {
     samples: BTreeMap<Duration, Sample>,
     /// The indexes of the nodes whose clocks have ever been wrong.
     wrong: BTreeSet<usize>,
-    /// Whether every node can measure its downtime with its monotonic clock.
-    is_downtime_known: bool,
+    /// Whether log time starts at real time, and every node can measure its downtime with its
+    /// monotonic clock.
+    is_real_time_known: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +59,8 @@ impl ClockHistory {
             matches!(planned.fault, Fault::ClockJump { .. } | Fault::Kill { .. })
                 && matches!(planned.when, Trigger::At(RECORDED_MS..))
         });
-        Self { is_downtime_known, ..Self::default() }
+        let starts_correct = plan.header.clocks.iter().all(|it| it.skew_ms.abs() <= AGREEMENT_MS);
+        Self { is_real_time_known: starts_correct && is_downtime_known, ..Self::default() }
     }
 
     /// Returns whether the next sample is due.
@@ -105,7 +108,7 @@ impl ClockHistory {
             });
             let text = if sample.is_minority_wrong && ahead > gain_max {
                 format!("a minority of clocks has put log time {ahead} ms ahead")
-            } else if self.is_downtime_known && ahead > gain_max {
+            } else if self.is_real_time_known && ahead > gain_max {
                 format!("a step of the clocks has put log time {ahead} ms ahead")
             } else if sample.is_minority_wrong && error.abs() > error_before.abs() + gain_max {
                 format!(

@@ -50,6 +50,14 @@ fn full_cache_is_restored_and_its_flush_is_undone() {
     }
 }
 
+/// A new cluster can take its log time only from the wall clocks.
+#[test]
+fn clocks_that_are_ahead_from_the_start_are_no_violation() {
+    let mut plan = scenario::find("clock-step-restart").expect("the scenario exists").plan(3);
+    plan.header.clocks.iter_mut().for_each(|clock| clock.skew_ms = 420_000);
+    assert_eq!(simulate(&plan, None).violations, []);
+}
+
 /// No checker fails on these faults, so nothing else would notice if they had no effect.
 #[test]
 fn failing_lookups_throttling_and_less_memory_take_effect() {
