@@ -292,7 +292,7 @@ def test_rolling_upgrade_of_three_nodes_loses_no_write():
     for container in containers:
         wait_until_healthy(container)
     for node in (1, 2, 3):
-        assert f"Node {node}, last minute" in console_page(9120 + node)
+        assert f'Node {node}<small class="muted"> this node' in console_page(9120 + node)
         assert f"raft_node_id:{node}" in shell(f"redis-cli -h localhost -p {6378 + node} info raft")
 
     def addresses():
