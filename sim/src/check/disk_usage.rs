@@ -5,6 +5,9 @@
 //! failures and unreachable followers let the log grow for a while, so `service.rs` applies these
 //! limits to the runs that have faults.
 
+use std::collections::BTreeMap;
+
+use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::plan::PlanHeader;
 
@@ -17,9 +20,28 @@ const TAIL_SPANS_MAX: u64 = 4;
 const SPANS_MAX: u64 = 3;
 /// The allowance for partly used segments: the active one, the spare one and the oldest one.
 const SEGMENTS_MAX: u64 = 3;
+/// The disk space of an entry besides its payload, if the entry is appended on its own.
+const ENTRY_OVERHEAD_BYTES: u64 = 96;
 
-/// Checks a node's files, given as `(name, length in bytes)`.
-pub fn check(header: &PlanHeader, node: u64, files: &[(String, u64)]) -> Option<Violation> {
+/// Returns the size of the log between a node's last two snapshots. The node keeps these entries in
+/// case the last snapshot is damaged. If a fault has delayed that snapshot, no setting limits them.
+pub fn bytes_between_snapshots(files: &[(String, u64)], log: &BTreeMap<u64, LogRecord>) -> u64 {
+    let index = |name: &str| u64::from_str_radix(name.strip_prefix("snapshot-")?, 16).ok();
+    let mut indexes: Vec<u64> = files.iter().filter_map(|(name, _)| index(name)).collect();
+    indexes.sort_unstable();
+    let Some(last) = indexes.pop() else { return 0 };
+    let entries = log.range(indexes.pop().unwrap_or(0)..=last);
+    entries.map(|(_, record)| record.payload.len() as u64 + ENTRY_OVERHEAD_BYTES).sum()
+}
+
+/// Checks a node's files, given as `(name, length in bytes)`. The log may exceed the limit that
+/// follows from the settings by `extra_log_bytes`.
+pub fn check(
+    header: &PlanHeader,
+    node: u64,
+    files: &[(String, u64)],
+    extra_log_bytes: u64,
+) -> Option<Violation> {
     let of = |kind: &'static str| files.iter().filter(move |(name, _)| name.starts_with(kind));
     let snapshots = of("snapshot-").count();
     let log_bytes: u64 = of("log-").map(|(_, bytes)| bytes).sum();
@@ -27,7 +49,8 @@ pub fn check(header: &PlanHeader, node: u64, files: &[(String, u64)]) -> Option<
     let threshold = header.snapshot_log_bytes * (7 + node) / 8;
     let log_max = header.snapshot_log_bytes * TAIL_SPANS_MAX
         + threshold * SPANS_MAX
-        + header.segment_bytes * SEGMENTS_MAX;
+        + header.segment_bytes * SEGMENTS_MAX
+        + extra_log_bytes;
     // a single value may exceed the limit
     let has_large_values = header.mix.large_values || header.mix.big_percent > 0;
     // A file that is being deleted no longer belongs to the history.
@@ -51,6 +74,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_log_between_the_last_two_complete_snapshots_is_allowed_for() {
+        let (payload, applied_at) = (vec![0; 4], std::time::Duration::ZERO);
+        let record = LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at };
+        let log = (1..100).map(|index| (index, record.clone())).collect();
+        let files = ["snapshot-20.own.part", "snapshot-a", "snapshot-2", "snapshot-6"];
+        let files = files.map(|name| (name.to_owned(), 1));
+        let bytes = [1, 2, 4].map(|count| bytes_between_snapshots(&files[..count], &log));
+        assert_eq!(bytes, [0, 1000, 500]);
+    }
+
+    #[test]
     fn unbounded_growth_is_detected() {
         let mut header = crate::scenario::find("calm").expect("the scenario exists").plan(0).header;
         (header.segment_bytes, header.snapshot_log_bytes) = (4096, 8192);
@@ -58,7 +92,7 @@ mod tests {
         let found = |files: &[(&str, u64)]| {
             let files: Vec<(String, u64)> =
                 files.iter().map(|(name, bytes)| ((*name).to_owned(), *bytes)).collect();
-            check(&header, 1, &files).is_some()
+            check(&header, 1, &files, 0).is_some()
         };
         let snapshot = |at| ["snapshot-1", "snapshot-2", "snapshot-3.part", "snapshot-4"][at];
         assert!(!found(&[("log-1", 60_000), (snapshot(0), 1 << 30), (snapshot(1), 1 << 30)]));

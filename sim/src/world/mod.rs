@@ -338,7 +338,7 @@ impl World<'_> {
         }
         for node in &self.nodes {
             let files = node.image.lock().files();
-            self.violations.extend(disk_usage::check(&self.plan.header, node.id, &files));
+            self.violations.extend(disk_usage::check(&self.plan.header, node.id, &files, 0));
         }
     }
 

@@ -147,7 +147,11 @@ impl World<'_> {
             is_hung_but_reachable: effects().any(|it| matches!(it, HungDisk(_)))
                 && self.is_logged_as_reachable(node.id),
             last_write: self.service.on_one_node[index].sample().last_write,
-            excess_files: files.and_then(|it| disk_usage::check(&self.plan.header, node.id, &it)),
+            excess_files: files.and_then(|files| {
+                let log = &self.recorder.observations.borrow().log;
+                let extra_log_bytes = disk_usage::bytes_between_snapshots(&files, log);
+                disk_usage::check(&self.plan.header, node.id, &files, extra_log_bytes)
+            }),
         }
     }
 }
