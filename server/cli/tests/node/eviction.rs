@@ -41,7 +41,10 @@ fn eviction_keeps_locks_and_queues() {
     assert_eq!(query(&mut client, "RPUSH queue job"), "1");
     set_all(&mut client, 0..10_000);
     assert!(info_number(&node, "evicted_keys") > 7_000);
-    assert!(info_number(&node, "used_memory") <= 2 << 20);
+    // Writes may exceed the limit by a margin until the leader's next `EVICT` has been applied.
+    wait_for("the data is within the limit", || {
+        (info_number(&node, "used_memory") <= 2 << 20).then_some(())
+    });
     node.kill();
     node.restart();
     let mut client = node.client();
