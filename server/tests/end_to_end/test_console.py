@@ -689,9 +689,10 @@ def test_many_similar_keys_do_not_hide_locks_and_queues(page, console):
         pipeline.set("app:lock:report", 1, nx=True, ex=600).set("mutex", 1, nx=True, ex=600).rpush("celery", 1).execute()
     open_console(page, f"{console.url}/locks")
     expect(page.get_by_role("link", name="app:session:* (600)")).to_be_visible()
-    for region, first in [("Locks", ["app:lock:report", "mutex"]), ("Queues", ["celery"])]:
+    # The page shows three keys of each large group. Tokens with and without digits are separate groups.
+    for region, first, large_groups in [("Locks", ["app:lock:report", "mutex"], 3), ("Queues", ["celery"], 1)]:
         names = page.get_by_role("region", name=region).get_by_role("rowheader").all_inner_texts()
-        assert names[:len(first)] == first and len(names) < 10
+        assert names[:len(first)] == first and len(names) == len(first) + 3 * large_groups
     follow(page, "app:session:* (600)")
     assert page.get_by_role("rowheader").count() > 3
     for letters in itertools.product("abcd", repeat=3):
