@@ -120,6 +120,8 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("ERR wrong number of arguments to redis.", MISUSE),
     ("ERR wrong number or type of arguments", MISUSE),
     ("ERR the command would take too long", LIMITS),
+    ("ERR the commands that are blocked on this key", "no client blocks"),
+    ("ERR the script was not run, because an earlier", LIMITS),
     ("ERR the pattern is too complex", LIMITS),
     ("ERR the reads of the transaction have used up", LIMITS),
     ("ERR the transaction exceeded its budget", LIMITS),

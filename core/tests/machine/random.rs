@@ -271,7 +271,7 @@ fn random_commands_match_redis() {
 #[test]
 #[ignore = "long; needs a real Redis"]
 fn long_million_random_commands_match_redis() {
-    let total = run_redis_commands(1_300_000, Some(RedisOracle::start()));
+    let total = run_redis_commands(1_500_000, Some(RedisOracle::start()));
     println!("{} commands, {} succeeded", total.calls, total.successes);
     let lines = total.lines();
     lines.iter().for_each(|(description, count)| println!("{count:8} {description}"));
