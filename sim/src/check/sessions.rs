@@ -77,13 +77,14 @@ pub fn check(plan: &Plan, events: &[Event], log: &BTreeMap<u64, LogRecord>) -> V
             }
         }
     }
-    check_reachable_again(plan, &model, &downtimes, now_ms)
+    check_reachable_again(plan, events, &model, &downtimes, now_ms)
 }
 
 /// Reports a node that came back long ago but is still marked as unreachable at the end of the log.
 /// Nodes whose disk may have been replaced are exempt, and so are runs with unhealed faults.
 fn check_reachable_again(
     plan: &Plan,
+    events: &[Event],
     model: &Model,
     downtimes: &[Downtime],
     now_ms: u64,
@@ -93,11 +94,24 @@ fn check_reachable_again(
     let is_back = |node: &u64| {
         let mut intervals = downtimes.iter().filter(|downtime| downtime.node == *node);
         let is_up = intervals.all(|downtime| downtime.until_ms.saturating_add(SLACK_MS) < now_ms);
-        is_up && !plan.header.corruptible.contains(node)
+        is_up
+            && !has_just_restored(events, *node, now_ms)
+            && !plan.header.corruptible.contains(node)
     };
     let found = model.unreachable_nodes().find(is_back).filter(|_| is_healed);
     let text = |node| format!("n{node} is back, but is still marked as unreachable");
     found.map(|node| Violation::new("sessions", text(node))).into_iter().collect()
+}
+
+/// Whether `node` installed a snapshot less than `SLACK_MS` before `now_ms`. A node that needs a
+/// snapshot is not back before it has one. If a partition has interrupted a transfer, the next one
+/// begins only after a timeout, because the simulated network does not retransmit.
+fn has_just_restored(events: &[Event], node: u64, now_ms: u64) -> bool {
+    events.iter().any(|event| {
+        event.actor == Actor::Node(node)
+            && matches!(event.kind, EventKind::Restored { .. })
+            && now_ms < real_ms(event.at) + SLACK_MS
+    })
 }
 
 /// Returns the downtimes of all nodes.
@@ -127,6 +141,15 @@ fn downtime(node: u64, from: Duration, until_ms: u64) -> Downtime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restore_exempts_only_its_node_and_only_briefly() {
+        let (at, kind) = (Duration::from_secs(15), EventKind::Restored { index: 1, digest: 0 });
+        let events = [Event { at, actor: Actor::Node(3), kind }];
+        assert!(has_just_restored(&events, 3, real_ms(at) + 60));
+        assert!(!has_just_restored(&events, 2, real_ms(at) + 60));
+        assert!(!has_just_restored(&events, 3, real_ms(at) + SLACK_MS));
+    }
 
     /// A downtime lasts from the first stop to the next start, or forever.
     #[test]
