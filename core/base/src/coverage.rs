@@ -163,8 +163,6 @@ marks! {
     InstallInterrupted Rare "install-interrupted" "A snapshot stream ended before the snapshot was complete.";
     InstallAwaitedSpace VeryRare "install-awaited-space" "There was not enough disk space for a received snapshot.";
     InstalledOverState Common "installed-over-state" "A snapshot from the leader replaced the state of a running node.";
-    ReadAwaitedState Rare "read-awaited-state" "A read waited for a restore because the old state had been dropped to free memory.";
-    ReadWhileRestoring Rare "read-while-restoring" "A read was served from the old state while the new state was being restored.";
 
     // Log time.
     JumpClamped Common "jump-clamped" "A leader's wall clock was off by at least a second, and log time did not follow it.";
@@ -187,7 +185,7 @@ marks! {
     ExpiredAtDeadline Common "expired-at-deadline" "A key expired at the exact millisecond of its deadline.";
     ExecAborted Common "exec-aborted" "EXEC was aborted because a watched key had changed.";
     NoScript Common "no-script" "EVALSHA named a script that is not in the cache.";
-    WatchRejected Rare "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
+    WatchRejected Designed "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
     OnceRepeated Designed "once-repeated" "A repeated ONCE request got its recorded reply.";
     OnceTakenOver Designed "once-taken-over" "A repeated ONCE request took over the waiter of an earlier attempt.";
     OnceCancelled Designed "once-cancelled" "ONCE without a command cancelled a request that had not run.";

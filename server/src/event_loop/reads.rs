@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{ReadOutcome, WatchOutcome};
@@ -182,9 +181,6 @@ impl EventLoop {
                     let user = self.machine().users().stored_name(user); // the reply outlives `read`
                     contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
                 };
-            if self.replica.is_restoring() {
-                coverage::reached(Mark::ReadWhileRestoring);
-            }
             match outcome {
                 ReadOutcome::Reply(reply) => {
                     finished.extend(activity.measure_late_read(env, read.db, &argv, &reply, began));

@@ -526,6 +526,9 @@ mod tests {
     use std::task::{Wake, Waker};
 
     use steadfast_core::base::reply::Reply;
+    use steadfast_core::base::stamp::{Stamp, UnixMillis};
+    use steadfast_core::entry::{self, BatchPart};
+    use steadfast_core::machine::StateMachine;
     use steadfast_replication::api::{DriverRequest, Status};
     use tokio::io::{DuplexStream, ReadBuf, duplex};
     use tokio::sync::mpsc;
@@ -536,18 +539,19 @@ mod tests {
     use crate::env::Env;
     use crate::event_loop::group_commit;
     use crate::os::SystemClock;
+    use crate::replica::sandbox::LuaSandbox;
     use crate::replica::{Origin, RaftHandle};
     use crate::resp::Protocol;
 
     type Shared = SharedEventLoop;
 
     fn new_event_loop() -> Shared {
-        event_loop_with_driver(mpsc::channel(1).0)
+        event_loop_with(Config::default(), mpsc::channel(1).0)
     }
 
-    fn event_loop_with_driver(requests: mpsc::Sender<DriverRequest>) -> Shared {
+    fn event_loop_with(config: Config, requests: mpsc::Sender<DriverRequest>) -> Shared {
         let origin = Origin { node: 1, incarnation: 1 };
-        let (config, status) = (Config::default(), Arc::new(Status::default()));
+        let status = Arc::new(Status::default());
         let env = Env::new(config, Arc::new(SystemClock), Rc::new(()));
         let raft = RaftHandle::new(&env, status, requests, origin);
         let mut event_loop = EventLoop::new(
@@ -649,7 +653,7 @@ mod tests {
     #[test]
     fn waiter_that_leaves_a_node_without_a_leader_is_reported() {
         let (sender, mut requests) = mpsc::channel(16);
-        let event_loop = event_loop_with_driver(sender);
+        let event_loop = event_loop_with(Config::default(), sender);
         let mut conn = connect(&event_loop);
         exchange(&mut conn, b"BLPOP queue 0\r\n");
         let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
@@ -661,6 +665,61 @@ mod tests {
             let is_reported = std::iter::from_fn(|| requests.try_recv().ok())
                 .any(|it| matches!(it, DriverRequest::SetHasClosedClients(true)));
             assert_eq!(is_reported, has_left);
+        }
+    }
+
+    /// Returns the snapshot of a state at `index` in which `key` has the given value.
+    fn snapshot_with(index: u64, value: &[u8]) -> bytes::Bytes {
+        let mut batch = Vec::new();
+        entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, &[&b"SET"[..], b"key", value]);
+        let operations = [
+            entry::encode_bootstrap(1, [2, 3], &[], &[]),
+            entry::encode_register(2, 1, ""),
+            entry::encode_proposal(2, 1, 1, BatchPart::Whole, &batch),
+        ];
+        let first =
+            entry::encode_entry(Stamp::new(UnixMillis(1), 0), operations.iter().map(Vec::as_slice));
+        let (mut machine, mut sandbox) = (StateMachine::new(), LuaSandbox::new());
+        for at in 1..=index {
+            let payload = if at == 1 { &first[..] } else { &[] };
+            machine.apply(at, payload, &mut sandbox, &mut ()).expect("the entry is valid");
+        }
+        let mut snapshot = Vec::new();
+        machine.snapshot(&mut |chunk| snapshot.extend(chunk));
+        snapshot.into()
+    }
+
+    /// Restores a snapshot, and calls `meanwhile` just before the new state takes effect.
+    fn restore(event_loop: &Shared, index: u64, value: &[u8], meanwhile: impl FnOnce()) {
+        let mut snapshot = snapshot_with(index, value);
+        {
+            let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
+            replica.begin_restore(front.env.config(), index);
+            while !snapshot.is_empty() {
+                assert!(replica.step_restore(front, &mut snapshot));
+            }
+        }
+        meanwhile();
+        event_loop.borrow_mut().end_restore();
+        event_loop.borrow_mut().settle();
+    }
+
+    /// A node that is short of memory discards its keys first, and no read may see that empty state.
+    /// The simulator almost never gets here, because its disk reads take no time.
+    #[test]
+    fn stale_read_during_restore_sees_old_state_or_waits_for_new_one() {
+        let (old, new) = ("$3\r\nold\r\n", "$3\r\nnew\r\n");
+        for (memory_limit, during, after) in [(0, old, ""), (256 << 20, "", new)] {
+            let (sender, _requests) = mpsc::channel(16);
+            let event_loop = event_loop_with(Config { memory_limit, ..Config::default() }, sender);
+            restore(&event_loop, 1, b"old", || ());
+            let mut conn = connect(&event_loop);
+            assert_eq!(exchange(&mut conn, b"CLIENT CONSISTENCY stale\r\n"), "+OK\r\n");
+            restore(&event_loop, 2, b"new", || {
+                assert_eq!(exchange(&mut conn, b"GET key\r\n"), during);
+            });
+            assert_eq!(exchange(&mut conn, b""), after);
+            assert_eq!(exchange(&mut conn, b"GET key\r\n"), new);
         }
     }
 

@@ -126,9 +126,6 @@ impl Replica {
     /// next round.
     pub(crate) fn await_read_index(&mut self, env: &Env, index: Option<u64>, to: ReplyTo) {
         if let Some(index) = index {
-            if self.readable_index().is_none() {
-                coverage::reached(Mark::ReadAwaitedState);
-            }
             self.reads.rounds.await_index(index, env.deadline(), to);
         } else {
             if self.status().role() == Role::Leader {
