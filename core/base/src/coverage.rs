@@ -125,7 +125,7 @@ marks! {
     // Storage.
     TornTailCut Common "torn-tail-cut" "Recovery truncated a torn write at the end of the log.";
     DamageFound Rare "damage-found" "Corrupted data was found on disk.";
-    StartRefusedDamaged Rare "start-refused-damaged" "A node did not start because its directory was damaged.";
+    StartRefusedDamaged VeryRare "start-refused-damaged" "A node did not start because its directory was damaged.";
     StartRefusedByDisk Common "start-refused-by-disk" "A node did not start because of a disk error.";
     DamagedSnapshotSkipped Rare "damaged-snapshot-skipped" "The newest snapshot was damaged, so recovery used an older one or the log.";
     CompactionResumed VeryRare "compaction-resumed" "Recovery found segments left by an interrupted compaction.";
