@@ -45,6 +45,7 @@ pub mod commands;
 pub mod machine;
 pub mod rdb;
 pub mod script;
+pub mod shard;
 pub mod snapshot;
 pub mod spec;
 pub mod state;

@@ -57,6 +57,24 @@ pub trait Net: Send {
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>>;
 }
 
+/// Listens on the first of `addresses` that can be bound, and returns that address too.
+///
+/// # Errors
+/// The error for the last address.
+pub async fn bind_first(
+    net: &dyn Net,
+    addresses: Vec<SocketAddr>,
+) -> io::Result<(Box<dyn Listener>, SocketAddr)> {
+    let mut last_error = io::Error::other("the host name resolves to no address");
+    for address in addresses {
+        match net.bind(address).await {
+            Ok(listener) => return Ok((listener, address)),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
 /// The most connections of a peer port or an HTTP port, if there are enough file descriptors.
 pub const LISTENER_CONNECTIONS_MAX: usize = 128;
 

@@ -36,5 +36,6 @@ pub mod start;
 mod client;
 mod info;
 mod lifecycle;
+mod shard;
 mod stats;
 mod tracking;

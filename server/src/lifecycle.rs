@@ -57,6 +57,18 @@ pub(crate) enum FatalError {
          megabytes, check that all nodes have enough free memory."
     )]
     StartConfigNotApplied,
+    #[error("cannot listen for other shards on {host}:{port}: {source}. Check --cluster-port")]
+    ShardPort { host: String, port: u16, source: std::io::Error },
+    #[error(
+        "this node's data belongs to shard {0}. Nothing was changed. Start the node with --shard \
+         {0}, or give it another data directory."
+    )]
+    OtherShard(String),
+    #[error(
+        "this node cannot become part of a shard, because {0}. Nothing was changed. Start it \
+         without --shard, or give the shard new data directories."
+    )]
+    NotAShard(&'static str),
     /// The RDB file could not be written during a shutdown.
     #[error("{0}. This node had no persistence, so its data is lost")]
     FinalSave(#[source] Box<dyn std::error::Error + Send + Sync>),

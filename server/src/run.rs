@@ -13,7 +13,9 @@ use std::sync::Arc;
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Status};
 use steadfast_replication::driver::{self, LogWriterTask};
 use steadfast_replication::ports::{Clock, Disk, LocalBoxFuture, Net};
+use steadfast_replication::secret::SecureRng;
 use steadfast_replication::storage::StorageWorkers;
+use steadfast_replication::transport::shard::ShardAuth;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
 
@@ -21,7 +23,7 @@ use crate::config::Config;
 use crate::config::banner::log_banner;
 use crate::env::Env;
 use crate::errors::RunError;
-use crate::event_loop::{EventLoop, listeners, tasks};
+use crate::event_loop::{EventLoop, listeners, shard, tasks};
 use crate::http::HttpRequests;
 use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
@@ -29,6 +31,7 @@ use crate::os::{offload_syncs, spawn_thread};
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{Origin, RaftHandle, SkippedRequests};
+use crate::shard::Links;
 
 /// The real or simulated dependencies of a node.
 pub struct NodeDependencies<N> {
@@ -36,6 +39,8 @@ pub struct NodeDependencies<N> {
     pub net: N,
     /// The network for connections between nodes.
     pub peers: Box<dyn Net>,
+    /// The network for connections between shards. It is used only with `--shard`.
+    pub shard_net: Box<dyn Net>,
     /// The data directory.
     pub disk: Arc<dyn Disk>,
     /// The clock.
@@ -82,6 +87,7 @@ pub async fn run<N: Listeners>(
     let NodeDependencies {
         net,
         peers,
+        shard_net,
         disk,
         clock,
         process,
@@ -96,6 +102,7 @@ pub async fn run<N: Listeners>(
 
     let replication = config.replication(seed);
     let is_single_node = replication.members.is_empty();
+    let links = config.shard.is_on().then(|| new_links(&config, shard_net, &*disk, seed));
     let mut opened = driver::open(replication, disk).await.map_err(RunError::Open)?;
     let origin = Origin { node: opened.node_id(), incarnation: opened.incarnation() };
     let (cancellations, hold) = opened.plan_replay(observer.opened(origin.incarnation));
@@ -125,6 +132,9 @@ pub async fn run<N: Listeners>(
     if let Some(import) = initial_import {
         tasks.spawn_local(import.serve(Rc::clone(&event_loop)));
     }
+    if let Some(links) = links {
+        shard::spawn(&mut tasks, &event_loop, links);
+    }
     tasks::spawn(&mut tasks, &event_loop, event_receiver);
     listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);
     if let Some(requests) = http_requests {
@@ -142,6 +152,11 @@ pub async fn run<N: Listeners>(
     }
     let result = event_loop.borrow_mut().take_result();
     result.map_err(|error| RunError::Fatal(error.into()))
+}
+
+fn new_links(config: &Config, net: Box<dyn Net>, disk: &dyn Disk, seed: u64) -> Links {
+    let random = SecureRng::new(disk.random_id(), seed, 0); // no run has the incarnation 0
+    Links::new(net, ShardAuth::new(config.shard.secret.clone(), random))
 }
 
 /// Resolves when one of the tasks panics. Without this, the task's work would stop silently.

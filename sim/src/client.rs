@@ -1,6 +1,7 @@
 //! A simulated client. It connects to one node, sends requests one at a time or pipelined, and
 //! records each outcome in the history. If the outcome of a request is unknown, the client drops
-//! the connection and does not retry the request. Only `workload/once.rs` retries.
+//! the connection and does not retry the request. Only `workload/once.rs` retries. With shards,
+//! the client can also follow `MOVED` (`client/shard.rs`).
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -16,14 +17,20 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::history::value::{Argv, Parsed, ReplyScanner, Value, argv, encode_command, parse};
 use crate::history::{
     CLOSED, CLOSED_AT_STALE_READ, ConnectionId, Outcome, Request, SLOW_READ_BYTES, SLOW_READ_PAUSE,
-    SharedHistory, SubscriptionRecord, TRUNCATED_BY_CLIENT,
+    SharedHistory, SubscriptionRecord, TRUNCATED_BY_CLIENT, is_routing_error,
 };
 
 use crate::base::Violation;
 use crate::check::client_cache::ClientCache;
 use crate::check::observer::Observations;
+use crate::check::shard::ShardObserver;
+use crate::plan::Layout;
 use crate::ports::net::ClientStream;
 use crate::trace::{Actor, EventKind, SharedTrace, readable, record_event};
+
+mod shard;
+
+pub use shard::{SlotMap, with_hash_tags};
 
 /// How long a client waits for a reply. This is longer than a node may keep a request waiting.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(12);
@@ -34,20 +41,38 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const NEVER: Duration = Duration::from_secs(3600);
 
 /// Shared handles through which clients record their activity.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Recorder {
     /// The history of client operations.
     pub history: SharedHistory,
-    /// The record of what the nodes have applied.
-    pub observations: Rc<RefCell<Observations>>,
+    /// The Raft groups.
+    pub layout: Layout,
+    /// For each group, the record of what its nodes have applied.
+    pub observations: Vec<Rc<RefCell<Observations>>>,
     /// The event trace.
     pub trace: SharedTrace,
 }
 
 impl Recorder {
-    /// Returns the simulated time and the highest index that any node has applied.
-    fn now(&self) -> (Duration, u64) {
-        (turmoil::sim_elapsed().unwrap_or_default(), self.observations.borrow().highest_index())
+    /// Creates an empty recorder for the groups in `layout`.
+    pub fn new(layout: Layout) -> Self {
+        let observations = layout.shards().map(|number| {
+            let shard = layout.is_sharded().then(|| ShardObserver::new(&layout, number));
+            Rc::new(RefCell::new(Observations { shard, ..Observations::default() }))
+        });
+        let observations = observations.collect();
+        Self { history: Rc::default(), layout, observations, trace: SharedTrace::default() }
+    }
+
+    /// Returns the record of the group that `node` belongs to.
+    pub fn observations_of(&self, node: u64) -> &Rc<RefCell<Observations>> {
+        &self.observations[self.layout.shard_of(node)]
+    }
+
+    /// Returns the simulated time, and the highest index that the group of `node` has applied.
+    fn now(&self, node: u64) -> (Duration, u64) {
+        let applied = self.observations_of(node).borrow().highest_index();
+        (turmoil::sim_elapsed().unwrap_or_default(), applied)
     }
 }
 
@@ -60,7 +85,7 @@ struct Connection {
     reads_slowly: bool,
 }
 
-/// A simulated client with at most one connection to a node.
+/// A simulated client with at most one connection to each Raft group.
 pub struct Client {
     name: String,
     node: u64,
@@ -73,6 +98,8 @@ pub struct Client {
     pub reads_slowly: bool,
     /// Whether the client gives up on a node that is slow to reply.
     has_timeouts: bool,
+    /// Set if the client sends each request to the shard of its keys.
+    router: Option<shard::Router>,
     recorder: Recorder,
 }
 
@@ -87,6 +114,7 @@ impl Client {
             resp3: false,
             reads_slowly: false,
             has_timeouts: true,
+            router: None,
             recorder,
         }
     }
@@ -101,6 +129,11 @@ impl Client {
         if self.has_timeouts { usual } else { NEVER }
     }
 
+    /// Returns the Raft groups of the run.
+    pub fn layout(&self) -> &Layout {
+        &self.recorder.layout
+    }
+
     /// Returns the id of the node that this client uses.
     pub fn node(&self) -> u64 {
         self.node
@@ -111,19 +144,21 @@ impl Client {
         self.connection.as_ref().map(|connection| connection.id)
     }
 
-    /// Drops the connection and uses `node` from now on.
+    /// Drops the connections and uses `node` from now on.
     pub fn move_to(&mut self, node: u64) {
         (self.node, self.connection) = (node, None);
+        self.reset_routes();
     }
 
-    /// Drops the connection, and also one that was abandoned.
+    /// Drops the connections, and also one that was abandoned.
     pub fn disconnect(&mut self) {
-        (self.connection, self.abandoned) = (None, None);
+        self.move_to(self.node);
+        self.abandoned = None;
     }
 
     /// Makes the nodes report their final state from now on.
     pub fn request_final_states(&self) {
-        self.recorder.observations.borrow_mut().closing = true;
+        self.recorder.observations.iter().for_each(|group| group.borrow_mut().closing = true);
     }
 
     /// Sends one request and waits for its outcome.
@@ -134,6 +169,15 @@ impl Client {
 
     /// Sends `requests` as one pipeline and waits for all outcomes.
     pub async fn pipeline(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
+        if self.router.is_some() {
+            self.follow_redirects(requests).await
+        } else {
+            self.exchange(&requests).await
+        }
+    }
+
+    /// Sends `requests` to the current node and waits for all outcomes.
+    async fn exchange(&mut self, requests: &[Request]) -> Vec<Outcome> {
         let Some(mut connection) = self.take_connection().await else {
             return requests.iter().map(|_| Outcome::NotApplied("no connection".into())).collect();
         };
@@ -159,11 +203,11 @@ impl Client {
                 self.report_violation(&format!("{}: {text}", request.readable()));
             }
             // An unknown outcome also has a return time: the time at which the client gave up.
-            let now = self.recorder.now();
+            let now = self.recorder.now(self.node);
             self.recorder.history.borrow_mut().complete(op_index, outcome.clone(), now);
             outcomes.push(outcome);
         }
-        self.trace_outcomes(&requests, &outcomes);
+        self.trace_outcomes(requests, &outcomes);
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
         if is_known {
             self.connection = Some(connection);
@@ -180,6 +224,7 @@ impl Client {
         missing_bytes: usize,
         send_twice: bool,
     ) {
+        let requests = self.route(requests);
         let Some(mut connection) = self.take_connection().await else { return };
         let mut bytes = Vec::new();
         let mut last_start = 0;
@@ -198,7 +243,7 @@ impl Client {
         let _ = connection.stream.write_all(&bytes).await;
         if let Some(last) = op_indexes.last() {
             let outcome = Outcome::NotApplied(TRUNCATED_BY_CLIENT.into());
-            let now = self.recorder.now();
+            let now = self.recorder.now(self.node);
             self.recorder.history.borrow_mut().complete(*last, outcome, now);
         }
         self.trace_note(format!("disconnects in the middle of {}", format_requests(&requests)));
@@ -207,6 +252,7 @@ impl Client {
     /// Sends `request` and does not wait for its outcome. Later requests use a new connection. If
     /// `stays_open` is set, the old one stays open until the next call of this method.
     pub async fn send_and_abandon(&mut self, request: &Request, stays_open: bool) {
+        let request = &self.route(vec![request.clone()])[0];
         let Some(mut connection) = self.take_connection().await else { return };
         let mut bytes = Vec::new();
         encode(&mut bytes, request);
@@ -293,7 +339,8 @@ impl Client {
                 match outcome {
                     Outcome::Reply(value) => {
                         let violation = cache.read(&label, key, &value);
-                        self.recorder.observations.borrow_mut().violations.extend(violation);
+                        let observations = self.recorder.observations_of(self.node);
+                        observations.borrow_mut().violations.extend(violation);
                     }
                     Outcome::NotApplied(_) => {} // the cached value stays as it is
                     Outcome::Unknown(_) => return outcomes,
@@ -334,7 +381,7 @@ impl Client {
                 }
             }
         }
-        let now = self.recorder.now();
+        let now = self.recorder.now(self.node);
         self.recorder.history.borrow_mut().complete(op_index, outcome.clone(), now);
         self.trace_outcomes(std::slice::from_ref(request), std::slice::from_ref(&outcome));
         outcome
@@ -351,12 +398,12 @@ impl Client {
 
     fn report_violation(&self, description: &str) {
         let text = format!("{} on n{}: {description}", self.name, self.node);
-        let mut observations = self.recorder.observations.borrow_mut();
+        let mut observations = self.recorder.observations_of(self.node).borrow_mut();
         observations.violations.push(Violation::new("protocol", text));
     }
 
     fn invoke(&self, connection: ConnectionId, request: &Request) -> usize {
-        let now = self.recorder.now();
+        let now = self.recorder.now(self.node);
         let mut history = self.recorder.history.borrow_mut();
         history.invoke(&self.name, connection, request.clone(), now)
     }
@@ -411,7 +458,8 @@ impl Client {
         if !matches!(pong, Value::Simple(_)) {
             return None;
         }
-        let incarnation = self.recorder.observations.borrow().incarnation_of(self.node);
+        let incarnation =
+            self.recorder.observations_of(self.node).borrow().incarnation_of(self.node);
         connection.id = ConnectionId { node: self.node, incarnation, client: client as u64 };
         Some(connection)
     }
@@ -449,10 +497,10 @@ impl Connection {
     }
 
     /// Reads the outcome of `request`. The outcome of a transaction is the reply to `EXEC` or
-    /// `DISCARD`.
+    /// `DISCARD`, unless a shard has refused the slot of a command.
     async fn read_outcome(&mut self, request: &Request) -> io::Result<Outcome> {
         let calls = match request.without_once() {
-            Request::Command(_) | Request::Once(..) | Request::Settle(_) => {
+            Request::Command(_) | Request::Once(..) | Request::Settle(..) => {
                 return self.read_value().await.map(Outcome::from_reply);
             }
             Request::Stale(_) => return self.read_stale_outcome().await,
@@ -467,7 +515,9 @@ impl Connection {
             Request::Discarded(_) => check_discard_replies(&before, &exec),
             _ => check_transaction_replies(&before, &exec),
         };
-        Ok(Outcome::from_reply(exec))
+        let refusal =
+            before.into_iter().find(|it| matches!(it, Value::Error(it) if is_routing_error(it)));
+        Ok(Outcome::from_reply(refusal.unwrap_or(exec)))
     }
 
     /// Reads the outcome of a read that was sent between two `CLIENT CONSISTENCY` commands.
@@ -562,9 +612,10 @@ fn encode(out: &mut Vec<u8>, request: &Request) {
         Request::Once(id, request) if request.is_transaction() => {
             encode_multi(out, request.calls(), &[id.prefix(), argv([b"EXEC"])].concat());
         }
-        Request::Once(id, _) | Request::Settle(id) => {
+        Request::Once(id, _) => {
             encode_command(out, &[id.prefix(), request.calls().concat()].concat());
         }
+        Request::Settle(id, key) => encode_command(out, &id.settle(key.as_deref())),
     }
 }
 

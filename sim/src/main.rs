@@ -276,6 +276,9 @@ fn run_seeds(args: RunArgs) -> Result<ExitStatus, ToolError> {
 
 fn render_view(source: &PlanSource, out: &Path) -> Result<ExitStatus, ToolError> {
     let (bug, plan) = (source.bug.as_deref(), source.plan()?);
+    if plan.is_sharded() {
+        return Err(ToolError::ViewOfShards);
+    }
     let (report, _) = replay::run_timed(&plan, bug)?;
     let file =
         source.plan.as_ref().map_or_else(|| "PLAN".into(), |path| path.display().to_string());

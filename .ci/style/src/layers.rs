@@ -25,7 +25,7 @@ const CRATES: [Crate; 4] = [
         layers: &[
             &["base"],
             &["spec", "types"],
-            &["rdb", "acl", "script", "keyspace"],
+            &["rdb", "acl", "script", "keyspace", "shard"],
             &["search"],
             &["state"],
             &["txn"],
@@ -49,7 +49,7 @@ const CRATES: [Crate; 4] = [
     },
     Crate {
         folder: "server",
-        modules_max: 23,
+        modules_max: 24,
         layers: &[
             &["errors", "resp", "lifecycle", "private_files"],
             &["redis_format"],
@@ -57,7 +57,7 @@ const CRATES: [Crate; 4] = [
             &["ports"],
             &["apply_tracker", "env"],
             &["client"],
-            &["stats", "tracking"],
+            &["stats", "tracking", "shard"],
             &["frontend"],
             &["replica"],
             &["info"],
@@ -240,8 +240,9 @@ fn tools_import_only_from_lower_layers() {
         &["client"],
         &["paths", "progress", "signals"],
         &["bucket", "schedule"],
-        &["cluster", "dev", "entrypoint", "offline", "redis_cli"],
-        &["transfer"],
+        &["cluster", "entrypoint", "offline", "redis_cli"],
+        &["shard"],
+        &["dev", "transfer"],
         &["args"],
     ];
     let sources = sources_in(&root().join("server/tools/src"));

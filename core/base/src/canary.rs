@@ -477,6 +477,28 @@ pub enum Canary {
     LoadIgnoresLimit,
     /// A large value is loaded without its last part.
     LoadDropsLastPart,
+
+    // ---- shards ----
+    /// A shard serves the keys of any slot.
+    SlotOwnerUnchecked,
+    /// A gateway answers reads of another shard's keys itself.
+    SlotOwnerUncheckedByReads,
+    /// A shard serves keys before it has been assigned slots.
+    NewShardServes,
+    /// A shard settles the `ONCE` request of another shard's slot.
+    OnceSettledAnywhere,
+    /// A script can access the keys of any slot.
+    ScriptLeavesSlot,
+    /// The default dead-letter list is in another slot than its queue.
+    DeadLetterInOtherSlot,
+    /// A change to the definitions is confirmed before the last shard has its copy.
+    DefinitionsConfirmedEarly,
+    /// A change to the definitions is applied only by the shard that receives it.
+    DefinitionsChangedLocally,
+    /// Every replica sends a published message to the other shards.
+    MessageForwardedByAll,
+    /// A published message is not sent to the other shards.
+    MessageNotForwarded,
 }
 
 /// Whether this build supports injected bugs.

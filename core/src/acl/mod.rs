@@ -30,7 +30,7 @@ pub use user::{PasswordHash, RuleError, User, hash_password, hex};
 use crate::base::bytes::{put_prefixed, read_array, read_prefixed};
 use crate::base::xxh3::xxh3_128;
 use crate::entry::Principal;
-use crate::spec::Table;
+use crate::spec::local_commands::CommandNames;
 
 /// The user that a connection runs as until it authenticates as another user.
 pub const DEFAULT: &[u8] = b"default";
@@ -171,14 +171,14 @@ impl Users {
         MEMORY_PER_BYTE * self.bytes
     }
 
-    /// Returns whether the users would stay within the size limit if `user` were added.
-    pub(crate) fn can_fit(&self, name: &[u8], user: &User) -> bool {
-        self.bytes + encode_user(name, user).len() <= BYTES_MAX
+    /// Returns the size of the output of [`Self::write`], which [`BYTES_MAX`] limits.
+    pub const fn encoded_bytes(&self) -> usize {
+        self.bytes
     }
 
-    /// Returns whether the users are within the size limit.
-    pub const fn is_within_limit(&self) -> bool {
-        self.bytes <= BYTES_MAX
+    /// Returns [`Self::encoded_bytes`] plus the size of `user`.
+    pub(crate) fn encoded_bytes_with(&self, name: &[u8], user: &User) -> usize {
+        self.bytes + encode_user(name, user).len()
     }
 
     /// Returns the users' contribution to the state digest, which is 0 if they were never changed.
@@ -190,12 +190,12 @@ impl Users {
     ///
     /// # Errors
     /// Returns the index of the invalid rule and the reason.
-    pub fn define<H>(
+    pub fn define(
         &mut self,
         name: &[u8],
         rules: &[Vec<u8>],
         all_channels: bool,
-        commands: &Table<H>,
+        commands: &impl CommandNames,
     ) -> Result<(), (usize, RuleError)> {
         let mut user = User::new(all_channels);
         for (at, rule) in rules.iter().enumerate() {
@@ -220,7 +220,7 @@ impl Users {
 
     /// Decodes the output of [`Self::write`]. Returns `None` if the bytes are malformed or a rule
     /// names an unknown command.
-    pub fn read<H>(mut bytes: &[u8], commands: &Table<H>) -> Option<Self> {
+    pub fn read(mut bytes: &[u8], commands: &impl CommandNames) -> Option<Self> {
         let mut users = Self::default();
         while !bytes.is_empty() {
             let name = read_prefixed(&mut bytes)?;

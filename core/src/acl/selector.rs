@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use super::RuleError;
 use crate::base::glob;
 use crate::spec::args::keyword;
-use crate::spec::local_commands::{CommandKind, command_kind, rule_matches};
-use crate::spec::{Categories, KeyAccess, Table};
+use crate::spec::local_commands::{CommandKind, CommandNames, rule_matches};
+use crate::spec::{Categories, KeyAccess};
 
 /// The work of visiting a selector, a rule or a pattern, in the unit of `crate::base::cost`.
 const RULE_WORK: usize = 32;
@@ -99,7 +99,11 @@ impl Selector {
     }
 
     /// Applies a rule.
-    pub(super) fn set<H>(&mut self, rule: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
+    pub(super) fn set(
+        &mut self,
+        rule: &[u8],
+        commands: &impl CommandNames,
+    ) -> Result<(), RuleError> {
         match (keyword(rule).as_slice(), rule) {
             (b"ALLKEYS" | b"~*", _) => (self.all_keys, self.keys) = (true, Vec::new()),
             (b"RESETKEYS", _) => (self.all_keys, self.keys) = (false, Vec::new()),
@@ -119,7 +123,7 @@ impl Selector {
             (_, [b'+', name @ ..]) => self.allow(name, commands)?,
             (_, [b'-', name @ ..]) => {
                 let name = as_name(name)?;
-                command_kind(name, commands).ok_or(RuleError::Unknown)?;
+                commands.kind_of(name).ok_or(RuleError::Unknown)?;
                 self.add(Rule {
                     allows: false,
                     text: name.to_ascii_lowercase(),
@@ -132,9 +136,9 @@ impl Selector {
     }
 
     /// Adds `+command`, `+container|subcommand` or `+command|first-argument`.
-    fn allow<H>(&mut self, name: &[u8], commands: &Table<H>) -> Result<(), RuleError> {
+    fn allow(&mut self, name: &[u8], commands: &impl CommandNames) -> Result<(), RuleError> {
         let name = as_name(name)?;
-        let kind_of = |name| command_kind(name, commands).ok_or(RuleError::Unknown);
+        let kind_of = |name| commands.kind_of(name).ok_or(RuleError::Unknown);
         let target = match name.rsplit_once('|') {
             None => kind_of(name).map(|_| RuleTarget::Command)?,
             Some((command, argument)) => match kind_of(command)? {

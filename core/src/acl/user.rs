@@ -11,8 +11,8 @@ use super::check::{AclRequest, DenialReason};
 use super::selector::Selector;
 use crate::base::cost::{self, Work};
 use crate::base::error::ReplyError;
-use crate::spec::Table;
 use crate::spec::args::keyword;
+use crate::spec::local_commands::CommandNames;
 
 /// The maximum total number of passwords, selectors, patterns and command rules per user. Adding a
 /// rule or checking a key takes time linear in this number.
@@ -124,11 +124,11 @@ impl User {
     /// # Errors
     /// The rule is invalid. It may have been partially applied, so the caller must discard the
     /// user.
-    pub fn set<H>(
+    pub fn set(
         &mut self,
         rule: &[u8],
         all_channels: bool,
-        commands: &Table<H>,
+        commands: &impl CommandNames,
     ) -> Result<(), RuleError> {
         match (keyword(rule).as_slice(), rule) {
             (_, []) => {}
@@ -166,10 +166,10 @@ impl User {
     ///
     /// # Errors
     /// A rule is invalid, or there are too many.
-    pub fn check_rules<H>(
+    pub fn check_rules(
         rules: &[&[u8]],
         all_channels: bool,
-        commands: &Table<H>,
+        commands: &impl CommandNames,
     ) -> Result<(), ReplyError> {
         let mut user = Self::new(false);
         cost::check_excess(1, user.work_to_set(rules), "it has too many rules")?;

@@ -2,6 +2,8 @@
 //! table hash is keyed with replicated state, so that clients cannot force collisions. Nothing that
 //! a client sees depends on it.
 
+use alloc::string::{String, ToString};
+
 use siphasher::sip::SipHasher13;
 
 /// Slots per database, as in Redis Cluster.
@@ -64,14 +66,31 @@ pub fn slot_of(key: &[u8]) -> u16 {
     if !has_brace(key) {
         return crc16(key) % SLOTS as u16;
     }
-    let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter()
-            .position(|&byte| byte == b'}')
-            .filter(|&close| close > 0)
-            .map(|close| &rest[..close])
+    crc16(hash_tag(key).unwrap_or(key)) % SLOTS as u16
+}
+
+/// Returns the bytes between the first `{` of a key and the next `}`, unless there are none.
+pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    let rest = &key[key.iter().position(|&byte| byte == b'{')? + 1..];
+    rest.iter()
+        .position(|&byte| byte == b'}')
+        .filter(|&close| close > 0)
+        .map(|close| &rest[..close])
+}
+
+/// Returns a short hash tag of letters and digits, without the braces, whose keys are in `slot`.
+/// The slot must be below [`SLOTS`].
+pub fn tag_for_slot(slot: u16) -> String {
+    // The last two bytes of a text can give it any CRC. Running the CRC backwards finds them.
+    let step_back = |crc: u16, _| (crc >> 1) ^ if crc & 1 == 0 { 0 } else { 0x8810 };
+    let wanted = [0, 1, 2, 3].map(|high| (0..16).fold(high << 14 | slot, step_back));
+    let tag = (0..u32::MAX).map(|number| number.to_string()).find_map(|mut tag| {
+        let ends = wanted.map(|crc| (crc ^ crc16(tag.as_bytes())).to_be_bytes());
+        let end = ends.into_iter().find(|end| end.iter().all(u8::is_ascii_alphanumeric))?;
+        tag.extend(end.map(char::from));
+        Some(tag)
     });
-    crc16(tag.unwrap_or(key)) % SLOTS as u16
+    tag.expect("about one number in five has a suitable ending")
 }
 
 /// The keyed hash of a key within its slot.
@@ -99,6 +118,15 @@ mod tests {
         assert_eq!(slot_of(b"{user1000}.following"), slot_of(b"{user1000}.followers"));
         assert_eq!(slot_of(b"foo{}{bar}"), crc16(b"foo{}{bar}") % 16_384);
         assert_eq!(slot_of(b"foo{{bar}}zap"), slot_of(b"{bar"));
+    }
+
+    #[test]
+    fn every_slot_has_a_short_tag() {
+        for slot in 0..SLOTS as u16 {
+            let tag = tag_for_slot(slot);
+            assert_eq!(slot_of(alloc::format!("{{{tag}}}key").as_bytes()), slot);
+            assert!(tag.len() <= 6, "{tag}");
+        }
     }
 
     #[test]

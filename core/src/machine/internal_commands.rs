@@ -6,7 +6,7 @@
 //!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, RAFT PURGE, and CLIENT
 //!   UNBLOCK inside a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
 //! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE,
-//!   RESUMESCRIPTS and `CLIENT KILL user`.
+//!   RESUMESCRIPTS, SHARD (`shard.rs`) and `CLIENT KILL user`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -18,6 +18,7 @@ use super::blocking::{end_remote_waiters, end_waiter, waiters_of};
 use super::eviction::{apply_make_room, clear_capacity, evict, merge_read_reports};
 use super::request::execute;
 use super::script_suspension::RESUME_SCRIPTS;
+use super::shard::{self, SHARD};
 use super::start_config::{CONFIGURE, StartConfig, apply_start_config, parse_start_config};
 use super::{Executor, Invocation, Sink};
 use crate::acl::AclCaller;
@@ -28,7 +29,7 @@ use crate::base::reply::Reply;
 use crate::commands::server::acl;
 use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
 use crate::entry::UnblockMode;
-use crate::spec::local_commands::CLIENT_UNBLOCK;
+use crate::spec::local_commands::{CLIENT_UNBLOCK, CLUSTER_ASSIGN};
 use crate::state::State;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
 use crate::state::tables::sessions::purge_replies;
@@ -163,10 +164,24 @@ impl Executor<'_> {
             }
             [USED, pairs @ ..] => merge_read_reports(self.state, db, pairs),
             [CONFIGURE, arguments @ ..] => {
+                if arguments.len() > 1
+                    && let Err(error) = shard::begin_change(self.state)
+                {
+                    return Ok(Some(Reply::Error(error)));
+                }
                 self.deferred.start_config =
                     parse_start_config(self.state, arguments).map(Box::new);
                 let is_valid = self.deferred.start_config.is_some();
                 if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }
+            }
+            [SHARD, arguments @ ..] if self.state.level >= crate::shard::LEVEL => {
+                let allowed = if needs_acl_check(self.state, caller.principal) {
+                    authorize(self.state, caller, &CLUSTER_ASSIGN, &[b"CLUSTER", b"ASSIGN"])
+                } else {
+                    Ok(())
+                };
+                let result = allowed.and_then(|()| shard::run(self.state, arguments, self.sink));
+                result.map_or_else(Reply::Error, |()| Reply::Ok)
             }
             [b"RAFT", b"PURGE"] => {
                 self.deferred.purges = true;
@@ -192,6 +207,11 @@ impl Executor<'_> {
         };
         if needs_acl_check(self.state, caller.principal)
             && let Err(error) = authorize(self.state, caller, spec, argv)
+        {
+            return Ok(Some(Reply::Error(error)));
+        }
+        if (spec.name != "CONFIG|SET" || config::changes_settings(argv))
+            && let Err(error) = shard::begin_change(self.state)
         {
             return Ok(Some(Reply::Error(error)));
         }

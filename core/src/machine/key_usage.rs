@@ -60,7 +60,8 @@ impl StateMachine {
         if type_name.is_none_or(|it| it == TypeName::List) {
             let jobs = pending_jobs(&self.state);
             usage.pending_jobs = jobs.filter(|job| job.db == db && job.key == key).count();
-            usage.dead_letter = queue_rule(&self.state, db, key).map(|it| it.dead_letter_key(key));
+            usage.dead_letter =
+                queue_rule(&self.state, db, key).map(|it| it.dead_letter_key(&self.state, key));
         }
         usage
     }

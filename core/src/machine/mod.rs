@@ -29,10 +29,12 @@ mod reports;
 mod request;
 pub mod script_reads;
 pub mod script_suspension;
+pub mod shard;
 pub mod start_config;
 mod transaction_budget;
 
 pub use crate::commands::search::results::{CursorOptions, SearchResults};
+pub use crate::commands::search::scope::SearchScope;
 pub use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
 pub use crate::types::value::TypeName;
 pub use admission::{only_deletes, request_bytes_min};
@@ -124,6 +126,9 @@ pub trait Sink {
     /// [`StateMachine::set_message_observation`]). `None` stands for messages that exceed the
     /// memory limit of this report.
     fn message_published(&mut self, _message: Option<&PublishedMessage>, _state: &Replicated) {}
+    /// Reports a message that a local client of a shard has published, so that the gateway can send
+    /// it to the other shards.
+    fn forward_message(&mut self, _message: &PublishedMessage) {}
     /// Reports the keys that a request read and changed. Called before the request's reply and
     /// messages. The client id is `None` unless the client is local.
     fn keys_touched(&mut self, _client: Option<u64>, _touched: &TrackedKeys, _state: &State) {}
@@ -136,7 +141,7 @@ pub trait Sink {
     fn user_disconnected(&mut self, _name: Vec<u8>) {}
     /// Called when the scripts of a local client are suspended (see [`script_suspension`]).
     fn scripts_suspended(&mut self, _client: u64) {}
-    /// Called when a client of any gateway runs `ACL LOAD`.
+    /// Called when a client of any gateway runs `ACL LOAD`, or may have run it on another shard.
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal
     /// completed a batch, the batch's replies are reported before this call.

@@ -97,7 +97,7 @@ impl StateMachine {
         }
     }
 
-    /// Runs one step of a command that has the flag `STEPPED`, for the client of an ACL user. Entries
+    /// Runs one step of a command that has the flag `ALL_SHARDS`, for the client of an ACL user. Entries
     /// may be applied between two steps. The results equal those of [`Self::read_as`] at the time of
     /// one of the steps, usually the first. All steps must get the same command and `clock`, and
     /// `argv` must satisfy the command's arity.

@@ -145,6 +145,7 @@ fn deliver_all(state: &mut State, sink: &mut dyn Sink) {
             Delivery::Observed(message) => {
                 sink.message_published(message.as_deref(), state);
             }
+            Delivery::Forwarded(message) => sink.forward_message(&message),
         }
     }
     state.local.messages.record_delivery();

@@ -12,7 +12,7 @@ use super::reports::{gather_deliveries, report_command};
 use super::script_reads::{ScriptRead, is_logged_read};
 use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, suspend_connection, uses_lua};
 use super::transaction_budget::TransactionBudget;
-use super::{Executor, Invocation, Outcome, RequestContext, RequestStatus, Sink};
+use super::{Executor, Invocation, Outcome, RequestContext, RequestStatus, Sink, shard};
 use crate::acl::{AclContext, DEFAULT};
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_injected};
@@ -48,19 +48,45 @@ impl Executor<'_> {
             return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
         }
         self.state.local.counters.requests += 1;
+        let mut slot = None;
+        if self.state.shard().is_some()
+            && (request.once.is_some() || matches!(request.body, RequestBody::Transaction(_)))
+        {
+            match self.check_slot(request, argv) {
+                Ok(checked) => slot = checked,
+                Err(error) => return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error))),
+            }
+        }
         if let Some(id) = request.once
             && let Some(status) = check_once(self.state, request, id, context.source, self.sink)
         {
             return status;
         }
         let revision = self.state.revision;
+        self.state.request.slot = slot;
         let reply = self.run_request(request, context, argv);
+        self.state.request.slot = None;
         if let Some(id) = request.once {
             let result =
                 reply.as_ref().map(|it| result_of(self.state, context.source, revision, it));
             record_once(self.state, request, id, result);
         }
         reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
+    }
+
+    /// Checks the slot of a whole request. A transaction must not run in part, and a `ONCE` session
+    /// must not record the refusal of a shard that does not own the request.
+    #[inline(never)]
+    fn check_slot<'e>(
+        &mut self,
+        request: &Request<'e>,
+        argv: &mut Vec<&'e [u8]>,
+    ) -> Result<Option<u16>> {
+        self.atomically(Some(&request.body), |executor| {
+            let fits = reserve_argv(executor.state, calls_of(&request.body), argv);
+            let layout = executor.state.shard().filter(|_| fits);
+            Ok(layout.map_or(Ok(None), |layout| shard::check_request(layout, request, argv)))
+        })?
     }
 
     /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts
@@ -238,6 +264,9 @@ impl Executor<'_> {
                 return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
+        if let Err(rejection) = shard::admit_command(self.state, spec, argv) {
+            return reject(rejection);
+        }
         // A recorded read runs like a read in a script: on all replicas, with the same result.
         let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;
         if !context.is_local && is_read && !self.state.settings().notifies_misses() {

@@ -13,12 +13,15 @@ use super::reports::{is_local_node, report_users};
 use crate::acl::{AclPart, Users};
 use crate::base::canary::{Canary, is_injected};
 use crate::commands::TABLE;
+use crate::shard;
 use crate::state::State;
 use crate::state::settings::Settings;
 
 /// `CONFIGURE record (name value)*`. Each name is a setting or an [`AclPart`]. The value of an ACL
 /// part is encoded by [`Users::write`].
 pub const CONFIGURE: &[u8] = b"CONFIGURE";
+/// Replaces the record in a CONFIGURE request that a node of another shard has sent.
+pub const NO_RECORD: &[u8] = b"-";
 
 /// A parsed CONFIGURE request.
 #[derive(Debug)]
@@ -35,9 +38,14 @@ pub(super) fn parse_start_config(state: &State, arguments: &[&[u8]]) -> Option<S
     let (mut settings, mut users) = (state.settings().clone(), state.users().clone());
     for [name, value] in pairs {
         match AclPart::from_name(name) {
-            Some(part) => users = users.with(part, &Users::read(value, &TABLE)?),
+            Some(part) => {
+                users = users.with(part, &Users::read(value, &TABLE.at_level(state.level))?);
+            }
             None => settings.set(name, value)?.ok()?,
         }
+    }
+    if state.shard().is_some() && users.encoded_bytes() > shard::USERS_BYTES_MAX {
+        return None;
     }
     Some(StartConfig { record: record.to_vec(), settings, users })
 }
@@ -61,6 +69,8 @@ pub(super) fn apply_start_config(
     }
     state.commit();
     report_users(state, sink);
-    let is_stored = state.gateways_mut().set_start_record(node, record);
-    assert!(is_stored, "requests come only from registered nodes");
+    if state.shard().is_none() || record != NO_RECORD {
+        let is_stored = state.gateways_mut().set_start_record(node, record);
+        assert!(is_stored, "requests come only from registered nodes");
+    }
 }

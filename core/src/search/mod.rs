@@ -20,6 +20,7 @@ pub(crate) mod expression;
 pub(crate) mod index;
 pub(crate) mod indexes;
 pub(crate) mod limits;
+pub(crate) mod parts;
 mod quantizer;
 pub(crate) mod query;
 pub(crate) mod rows;

@@ -128,8 +128,23 @@ impl ResultRows {
             encoded.extend_from_slice(text);
         });
         drop(row);
-        meter.allocate(if is_held { 0 } else { reply_bytes(&encoded) })?;
-        meter.reserve(stored_bytes(&encoded)).map(|()| self.0.insert(self.len(), &encoded))
+        self.push_encoded(&encoded, is_held, meter)
+    }
+
+    /// Like [`Self::push`], for a row from [`Self::encoded`].
+    pub(crate) fn push_encoded(
+        &mut self,
+        row: &[u8],
+        is_held: bool,
+        meter: &Meter<'_>,
+    ) -> Result<()> {
+        meter.allocate(if is_held { 0 } else { reply_bytes(row) })?;
+        meter.reserve(stored_bytes(row)).map(|()| self.0.insert(self.len(), row))
+    }
+
+    /// Returns the rows in their stored form.
+    pub(crate) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter_from(0)
     }
 
     pub(crate) fn len(&self) -> usize {

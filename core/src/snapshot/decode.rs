@@ -404,6 +404,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             | TableId::Feeds
             | TableId::Indexes
             | TableId::IndexAliases
+            | TableId::Shards
             | TableId::Load,
             _,
         ) => {}

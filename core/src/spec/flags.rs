@@ -56,6 +56,14 @@ bitflags::bitflags! {
         const RUNS_LIBRARY = 1 << 17;
         /// Compiles a script without running it.
         const COMPILES_SCRIPT = 1 << 39;
+        /// May change the users, the replicated settings, the queue rules or the definitions of
+        /// indexes, which all shards share.
+        const CHANGES_DEFINITIONS = 1 << 45;
+        /// Rejected by a shard. The command must not have a key.
+        const NO_SHARDS = 1 << 46;
+        /// With shards, a gateway runs it on all of them and merges the results. It can then not be
+        /// part of a transaction or a script. The command must not have a key.
+        const ALL_SHARDS = 1 << 47;
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;

@@ -22,8 +22,8 @@ pub const LOCAL: &[(&str, &str)] = &[
     ),
     (
         "CLUSTER",
-        "ADDSLOTS ADDSLOTSRANGE BUMPEPOCH COUNT-FAILURE-REPORTS COUNTKEYSINSLOT DELSLOTS DELSLOTSRANGE FAILOVER FLUSHSLOTS \
-         FORGET GETKEYSINSLOT HELP INFO KEYSLOT LINKS MEET MYID MYSHARDID NODES REPLICAS REPLICATE RESET SAVECONFIG \
+        "ADDSLOTS ADDSLOTSRANGE ASSIGN BUMPEPOCH COUNT-FAILURE-REPORTS COUNTKEYSINSLOT DELSLOTS DELSLOTSRANGE FAILOVER \
+         FLUSHSLOTS FORGET GETKEYSINSLOT HELP INFO KEYSLOT LINKS MEET MYID MYSHARDID NODES REPLICAS REPLICATE RESET SAVECONFIG \
          SET-CONFIG-EPOCH SETSLOT SHARDS SLAVES SLOTS",
     ),
     ("COMMAND", "COUNT DOCS GETKEYS GETKEYSANDFLAGS HELP INFO LIST"),
@@ -37,7 +37,7 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("FT.CURSOR", "DEL HELP READ"),
     ("HELLO", ""),
     ("INFO", ""),
-    ("INSPECT", "AWAITED EVENTS GROUPS HELP KEY LAG NODES PREFIXES SAMPLES SCAN"),
+    ("INSPECT", "AWAITED EVENTS GROUPS HELP KEY LAG NODES PREFIXES SAMPLES SCAN SHARDS"),
     ("LASTSAVE", ""),
     ("LATENCY", "DOCTOR GRAPH HELP HISTOGRAM HISTORY LATEST RESET"),
     ("LOAD", "HELP"),
@@ -73,6 +73,10 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("WATCH", ""),
 ];
 
+/// The subcommands that were added after the first semantics level, each with its level. An older
+/// release rejects an ACL rule that names them.
+const ADDED: [(&str, u32); 2] = [("CLUSTER|ASSIGN", 2), ("INSPECT|SHARDS", 2)];
+
 /// Redis commands that are not implemented. ACL rules may still name them.
 const UNIMPLEMENTED: [&str; 2] = ["MIGRATE", "RESTORE-ASKING"];
 
@@ -85,6 +89,7 @@ pub const ACL_DELUSER: CommandSpec<()> = CommandSpec {
         ADMIN
             | STALE
             | CHANGES_USERS
+            | CHANGES_DEFINITIONS
             | SECRET_ARGUMENTS
             | REQUEST_ALL_NODES
             | RESPONSE_ALL_SUCCEEDED
@@ -102,7 +107,7 @@ pub const ACL_LOAD: CommandSpec<()> = CommandSpec {
     name: "ACL|LOAD",
     arity: Arity::Exactly(2),
     keys: Keys::None,
-    flags: flags!(ADMIN | STALE | CHANGES_USERS),
+    flags: flags!(ADMIN | STALE | CHANGES_USERS | CHANGES_DEFINITIONS),
     categories: categories!(),
     handler: (),
     summary: "Replaces the users of the whole cluster with those in this node's ACL file.",
@@ -120,6 +125,7 @@ pub const ACL_SETUSER: CommandSpec<()> = CommandSpec {
         ADMIN
             | STALE
             | CHANGES_USERS
+            | CHANGES_DEFINITIONS
             | SECRET_ARGUMENTS
             | REQUEST_ALL_NODES
             | RESPONSE_ALL_SUCCEEDED
@@ -146,12 +152,26 @@ pub const CLIENT_UNBLOCK: CommandSpec<()> = CommandSpec {
     complexity: "O(log N) for N connected clients",
 };
 
+/// `CLUSTER ASSIGN`
+pub const CLUSTER_ASSIGN: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|ASSIGN",
+    arity: Arity::AtLeast(7),
+    keys: Keys::None,
+    flags: flags!(ADMIN | NO_MULTI),
+    categories: categories!(),
+    handler: (),
+    summary: "Gives a new shard the slots and the addresses of all shards, for `steadfast shard create`.",
+    syntax: "name cluster-id first-slot last-slot nodes [name cluster-id first-slot last-slot nodes ...]",
+    since: "0.2.0",
+    complexity: "O(N^2) for N shards",
+};
+
 /// `CONFIG SET`
 pub const CONFIG_SET: CommandSpec<()> = CommandSpec {
     name: "CONFIG|SET",
     arity: Arity::AtLeast(4),
     keys: Keys::None,
-    flags: flags!(ADMIN | STALE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+    flags: flags!(ADMIN | STALE | CHANGES_DEFINITIONS | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
     categories: categories!(),
     handler: (),
     summary: "Changes one or more settings at run time.",
@@ -237,7 +257,7 @@ pub(crate) const ANY: CommandSpec<()> =
 
 /// The kind of command that an ACL rule refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CommandKind {
+pub enum CommandKind {
     /// A command without subcommands.
     Plain,
     /// A command with subcommands, each of which has its own entry.
@@ -264,8 +284,36 @@ pub fn is_known<H>(name: &str, commands: &Table<H>) -> bool {
     command_kind(name, commands).is_some()
 }
 
-/// Returns the kind of the command with this name, ignoring case.
-pub(crate) fn command_kind<H>(name: &str, commands: &Table<H>) -> Option<CommandKind> {
+/// The commands that an ACL rule can name: those of a table, and the node-local ones.
+pub trait CommandNames {
+    /// Returns the kind of the command or `container|subcommand`, ignoring case.
+    fn kind_of(&self, name: &str) -> Option<CommandKind>;
+}
+
+impl<H> CommandNames for Table<H> {
+    fn kind_of(&self, name: &str) -> Option<CommandKind> {
+        command_kind(name, self)
+    }
+}
+
+/// The commands that exist at a semantics level.
+pub(crate) struct AtLevel<'a, H: 'static>(&'a Table<H>, u32);
+
+impl<H> Table<H> {
+    pub(crate) const fn at_level(&self, level: u32) -> AtLevel<'_, H> {
+        AtLevel(self, level)
+    }
+}
+
+impl<H> CommandNames for AtLevel<'_, H> {
+    fn kind_of(&self, name: &str) -> Option<CommandKind> {
+        let Self(commands, level) = *self;
+        let is_later = |(added, at): &(&str, u32)| *at > level && added.eq_ignore_ascii_case(name);
+        command_kind(name, commands).filter(|_| !ADDED.iter().any(is_later))
+    }
+}
+
+fn command_kind<H>(name: &str, commands: &Table<H>) -> Option<CommandKind> {
     let is_in_table = commands.get(name.as_bytes()).is_some();
     if let Some((container, name)) = name.split_once('|') {
         let mut local =

@@ -7,12 +7,14 @@ use super::ready::signal_all;
 use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
 use super::tables::jobs::drop_jobs;
+use super::tables::shards::raise_version;
 use crate::keyspace::changed_keys::INDEXED_DB;
+use crate::shard::{CONFIGURATION_SHARD, Layout};
 
 /// Empties a database, and drops its pending jobs and its search indexes.
 pub(crate) fn flush_database(state: &mut State, db: usize) {
     if db == INDEXED_DB {
-        drop_indexes(state);
+        flush_indexes(state);
     }
     state.flush_keys(db, holds_data(state, db));
     drop_jobs(state, Some(db));
@@ -21,7 +23,7 @@ pub(crate) fn flush_database(state: &mut State, db: usize) {
 
 /// Empties all databases, and drops all pending jobs and search indexes.
 pub(crate) fn flush_all(state: &mut State) {
-    drop_indexes(state);
+    flush_indexes(state);
     state.local.stats.count_flush();
     let mark = state.mark();
     state.local.tracking.change_all(mark);
@@ -29,6 +31,19 @@ pub(crate) fn flush_all(state: &mut State) {
     in_use.into_iter().for_each(|db| state.flush_keys(db, holds_data(state, db)));
     drop_jobs(state, None);
     feed_marker(state, None, "flush");
+}
+
+/// Drops all indexes before their keys are flushed. Only the configuration shard can change their
+/// definitions, so any other shard keeps them, and empties the indexes.
+fn flush_indexes(state: &mut State) {
+    match state.shard().and_then(Layout::local_index) {
+        Some(CONFIGURATION_SHARD) if state.indexes.used_bytes() > 0 => {
+            drop_indexes(state);
+            raise_version(state);
+        }
+        Some(_) => restart_indexes(state),
+        None => drop_indexes(state),
+    }
 }
 
 /// Swaps two databases.

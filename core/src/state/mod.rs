@@ -38,3 +38,4 @@ pub(crate) use memory::MemoryLimits;
 pub use replicated::Replicated;
 pub(crate) use store::Savepoint;
 pub use store::State;
+pub use tables::shards::Definitions;

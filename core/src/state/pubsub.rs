@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::num::NonZeroU32;
 use core::ops::RangeInclusive;
 
 use super::State;
@@ -85,6 +86,8 @@ pub(crate) enum Delivery {
     },
     /// A message for the subscriptions that are not in the log yet.
     Observed(ObservedMessage),
+    /// A message for the nodes of the other shards.
+    Forwarded(Arc<PublishedMessage>),
 }
 
 /// Builds the push message for the subscribers of a channel, or of a `pattern` that matches it.
@@ -154,12 +157,14 @@ pub struct PublishedMessage {
     is_shard: bool,
     channel: Box<[u8]>,
     payload: Box<[u8]>,
+    /// The gateway that sends the message to the other shards, if any. Node ids fit in 32 bits.
+    forwarded_by: Option<NonZeroU32>,
 }
 
 impl PublishedMessage {
     /// Copies a message. `is_shard` is set for SPUBLISH.
     pub fn new(is_shard: bool, channel: &[u8], payload: &[u8]) -> Self {
-        Self { is_shard, channel: channel.into(), payload: payload.into() }
+        Self { is_shard, channel: channel.into(), payload: payload.into(), forwarded_by: None }
     }
 
     /// Returns the kind of subscription that names the message's channel.
@@ -170,6 +175,11 @@ impl PublishedMessage {
     /// Returns the channel that the message was published to.
     pub fn channel(&self) -> &[u8] {
         &self.channel
+    }
+
+    /// Returns the content of the message.
+    pub fn payload(&self) -> &[u8] {
+        &self.payload
     }
 
     /// Returns the push message for a subscriber of the channel, or of a matching `pattern`.
@@ -207,9 +217,9 @@ pub(crate) struct PendingMessages {
 }
 
 impl PendingMessages {
-    fn push(&mut self, is_shard: bool, channel: &[u8], payload: &[u8]) {
-        self.published_bytes += channel.len() + payload.len();
-        self.published.push(PublishedMessage::new(is_shard, channel, payload));
+    fn push(&mut self, message: PublishedMessage) {
+        self.published_bytes += message.channel.len() + message.payload.len();
+        self.published.push(message);
     }
 
     pub(super) fn undo(&mut self, queued: MessageUndo) {
@@ -497,23 +507,26 @@ fn count_receivers(state: &State, is_shard: bool, channel: &[u8]) -> (usize, usi
 
 /// Queues a message, and returns the number of its reachable receivers. A client counts once
 /// for the channel, and once for each matching pattern. Returns `None` if the command has
-/// exceeded its limit on published bytes.
+/// exceeded its limit on published bytes. `forwarded_by` is the gateway that sends the message to
+/// the other shards.
 pub(crate) fn publish(
     state: &mut State,
     is_shard: bool,
-    channel: &[u8],
-    payload: &[u8],
+    (channel, payload): (&[u8], &[u8]),
+    forwarded_by: Option<u64>,
 ) -> Option<usize> {
     let (receivers, reachable) = count_receivers(state, is_shard, channel);
     let position = state.request.messages.published.len();
     charge_matching(state, channel);
-    if receivers > 0 {
+    if receivers > 0 || forwarded_by.is_some() {
         let (messages, bytes) = (&mut state.request.messages, channel.len() + payload.len());
         if !messages.published.is_empty() && messages.published_bytes + bytes > PUBLISHED_BYTES_MAX
         {
             return None;
         }
-        messages.push(is_shard, channel, payload);
+        let forwarded_by = forwarded_by.and_then(|node| NonZeroU32::new(node as u32));
+        let message = PublishedMessage::new(is_shard, channel, payload);
+        messages.push(PublishedMessage { forwarded_by, ..message });
         state.push_undo(Undo::Message(MessageUndo::Published(message_bytes(bytes, receivers))));
     }
     if has_feeds(state) {
@@ -548,7 +561,7 @@ pub(super) fn publish_notification(state: &mut State, channel: &[u8], payload: &
     let messages = &mut state.request.messages;
     if messages.missed.is_empty() && messages.notification_bytes + bytes <= bytes_max {
         messages.notification_bytes += bytes;
-        messages.push(false, channel, payload);
+        messages.push(PublishedMessage::new(false, channel, payload));
         return state.push_undo(Undo::Message(MessageUndo::Notification(bytes)));
     }
     drop_notification(state, channel, |pattern| glob::matches(pattern, channel));
@@ -583,6 +596,11 @@ pub(crate) fn route_messages(state: &mut State, nodes: &[u64]) {
             into.push(Delivery::Observed(earlier));
         }
         let message = Arc::new(message);
+        if message.forwarded_by.is_some_and(|node| {
+            nodes.contains(&node.get().into()) || is_injected(Canary::MessageForwardedByAll)
+        }) {
+            into.push(Delivery::Forwarded(Arc::clone(&message)));
+        }
         for node in nodes {
             for (pattern, all) in state.subscriptions.routes(message.is_shard, &message.channel) {
                 into.extend(delivery(*node, all, &message, pattern));

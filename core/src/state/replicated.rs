@@ -10,6 +10,7 @@ use super::tables::SystemTables;
 use super::tables::feeds::all_feeds;
 use super::tables::indexes::{alias_definitions, index_definitions};
 use super::tables::queue_rules::all_queue_rules;
+use super::tables::shards::Definitions;
 use super::waiters::Waiters;
 use crate::acl::Users;
 use crate::base::key_hash::slot_of;
@@ -22,6 +23,7 @@ use crate::keyspace::{Keyspace, is_charged};
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 use crate::search::indexes::Indexes;
+use crate::shard::Layout;
 
 /// The state that is identical on all replicas at the same log index. Methods of this type have no
 /// access to node-local data.
@@ -105,6 +107,17 @@ impl Replicated {
         &self.users
     }
 
+    /// The name and the slots of this shard, or `None` if the group is not a shard.
+    #[inline]
+    pub fn shard(&self) -> Option<&Layout> {
+        self.tables.layout()
+    }
+
+    /// Returns a copy of the users, settings, queue rules and indexes, for the other shards.
+    pub fn shared_definitions(&self) -> Definitions {
+        Definitions::of(self)
+    }
+
     /// Returns the source code of all function libraries, sorted by name.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
         self.libraries.iter().map(|library| library.text())
@@ -114,7 +127,8 @@ impl Replicated {
     /// database to run it in.
     pub fn definitions(&self) -> impl Iterator<Item = (usize, Vec<Vec<u8>>)> {
         let rules = all_queue_rules(self).map(|rule| (rule.db, rule.command()));
-        rules.chain(all_feeds(self).map(|feed| (feed.db, feed.command()))).chain(
+        let feeds = all_feeds(self).map(|feed| (feed.db, feed.command(self.shard().is_some())));
+        rules.chain(feeds).chain(
             index_definitions(self)
                 .chain(alias_definitions(self))
                 .map(|command| (INDEXED_DB, command)),

@@ -19,6 +19,8 @@ pub(crate) struct RequestState {
     pub(crate) lacks_replicas: bool,
     /// Set if a script of the request has exhausted its work budget.
     pub(crate) is_script_exhausted: bool,
+    /// On a shard, the slot of the keys that the running transaction names.
+    pub(crate) slot: Option<u16>,
     /// The most memory that work between requests has needed for one item.
     due_bytes: usize,
 }

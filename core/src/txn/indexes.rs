@@ -14,13 +14,16 @@ use crate::base::stamp::NEVER;
 use crate::entry::Principal;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::search::execute::{Access, SearchContext};
+use crate::search::index::backfill::BACKFILL_INSTRUCTIONS;
 use crate::search::index::{Index, IndexReader};
 use crate::search::indexes::Indexes;
 use crate::search::schema::Schema;
+use crate::shard::INDEXES_BYTES_MAX;
 use crate::state::notify::check_notification_work;
 use crate::state::tables::TableId;
 use crate::state::tables::indexes::{
-    create_index, drop_index, index_definition, index_of_alias, is_backfill_paused, set_alias,
+    alias_definitions, create_index, drop_index, index_definition, index_definitions,
+    index_of_alias, is_backfill_paused, set_alias,
 };
 use crate::types::value::Value;
 
@@ -35,6 +38,10 @@ const INCOMPLETE: ReplyError = ReplyError::from_static(
 const PAUSED: ReplyError = ReplyError::from_static(
     "OOM the index is incomplete because memory is full. Delete keys, enable eviction, give the \
      nodes more memory, or drop the index",
+);
+const TOO_LARGE_FOR_SHARDS: ReplyError = ReplyError::from_static(
+    "ERR with shards, the definitions of all indexes and aliases may have at most 256 KiB; the \
+     command was not applied. Drop an index, or let tenants share one with a TAG field",
 );
 
 /// Whose key patterns limit what a search finds.
@@ -173,14 +180,15 @@ impl Txn<'_> {
     /// Creates or replaces an index. `definition` holds the arguments of FT.CREATE, starting with the name.
     ///
     /// # Errors
-    /// Another database than 0 is selected.
+    /// Another database than 0 is selected, or the definitions would be too large for shards.
     pub(crate) fn create_index(&mut self, definition: &[&[u8]], schema: Schema) -> Result<()> {
         if self.db != INDEXED_DB {
             return Err(ReplyError::from_static(
                 "ERR Cannot create index on db != 0; the index was not created. Select database 0",
             ));
         }
-        create_index(self.state, definition, schema);
+        self.check_shared_size(definition)?;
+        create_index(self.state, definition, schema, BACKFILL_INSTRUCTIONS);
         Ok(())
     }
 
@@ -196,8 +204,23 @@ impl Txn<'_> {
                  was not added. Use a shorter name, or delete an alias"
             )));
         }
+        if let Some(index) = index {
+            self.check_shared_size(&[alias, index])?;
+        }
         set_alias(self.state, alias, index);
         Ok(())
+    }
+
+    /// On a shard, checks that the definitions of all indexes and aliases can grow by `added`.
+    fn check_shared_size(&self, added: &[&[u8]]) -> Result<()> {
+        if self.state.shard().is_none() {
+            return Ok(());
+        }
+        let stored = index_definitions(self.state).chain(alias_definitions(self.state)).flatten();
+        let lengths = stored.map(|it| it.len()).chain(added.iter().map(|it| it.len()));
+        let bytes: usize = lengths.map(|length| 2 + length).sum();
+        self.state.work().add_bytes(16 * bytes);
+        if bytes > INDEXES_BYTES_MAX { Err(TOO_LARGE_FOR_SHARDS) } else { Ok(()) }
     }
 
     /// Drops an index, and deletes `keys` from its database.

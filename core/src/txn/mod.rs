@@ -45,6 +45,7 @@ use crate::base::stamp::{NEVER, Now, UnixMillis, WallOffset};
 use crate::entry::Principal;
 use crate::keyspace::Location;
 use crate::script::ScriptEngine;
+use crate::shard::Layout;
 use crate::state::State;
 use crate::state::databases::{flush_all, flush_database, swap_databases};
 use crate::state::load::{LoadPhase, end as end_load};
@@ -140,6 +141,16 @@ impl<'a> View<'a> {
     /// The selected database.
     pub const fn db(&self) -> usize {
         self.db
+    }
+
+    /// The semantics level, which decides whether newer options exist.
+    pub(crate) fn level(&self) -> u32 {
+        self.state.level
+    }
+
+    /// The name and the slots of this shard, or `None` if the group is not a shard.
+    pub(crate) fn shard(&self) -> Option<&'a Layout> {
+        self.state.shard()
     }
 
     /// Returns whether a flush has ever removed keys from the selected database.

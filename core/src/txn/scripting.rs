@@ -13,6 +13,7 @@ use crate::base::reply::Reply;
 use crate::entry::aliases::RenamedCommands;
 use crate::script::cache::{self, ScriptSha, parse_sha, sha_text};
 use crate::script::{CallResult, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
+use crate::shard::{merge_slots, slot_of_command};
 use crate::spec::local_commands::{ANY, SELECT};
 use crate::spec::{CommandSpec, Flags};
 use crate::state::Savepoint;
@@ -21,6 +22,25 @@ use crate::state::users::{authorize, check_permission, needs_acl_check};
 /// A script that any budget stops after this much work counts as having exhausted its work budget.
 /// An endless loop that allocates runs out of memory first, but can take almost as long.
 const WASTED_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND / 20;
+
+const SCRIPT_LEFT_SLOT: ReplyError = ReplyError::from_static(
+    "ERR Script attempted to access keys that do not hash to the same slot; its writes were rolled \
+     back. Give all keys of a script the same hash tag",
+);
+const SCRIPT_LEFT_SHARD: ReplyError = ReplyError::from_static(
+    "ERR Script attempted to access a non local key in a cluster node; its writes were rolled back. \
+     Pass the key in KEYS, so that the client can choose the shard",
+);
+const UNSUPPORTED_IN_SCRIPT: ReplyError = ReplyError::from_static(
+    "ERR the script called a command that scripts cannot use with shards; its writes were rolled back. \
+     See docs/sharding.md",
+);
+const NO_CLUSTER_SCRIPT: ReplyError =
+    ReplyError::from_static("ERR Can not run script on cluster, 'no-cluster' flag is set.");
+const DEFINITION_IN_FENCED: ReplyError = ReplyError::from_static(
+    "ERR with shards, FENCED cannot change settings, queue rules or indexes; the command was not run. \
+     Send it without FENCED",
+);
 
 /// The state of the running script.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +54,8 @@ pub(super) struct ScriptContext {
     no_writes: bool,
     /// Set if memory is full. The script's first write is then rejected if it may allocate.
     is_full: bool,
+    /// On a shard, the slot of the keys that the script or its transaction has used.
+    slot: Option<u16>,
 }
 
 impl Txn<'_> {
@@ -118,6 +140,9 @@ impl Txn<'_> {
         ) -> Result<Reply<'static>, ScriptFailure>,
     ) -> Result<Reply<'static>> {
         let script = if read_only { script.read_only()? } else { script };
+        if script.flags.contains(ScriptFlags::NO_CLUSTER) && self.state.shard().is_some() {
+            return Err(NO_CLUSTER_SCRIPT);
+        }
         let no_writes = script.flags.contains(ScriptFlags::NO_WRITES) || self.is_local();
         let is_full = self.state.is_full() && !script.flags.contains(ScriptFlags::ALLOW_OOM);
         if is_full && script.has_shebang && !no_writes {
@@ -136,6 +161,7 @@ impl Txn<'_> {
             calls: 0,
             no_writes,
             is_full,
+            slot: self.state.request.slot,
         };
         let instructions_max = self.settings().script_instructions_max();
         let mark = self.state.work().mark();
@@ -269,6 +295,12 @@ impl<'a> Txn<'a> {
         let real = renamed.real_name(name).unwrap_or_default(); // a disabled command is unknown
         let real_argv: Vec<&[u8]> = core::iter::once(real).chain(rest.iter().copied()).collect();
         let spec = self.commands.table.resolve_fenced(&real_argv)?;
+        if self.state.shard().is_some() {
+            if spec.flags.contains(Flags::CHANGES_DEFINITIONS) {
+                return Err(DEFINITION_IN_FENCED);
+            }
+            merge_slots(self.declared_slot(), slot_of_command(spec, &real_argv)?)?;
+        }
         if needs_acl_check(self.state, self.principal) {
             let acl_caller = AclCaller { context: AclContext::Multi, ..self.acl_caller() };
             authorize(self.state, acl_caller, spec, &real_argv)?;
@@ -281,6 +313,9 @@ impl<'a> Txn<'a> {
 
     /// Runs a script's call after a renamed command has been mapped to its real name.
     fn call_by_real_name(&mut self, argv: &[&[u8]]) -> Result<CallResult> {
+        if self.state.shard().is_some() && !is_injected(Canary::ScriptLeavesSlot) {
+            self.check_slot(argv)?; // a script cannot catch this error, and is rolled back
+        }
         let work = self.state.work().mark();
         let outcome = if let Some(selected) = self.selected_database(argv) {
             let selected = self.authorize_select(argv).and(selected);
@@ -295,6 +330,30 @@ impl<'a> Txn<'a> {
         self.state.budget().reserve(0)?; // a script cannot catch this error
         let reply = outcome.unwrap_or_else(|error| self.failed_call(error));
         Ok(CallResult { reply, instructions: self.state.work().instructions_since(work) })
+    }
+
+    /// Returns the slot of the keys that the client has named in its command.
+    fn declared_slot(&self) -> Option<u16> {
+        let spec = self.commands.table.resolve(self.command).ok()?;
+        slot_of_command(spec, self.command).ok()?
+    }
+
+    /// Checks that a script's call stays in the slot of the declared keys. If there are none, the
+    /// first key that the script accesses decides.
+    #[inline(never)]
+    fn check_slot(&mut self, argv: &[&[u8]]) -> Result<()> {
+        let Ok(spec) = self.commands.table.resolve(argv) else { return Ok(()) };
+        if spec.flags.intersects(Flags::NO_SHARDS | Flags::ALL_SHARDS | Flags::CHANGES_DEFINITIONS)
+        {
+            return Err(UNSUPPORTED_IN_SCRIPT);
+        }
+        let Some(slot) = slot_of_command(spec, argv).or(Err(SCRIPT_LEFT_SLOT))? else {
+            return Ok(());
+        };
+        let earlier = self.script.slot.or_else(|| self.declared_slot());
+        self.script.slot = merge_slots(earlier, Some(slot)).map_err(|_| SCRIPT_LEFT_SLOT)?;
+        let is_owned = self.state.shard().is_some_and(|layout| layout.owns(slot));
+        if is_owned { Ok(()) } else { Err(SCRIPT_LEFT_SHARD) }
     }
 
     /// Counts the error of a script's call for `INFO errorstats`, and returns it as the call's

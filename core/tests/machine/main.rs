@@ -40,6 +40,8 @@ mod script_reads;
 mod script_suspension;
 mod search;
 mod search_ranking;
+mod shard_search;
+mod shards;
 mod small_memory;
 mod table;
 mod two_gateways;

@@ -1,7 +1,6 @@
 //! Opens the port for peers. A name server that is slow or down neither stops a member nor delays
 //! its shutdown.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use tokio::time::sleep;
 
 use super::Driver;
 use crate::api::{DriverEvent, DriverRequest, FatalError, Status};
-use crate::ports::{Listener, Net};
+use crate::ports::{Listener, Net, bind_first};
 use crate::storage::LogRequest;
 
 const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ impl Driver {
             let _ = status.set_wait_reason(&format!("resolving this node's host name, {host}"));
             let bound = loop {
                 match net.resolve(&host, port).await {
-                    Ok(addresses) => break bind_first(net, &host, addresses).await,
+                    Ok(addresses) => break bind_first(net, addresses).await,
                     Err(error) if !retries => break Err(error),
                     Err(error) => {
                         let text = format!(
@@ -47,7 +46,12 @@ impl Driver {
                     }
                 }
             };
-            bound.map(Some).map_err(|source| FatalError::Listen { host, port, source })
+            let bound = bound.inspect(|(_, address)| log_address(&host, *address));
+            bound.map(|(listener, _)| Some(listener)).map_err(|source| FatalError::Listen {
+                host,
+                port,
+                source,
+            })
         };
         tokio::select! {
             biased; // a node that can listen at once starts before it shuts down
@@ -78,25 +82,6 @@ impl Driver {
             }
         }
     }
-}
-
-/// Listens on the first of the addresses of `host` that can be bound.
-async fn bind_first(
-    net: &dyn Net,
-    host: &str,
-    addresses: Vec<SocketAddr>,
-) -> io::Result<Box<dyn Listener>> {
-    let mut last_error = io::Error::other("the host name resolves to no address");
-    for address in addresses {
-        match net.bind(address).await {
-            Ok(listener) => {
-                log_address(host, address);
-                return Ok(listener);
-            }
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
 }
 
 fn log_address(host: &str, address: SocketAddr) {

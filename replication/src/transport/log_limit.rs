@@ -11,14 +11,14 @@ const PAUSE: Duration = Duration::from_secs(60);
 
 /// Suppresses repeated log lines, and limits the rate of different ones.
 #[derive(Default)]
-pub(crate) struct LogLimit {
+pub struct LogLimit {
     logged: BTreeSet<String>,
     paused_until: Option<Instant>,
 }
 
 impl LogLimit {
     /// Returns whether `line` should be logged now.
-    pub(crate) fn admit(&mut self, line: &str) -> bool {
+    pub fn admit(&mut self, line: &str) -> bool {
         if self.paused_until.is_some_and(|until| Instant::now() < until) {
             return false;
         }

@@ -11,9 +11,10 @@ mod initial_list;
 mod link;
 mod log_limit;
 mod queue;
+pub mod shard;
 
 pub use connection_tasks::{ConnectionTasks, KeepOpen};
 pub use handshake::{Hello, NodeIdentity, StreamPurpose, Welcome};
 pub use initial_list::InitialList;
 pub use link::{Admission, Links, PeerEvent};
-pub(crate) use log_limit::LogLimit;
+pub use log_limit::LogLimit;

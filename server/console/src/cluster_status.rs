@@ -20,6 +20,8 @@ struct Report {
     peers: Value,
     /// The reply to `RAFT NODES`, or nil.
     addresses: Value,
+    /// The reply to `INSPECT SHARDS`, or `None` without shards.
+    shards: Option<Result<Value>>,
 }
 
 impl Report {
@@ -190,6 +192,11 @@ impl ClusterStatus {
         Ok(Charts::new(period, self.reports.iter().flat_map(|report| &report.samples)))
     }
 
+    /// Returns the ID of the best informed node, and its reply to `INSPECT SHARDS`.
+    pub(crate) fn shards(&self) -> Option<(u64, &Result<Value>)> {
+        self.reports.first().and_then(|it| Some((it.info.node_id(), it.shards.as_ref()?)))
+    }
+
     /// Whether a majority of the voters is up.
     pub(crate) fn has_quorum(&self) -> bool {
         let voters = self.members.iter().filter(|member| member.is_voter);
@@ -233,6 +240,7 @@ async fn report(request: &PageRequest, target: Option<u64>, period: Period) -> R
         samples: node.call(&[b"INSPECT", b"SAMPLES", period.name().as_bytes()]).await,
         peers: node.call(&[b"INSPECT", b"NODES"]).await.unwrap_or(Value::Nil),
         addresses: node.call(&[b"RAFT", b"NODES"]).await.unwrap_or(Value::Nil),
+        shards: if node.is_shard { Some(node.call(&[b"INSPECT", b"SHARDS"]).await) } else { None },
     })
 }
 

@@ -26,6 +26,11 @@ pub(crate) enum Failure {
          majority of the nodes."
     )]
     Timeout,
+    #[error(
+        "Searches and the sizes of indexes need every shard, and not all have replied in time. The \
+         Overview page shows their health."
+    )]
+    ShardTimeout,
     #[error("The node does not accept this user name and password, or the user is disabled.")]
     Credentials,
     #[error("The reply is too large for the console. Read it with a Redis client.")]
@@ -46,6 +51,12 @@ impl Failure {
         matches!(self, Self::Reply(text) if text.starts_with("NOPERM"))
     }
 
+    /// If another shard owns the command's key, returns the address of one of its nodes.
+    pub(crate) fn moved_to(&self) -> Option<&str> {
+        let Self::Reply(text) = self else { return None };
+        Some(text.strip_prefix("MOVED ")?.split_once(' ')?.1)
+    }
+
     /// Whether a command that failed in this way may still have been applied.
     pub(crate) const fn is_outcome_unknown(&self) -> bool {
         matches!(self, Self::InTransaction(_) | Self::Unreachable(_) | Self::Timeout)
@@ -54,6 +65,7 @@ impl Failure {
     pub(crate) fn title(&self) -> &'static str {
         match self {
             Self::Reply(_) if self.is_denied() => "No permission",
+            Self::Reply(_) if self.moved_to().is_some() => "The key belongs to another shard",
             Self::Reply(text) if text.starts_with("LOADING") => "The node is not ready",
             Self::Reply(text) if text.starts_with("ERR unknown command") => {
                 "A command is renamed or disabled"
@@ -61,6 +73,7 @@ impl Failure {
             Self::Reply(_) | Self::InTransaction(_) => "The node returned an error",
             Self::Refused(_) => "Access refused",
             Self::Unreachable(_) | Self::Timeout => "The node is unavailable",
+            Self::ShardTimeout => "A shard is unavailable",
             Self::Credentials => "Login failed",
             Self::TooLarge => "Too large to show",
             Self::Rejected(_) => "Not possible",
@@ -73,8 +86,11 @@ impl Failure {
             Self::Refused(_) | Self::Credentials | Self::ReadOnly => StatusCode::FORBIDDEN,
             Self::Rejected(_) => StatusCode::CONFLICT,
             _ if self.is_denied() => StatusCode::FORBIDDEN,
+            _ if self.moved_to().is_some() => StatusCode::NOT_FOUND,
             Self::Reply(text)
-                if ["ERR", "WRONGTYPE", "FENCED"].iter().any(|code| text.starts_with(code)) =>
+                if ["ERR", "WRONGTYPE", "FENCED", "CROSSSLOT"]
+                    .iter()
+                    .any(|code| text.starts_with(code)) =>
             {
                 StatusCode::BAD_REQUEST
             }

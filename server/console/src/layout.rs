@@ -9,12 +9,14 @@ use maud::{DOCTYPE, Markup, html};
 use crate::failure::{Failure, Result};
 use crate::page_request::{DataConnection, PageRequest};
 
+/// The only page whose commands cover all shards.
+pub(crate) const INDEXES_TAB: &str = "/indexes";
 /// The path and the label of each entry in the navigation.
 const TABS: [(&str, &str); 7] = [
     ("/", "Overview"),
     ("/keys", "Keys"),
     ("/locks", "Locks and queues"),
-    ("/indexes", "Indexes"),
+    (INDEXES_TAB, "Indexes"),
     ("/clients", "Clients"),
     ("/history", "History"),
     ("/prompt", "Prompt"),
@@ -46,12 +48,16 @@ impl Page {
             Err(failure) => (failure.status(), html! { .card { (problem(&failure)) } }),
         };
         let notice = request.session.state().notice.take();
+        let scope = request.access.shard().map(|name| match self.tab {
+            INDEXES_TAB => "All shards".to_owned(),
+            _ => format!("Shard {name}"),
+        });
         let body = html! {
             a.skip href="#main" { "Skip to content" }
             (self.header(request))
             main #main {
                 .title {
-                    h1 { (self.title) }
+                    h1 { (self.title) @if let Some(scope) = &scope { " " span #scope .tag { (scope) } } }
                     (controls)
                     @if self.refresh.is_some() {
                         label.toggle { input #updates type="checkbox" checked; "Live updates" }
@@ -68,7 +74,8 @@ impl Page {
                 #content data-refresh=[self.refresh.map(|it| it.as_millis())] { (content) }
             }
         };
-        (status, document(self.title, &body)).into_response()
+        let title = scope.map_or_else(|| self.title.into(), |it| format!("{} · {it}", self.title));
+        (status, document(&title, &body)).into_response()
     }
 
     fn header(&self, request: &PageRequest) -> Markup {
@@ -142,7 +149,16 @@ pub(crate) fn form_token(request: &PageRequest) -> Markup {
 }
 
 pub(crate) fn problem(failure: &Failure) -> Markup {
-    html! { .empty.problem { strong { (failure.title()) } p { (failure) } } }
+    html! {
+        .empty.problem {
+            strong { (failure.title()) }
+            @if let Some(address) = failure.moved_to() {
+                p { "Open the console of that shard. Its clients connect to " (address) "." }
+            } @else {
+                p { (failure) }
+            }
+        }
+    }
 }
 
 pub(crate) fn empty(title: &str, advice: &str) -> Markup {

@@ -71,6 +71,11 @@ impl NodeAccess {
         self.console.connector.supervisor()
     }
 
+    /// Returns the name of the shard that the console shows, or `None` without shards.
+    pub(crate) fn shard(&self) -> Option<&str> {
+        self.console.connector.shard()
+    }
+
     /// Returns the nodes to which a connection may succeed, as [`Connector::connect`] names them.
     pub(crate) fn targets(&self) -> Vec<Option<u64>> {
         let Some(supervisor) = self.supervisor() else { return vec![None] };
@@ -131,7 +136,8 @@ impl NodeAccess {
         match reply.map_err(classify_login_failure) {
             // The user may lack this command, which is not needed.
             Ok(_) | Err(Failure::Reply(_)) => {
-                Ok(NodeConnection { connection, may_write, _permit: permit })
+                let is_shard = self.shard().is_some();
+                Ok(NodeConnection { connection, may_write, is_shard, _permit: permit })
             }
             Err(failure) => Err(failure),
         }
@@ -165,6 +171,8 @@ pub(crate) fn no_node() -> Failure {
 pub(crate) struct NodeConnection {
     connection: Connection,
     may_write: bool,
+    /// Whether the node is part of a shard.
+    pub(crate) is_shard: bool,
     _permit: OwnedSemaphorePermit,
 }
 

@@ -68,6 +68,9 @@ pub trait Connector: Send + Sync + 'static {
     /// of the supervisor's nodes, or `None` if there is no supervisor.
     fn connect(&self, node: Option<u64>, browser: Browser, user: String) -> Connecting<'_>;
 
+    /// Returns the name of the shard to which the nodes belong, or `None` without shards.
+    fn shard(&self) -> Option<&str>;
+
     /// Returns the supervisor of a development cluster. Without one, the console reaches one node.
     fn supervisor(&self) -> Option<&dyn Supervisor> {
         None

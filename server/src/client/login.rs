@@ -40,7 +40,12 @@ impl Login {
 
     /// Creates the login of a client inside this process, which has all permissions.
     pub(crate) fn internal() -> Self {
-        Self::with_password(Principal::INTERNAL.user, [0; 32], UnixMillis::default())
+        Self::verified_elsewhere(Principal::INTERNAL.user)
+    }
+
+    /// Creates a login that needs no password on this node, and is therefore never provisional.
+    pub(crate) fn verified_elsewhere(name: &[u8]) -> Self {
+        Self::with_password(name, [0; 32], UnixMillis::default())
     }
 
     pub(crate) const fn user(&self) -> &UserName {

@@ -43,6 +43,10 @@ pub(crate) enum ReadPurpose {
     Script,
     /// Run a search in steps (`event_loop/searches.rs`).
     Search,
+    /// Collect the parts of a search from all shards, and merge them (`event_loop/shard/search.rs`).
+    SearchAllShards,
+    /// Run this shard's part of a search.
+    SearchPart,
     /// WATCH: store the preconditions in the session.
     Watch,
     /// SYNC: start a dump. By this point the state includes every write that was acknowledged
@@ -56,7 +60,11 @@ pub(crate) enum ReadPurpose {
 impl ReadPurpose {
     /// Returns true if the read runs its command and replies with the result.
     pub(crate) const fn runs_command(self) -> bool {
-        matches!(self, Self::Command | Self::Script | Self::Search)
+        matches!(self, Self::Command | Self::Script) || self.is_search()
+    }
+
+    pub(crate) const fn is_search(self) -> bool {
+        matches!(self, Self::Search | Self::SearchAllShards | Self::SearchPart)
     }
 }
 

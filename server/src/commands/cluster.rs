@@ -1,12 +1,12 @@
-//! Commands for Redis Cluster clients. The nodes appear as one shard that owns all slots, so
-//! clients are never redirected. The commands are rejected unless `cluster-enabled` is set.
-
-use std::fmt::Write as _;
+//! Commands for Redis Cluster clients. Without `shard`, the nodes appear as one shard that owns all
+//! slots, so clients are never redirected. The commands are rejected unless `cluster-enabled` is set.
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::shard::{NOT_A_SHARD, SHARD};
+use steadfast_core::spec::local_commands::CLUSTER_ASSIGN;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, categories, flags,
 };
@@ -17,7 +17,7 @@ use super::replies::{integer, map};
 use super::{Context, HandlerFn, LocalOutcome, entry};
 use crate::client::session::Session;
 use crate::config::Config;
-use crate::info::topology::{self, TopologyNode};
+use crate::info::topology::{self, TopologyNode, TopologyShard};
 
 const fn command(
     name: &'static str,
@@ -27,6 +27,12 @@ const fn command(
     handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
     entry(name, Arity::Exactly(arg_count), flags!(), Plain(handler), (summary, syntax, since))
+}
+
+/// Returns the entry of a command with which Redis's tools change a cluster.
+const fn unsupported(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {
+    let summary = "Not supported: use `steadfast shard` and `steadfast cluster`.";
+    entry(name, Arity::AtLeast(2), flags!(ADMIN), Plain(reject), (summary, "", since))
 }
 
 /// Marks a command as one that affects only the connection.
@@ -44,6 +50,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Has no effect, because slots never migrate.",
             reply_ok,
         )),
+        unsupported("CLUSTER|ADDSLOTS", "3.0.0"),
+        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(assign)),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
@@ -51,6 +59,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Counts the keys that hash to a slot.",
             count_keys_in_slot,
         ),
+        unsupported("CLUSTER|FAILOVER", "3.0.0"),
         command(
             "CLUSTER|GETKEYSINSLOT",
             4,
@@ -75,12 +84,20 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Computes the slot that a key hashes to.",
             keyslot,
         ),
+        unsupported("CLUSTER|MEET", "3.0.0"),
         command(
             "CLUSTER|MYID",
             2,
             ("", "3.0.0"),
             "Returns this node's Redis Cluster node ID.",
             myid,
+        ),
+        command(
+            "CLUSTER|MYSHARDID",
+            2,
+            ("", "7.2.0"),
+            "Returns the ID of this node's shard.",
+            myshardid,
         ),
         command(
             "CLUSTER|NODES",
@@ -91,10 +108,19 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
         )
         .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
         command(
+            "CLUSTER|REPLICAS",
+            3,
+            ("node-id", "5.0.0"),
+            "Lists the other nodes of a leader's shard, in the format of CLUSTER NODES.",
+            replicas,
+        )
+        .with(Flags::NONDETERMINISTIC.union(Flags::ADMIN)),
+        unsupported("CLUSTER|SETSLOT", "3.0.0"),
+        command(
             "CLUSTER|SHARDS",
             2,
             ("", "7.0.0"),
-            "Describes the single shard, which owns all slots, and its nodes.",
+            "Describes each shard, with its slots and its nodes.",
             shards,
         )
         .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
@@ -102,7 +128,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "CLUSTER|SLOTS",
             2,
             ("", "3.0.0"),
-            "Returns the single slot range and the nodes that serve it.",
+            "Returns each range of slots with the nodes that serve it.",
             slots,
         )
         .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
@@ -123,8 +149,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
-const LAST_SLOT: usize = SLOTS - 1;
-
 /// Unless `cluster-enabled` is set, rejects the cluster commands as a standalone Redis does.
 pub(crate) fn check_enabled(
     config: &Config,
@@ -140,6 +164,20 @@ pub(crate) fn check_enabled(
 
 fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Ok)
+}
+
+fn reject(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Err(ReplyError::from_static(
+        "ERR this CLUSTER command is not supported; nothing was changed. Use `steadfast shard` for \
+         slots, and `steadfast cluster` for the members and the leader of a shard",
+    ))
+}
+
+fn assign(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
+    if !config.shard.is_on() {
+        return Err(NOT_A_SHARD);
+    }
+    Ok([SHARD, b"ASSIGN"].iter().chain(&argv[2..]).map(|argument| argument.to_vec()).collect())
 }
 
 /// Parses the slot argument. Fails with `error_text` if the slot is out of range.
@@ -162,12 +200,19 @@ fn get_keys_in_slot(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> 
     Ok(Reply::Array(keys.into_iter().map(Reply::bulk_owned).collect()))
 }
 
+/// The state is that of this node's shard, so that clients keep using it when another shard fails.
 fn info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let node_count = topology::nodes(node.view(), session).len();
-    let state = if node.status().leader_id() == 0 { "fail" } else { "ok" };
-    let term = node.status().term();
+    let shards = topology::shards(node.view(), session);
+    let node_count: usize = shards.iter().map(|shard| shard.nodes.len()).sum();
+    let assigned: usize = shards.iter().map(|shard| shard.slots.len()).sum();
+    let unreachable = shards.iter().filter(|shard| !shard.nodes.iter().any(|it| it.is_up));
+    let pfail: usize = unreachable.map(|shard| shard.slots.len()).sum();
+    let size = shards.iter().filter(|shard| !shard.slots.is_empty()).count();
+    let state = if node.status().leader_id() == 0 || assigned == 0 { "fail" } else { "ok" };
+    let (ok, term) = (assigned - pfail, node.status().term());
+    let epoch = shards.iter().map(|shard| shard.term).fold(term, u64::max);
     Ok(Reply::bulk_owned(format!(
-        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{node_count}\r\ncluster_size:1\r\ncluster_current_epoch:{term}\r\ncluster_my_epoch:{term}\r\n"
+        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{ok}\r\ncluster_slots_pfail:{pfail}\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{node_count}\r\ncluster_size:{size}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{term}\r\n"
     )))
 }
 
@@ -181,68 +226,102 @@ pub(super) fn myid(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> Loca
     Ok(Reply::bulk_owned(name))
 }
 
-/// Returns one line per node: `name host:port@bus-port flags master ping-sent pong-received epoch
-/// link-state slots`. There is no cluster bus, so the client port is repeated as the bus port.
-pub(super) fn nodes(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let (nodes, term) = (topology::nodes(node.view(), session), node.status().term());
-    let master = nodes.iter().find(|node| node.is_leader).map(|leader| leader.id);
-    let mut lines = String::new();
-    for member in &nodes {
-        let myself = if member.is_self { "myself," } else { "" };
-        let role = if member.is_leader { "master" } else { "slave" };
-        let down = if member.is_up { "" } else { ",fail?" };
-        let link = if member.is_up { "connected" } else { "disconnected" };
-        let name = topology::cluster_name(node.view(), member.id);
-        let master_name =
-            master.filter(|_| !member.is_leader).map(|id| topology::cluster_name(node.view(), id));
-        let master_field = master_name.unwrap_or_else(|| "-".to_owned());
-        let slots = if member.is_leader { format!(" 0-{LAST_SLOT}") } else { String::new() };
-        let (address, port) = (member.address(), member.port);
-        let line = writeln!(
-            lines,
-            "{name} {address}@{port} {myself}{role}{down} {master_field} 0 0 {term} {link}{slots}"
-        );
-        line.expect("writing to a string does not fail");
-    }
-    Ok(Reply::bulk_owned(lines))
+fn myshardid(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Ok(Reply::bulk_owned(topology::local_shard(node.view(), session).id()))
 }
 
+fn nodes(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Ok(node_lines(&topology::shards(node.view(), session)))
+}
+
+/// Implements RAFT NODES, which lists only this node's group.
+pub(super) fn members(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Ok(node_lines(&[topology::local_shard(node.view(), session)]))
+}
+
+fn node_lines(shards: &[TopologyShard]) -> Reply<'static> {
+    let lines = shards.iter().flat_map(|shard| shard.nodes.iter().map(|it| node_line(shard, it)));
+    Reply::bulk_owned(lines.map(|line| line + "\n").collect::<String>())
+}
+
+/// Returns `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`.
+/// The bus port is `cluster-port`. Without shards there is none, so the client port is repeated.
+fn node_line(shard: &TopologyShard, member: &TopologyNode) -> String {
+    let myself = if member.is_self { "myself," } else { "" };
+    let role = if member.is_leader { "master" } else { "slave" };
+    let down = if member.is_up { "" } else { ",fail?" };
+    let link = if member.is_up { "connected" } else { "disconnected" };
+    let leader = shard.nodes.first().filter(|_| !member.is_leader);
+    let master = leader.map_or_else(|| "-".to_owned(), |leader| shard.name_of(leader));
+    let slots = bounds(shard).filter(|_| member.is_leader);
+    let slots = slots.map(|[first, last]| format!(" {first}-{last}")).unwrap_or_default();
+    let port = if member.cluster_port > 0 { member.cluster_port } else { member.port };
+    let (name, address, term) = (shard.name_of(member), member.address(), shard.term);
+    format!("{name} {address}@{port} {myself}{role}{down} {master} 0 0 {term} {link}{slots}")
+}
+
+/// Returns the first and the last slot of a shard, if it has any.
+pub(super) fn bounds(shard: &TopologyShard) -> Option<[u16; 2]> {
+    shard.slots.clone().next_back().map(|last| [shard.slots.start, last])
+}
+
+/// The errors are those of Redis.
+fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    for shard in topology::shards(node.view(), session) {
+        match shard.nodes.iter().find(|member| shard.name_of(member).as_bytes() == argv[2]) {
+            Some(member) if member.is_leader => {
+                let lines = shard.nodes[1..].iter().map(|it| node_line(&shard, it));
+                return Ok(Reply::Array(lines.map(Reply::bulk_owned).collect()));
+            }
+            Some(_) => {
+                return Err(ReplyError::from_static("ERR The specified node is not a master"));
+            }
+            None => {}
+        }
+    }
+    Err(ReplyError::new([b"ERR Unknown node ", argv[2]].concat()))
+}
+
+/// The replication offset of another shard's node is not known, and is reported as 0.
 fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let text = |text: &str| Reply::bulk_owned(text);
-    let offset = node.machine().applied_index();
-    let nodes = topology::nodes(node.view(), session);
-    let nodes = nodes.iter().map(|member| {
-        let ports = [("port", member.plain_port), ("tls-port", member.tls_port)];
-        let ports = ports.iter().filter(|(_, port)| *port > 0);
-        let mut fields = vec![("id", text(&topology::cluster_name(node.view(), member.id)))];
-        fields.extend(ports.map(|(name, port)| (*name, integer(*port))));
-        fields.extend([
-            ("ip", text(&member.host)),
-            ("endpoint", text(&member.host)),
-            ("role", text(if member.is_leader { "master" } else { "replica" })),
-            ("replication-offset", integer(offset)),
-            ("health", text(if member.is_up { "online" } else { "fail" })),
-        ]);
-        map(fields)
-    });
-    let slots = Reply::Array(vec![Reply::Int(0), integer(LAST_SLOT)]);
-    let shard = map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))]);
-    Ok(Reply::Array(vec![shard]))
+    let describe = |shard: &TopologyShard| {
+        let is_local = shard.nodes.iter().any(|member| member.is_self);
+        let offset = if is_local { node.machine().applied_index() } else { 0 };
+        let nodes = shard.nodes.iter().map(|member| {
+            let ports = [("port", member.plain_port), ("tls-port", member.tls_port)];
+            let ports = ports.iter().filter(|(_, port)| *port > 0);
+            let mut fields = vec![("id", text(&shard.name_of(member)))];
+            fields.extend(ports.map(|(name, port)| (*name, integer(*port))));
+            fields.extend([
+                ("ip", text(&member.host)),
+                ("endpoint", text(&member.host)),
+                ("role", text(if member.is_leader { "master" } else { "replica" })),
+                ("replication-offset", integer(offset)),
+                ("health", text(if member.is_up { "online" } else { "fail" })),
+            ]);
+            map(fields)
+        });
+        let slots = Reply::Array(bounds(shard).into_iter().flatten().map(integer).collect());
+        map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])
+    };
+    Ok(Reply::Array(topology::shards(node.view(), session).iter().map(describe).collect()))
 }
 
-/// Omits unreachable nodes other than the leader, so that clients do not try to connect to them.
+/// Omits unreachable nodes other than a leader, so that clients do not try to connect to them. A
+/// shard that is down is still listed, because most clients refuse a map with missing slots.
 fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let nodes = topology::nodes(node.view(), session);
-    let node_of = |member: &TopologyNode| {
-        let name = topology::cluster_name(node.view(), member.id);
-        Reply::Array(vec![
-            Reply::bulk_owned(member.host.clone()),
-            Reply::Int(i64::from(member.port)),
-            Reply::bulk_owned(name),
-            Reply::Array(Vec::new()),
-        ])
+    let describe = |shard: &TopologyShard| {
+        let node_of = |member: &TopologyNode| {
+            Reply::Array(vec![
+                Reply::bulk_owned(member.host.clone()),
+                Reply::Int(i64::from(member.port)),
+                Reply::bulk_owned(shard.name_of(member)),
+                Reply::Array(Vec::new()),
+            ])
+        };
+        let nodes = shard.nodes.iter().filter(|it| it.is_up || it.is_leader).map(node_of);
+        Some(Reply::Array(bounds(shard)?.map(integer).into_iter().chain(nodes).collect()))
     };
-    let nodes = nodes.iter().filter(|member| member.is_up || member.is_leader).map(node_of);
-    let range = [Reply::Int(0), integer(LAST_SLOT)].into_iter().chain(nodes);
-    Ok(Reply::Array(vec![Reply::Array(range.collect())]))
+    Ok(Reply::Array(topology::shards(node.view(), session).iter().filter_map(describe).collect()))
 }

@@ -17,6 +17,7 @@ use super::LocalHandler::{self, Plain};
 use super::argument_docs::argument_docs;
 use super::help::help;
 use super::key_specs::{flag_names, key_specs};
+use super::once::once_query_key;
 use super::replies::map;
 use super::{Context, LocalOutcome, find, unwrap_once};
 use crate::client::session::Session;
@@ -302,6 +303,11 @@ fn enabled_commands(node: &Context<'_>) -> Vec<CommandInfo> {
         .map(|(name, _)| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
     let mut all = all();
+    // All keys are in the slot of the lock, so a client need not send COMMAND GETKEYS, which it would
+    // send to a node of the first shard.
+    for fenced in all.iter_mut().filter(|it| it.name == "fenced" && node.config().shard.is_on()) {
+        fenced.flags.retain(|flag| *flag != "movablekeys");
+    }
     all.retain(|command| !disabled.iter().any(|name| command.top_level_name() == name));
     all
 }
@@ -376,6 +382,9 @@ fn describe_keys(
     args: &[&[u8]],
     describe: fn(&[u8], KeyFlags) -> Reply<'static>,
 ) -> LocalOutcome {
+    if let Some(key) = once_query_key(args) {
+        return Ok(Reply::Array(vec![describe(key, KeyFlags::NOT_KEY)]));
+    }
     let args = unwrap_once(args).map_or(args, |(_, inner)| inner);
     let real_name = node.config().real_name(args[0]);
     let args = [&[real_name.as_deref().unwrap_or(args[0])], &args[1..]].concat();

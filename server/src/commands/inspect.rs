@@ -6,16 +6,20 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ScannedKey;
+use steadfast_core::machine::shard::NOT_A_SHARD;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
+use super::cluster::bounds;
 use super::help::help;
 use super::key_groups::{GroupId, KeyGroups};
 use super::replies::{integer, map};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
+use crate::info::topology;
+use crate::shard::encode_nodes;
 use crate::stats::events::Event;
 use crate::stats::timeline::Period;
 
@@ -119,8 +123,51 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             complexity: "O(N) for N visited keys",
             ..AWAITED
         },
+        CommandSpec {
+            name: "INSPECT|SHARDS",
+            arity: Arity::Exactly(2),
+            handler: Plain(|session, node, _| shards(session, node)),
+            summary: "Reports this shard's name and definitions, and the slots and nodes of all shards.",
+            syntax: "",
+            since: "0.2.0",
+            complexity: "O(N) for N nodes and users",
+            ..AWAITED
+        },
     ],
 };
+
+fn shards(session: &Session, node: &Context<'_>) -> LocalOutcome {
+    let layout = node.machine().shard().ok_or(NOT_A_SHARD)?;
+    let hex = |number: u128| Reply::bulk_owned(format!("{number:032x}"));
+    let all = layout.shards().iter().zip(topology::shards(node.view(), session));
+    let all = all.map(|(recorded, shard)| {
+        let nodes = shard.nodes.iter().map(|member| {
+            map([
+                ("id", integer(member.id)),
+                ("address", Reply::bulk_owned(member.address())),
+                ("leader", Reply::flag(member.is_leader)),
+                ("up", Reply::flag(member.is_up)),
+                ("linked", Reply::flag(shard.linked.contains(&member.id))),
+            ])
+        });
+        map([
+            ("name", Reply::bulk_owned(recorded.name.clone())),
+            ("cluster-id", hex(recorded.cluster_id)),
+            ("slots", Reply::Array(bounds(&shard).into_iter().flatten().map(integer).collect())),
+            ("available", Reply::flag(shard.is_available)),
+            ("definitions-version", shard.version.map_or(Reply::Nil, integer)),
+            ("nodes", Reply::Array(nodes.collect())),
+        ])
+    });
+    Ok(map([
+        ("name", Reply::bulk_owned(layout.name())),
+        ("cluster-id", hex(node.machine().cluster_id())),
+        ("definitions-digest", hex(node.machine().shared_definitions().digest())),
+        ("definitions-version", integer(layout.version())),
+        ("nodes", Reply::bulk_owned(encode_nodes(&topology::shard_status(node.view()).nodes))),
+        ("shards", Reply::Array(all.collect())),
+    ]))
+}
 
 fn awaited(
     session: &Session,

@@ -33,6 +33,7 @@ use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
+use steadfast_core::shard::slot_of_command;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, Table, categories,
     flags,
@@ -46,7 +47,7 @@ pub(crate) use config::config_change;
 pub(crate) use connection::{authenticate, planned_select, run_hello, selected_database};
 pub(crate) use context::Closing;
 pub use context::Context;
-pub(crate) use once::{ONCE, asks_if_blocked, parse_once_id, unwrap_once};
+pub(crate) use once::{ONCE, OnceQuery, parse_once_query, unwrap_once};
 
 use crate::client::session::Session;
 use crate::config::Config;
@@ -215,6 +216,15 @@ impl ResolvedCommand {
         match self {
             Self::Core(spec) => spec.keys,
             Self::Local(spec) => spec.keys,
+        }
+    }
+
+    /// See [`slot_of_command`].
+    #[inline]
+    pub(crate) fn slot(self, argv: &[&[u8]]) -> Result<Option<u16>, ReplyError> {
+        match self {
+            Self::Core(spec) => slot_of_command(spec, argv),
+            Self::Local(spec) => slot_of_command(spec, argv),
         }
     }
 

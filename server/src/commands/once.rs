@@ -1,4 +1,4 @@
-//! `ONCE session number [BLOCKED | command [arg ...]]`. See docs/guides/retries.md.
+//! `ONCE session number [command [arg ...] | [BLOCKED] [KEY key]]`. See docs/guides/retries.md.
 //!
 //! The connection removes the `ONCE` prefix before it dispatches a command, so the command is
 //! checked, timed and shown like any other. If the command goes through the log, its request carries
@@ -36,8 +36,8 @@ pub(crate) const ONCE: &CommandSpec<LocalHandler> = &CommandSpec {
     handler: LocalHandler::Once,
     summary: "Runs a write or EXEC at most once, however often it is sent. Without a command, \
          returns the request's reply if it has run, and cancels it otherwise. With BLOCKED, reports \
-         whether the request is still blocked.",
-    syntax: "session number [BLOCKED | command [arg ...]]",
+         whether the request is still blocked. With shards, both need a KEY of the request.",
+    syntax: "session number [BLOCKED | BLOCKED KEY key | KEY key | command [arg ...]]",
     since: "0.1.0",
     complexity: "Same as the inner command.",
 };
@@ -61,21 +61,42 @@ pub(crate) fn unwrap_once<'a, 'b>(argv: &'b [&'a [u8]]) -> Option<(OnceId<'a>, &
     if argv.len() <= COMMAND_AT || !argv[0].eq_ignore_ascii_case(b"ONCE") {
         return None;
     }
-    Some((parse_id(argv).ok()?, &argv[COMMAND_AT..])).filter(|_| !asks_if_blocked(argv))
+    Some((parse_id(argv).ok()?, &argv[COMMAND_AT..])).filter(|_| parse_options(argv).is_none())
 }
 
-/// Returns whether a call of ONCE has the BLOCKED option in place of a command.
-pub(crate) fn asks_if_blocked(argv: &[&[u8]]) -> bool {
-    matches!(argv, [_, _, _, option] if option.eq_ignore_ascii_case(b"BLOCKED"))
+/// A call of ONCE without a command.
+pub(crate) struct OnceQuery<'a> {
+    pub(crate) id: OnceId<'a>,
+    pub(crate) asks_if_blocked: bool,
+    /// A key in the slot of the request, which selects the shard.
+    pub(crate) key: Option<&'a [u8]>,
 }
 
-/// Returns the id in a call of ONCE that was not unwrapped.
+/// Returns whether a call of ONCE has BLOCKED, and its KEY. Returns `None` if it has a command.
+fn parse_options<'a>(argv: &[&'a [u8]]) -> Option<(bool, Option<&'a [u8]>)> {
+    let options = argv.get(COMMAND_AT..)?;
+    let asks_if_blocked = options.first().is_some_and(|it| it.eq_ignore_ascii_case(b"BLOCKED"));
+    match options[usize::from(asks_if_blocked)..] {
+        [] => Some((asks_if_blocked, None)),
+        [option, key] if option.eq_ignore_ascii_case(b"KEY") => Some((asks_if_blocked, Some(key))),
+        _ => None,
+    }
+}
+
+/// Parses a call of ONCE that was not unwrapped.
 ///
 /// # Errors
 /// The id is invalid, or the call is wrapped in another one.
-pub(crate) fn parse_once_id<'a>(
+pub(crate) fn parse_once_query<'a>(
     argv: &[&'a [u8]],
     is_wrapped: bool,
-) -> Result<OnceId<'a>, ReplyError> {
-    if is_wrapped { Err(NESTED) } else { parse_id(argv) }
+) -> Result<OnceQuery<'a>, ReplyError> {
+    let id = if is_wrapped { Err(NESTED) } else { parse_id(argv) }?;
+    let (asks_if_blocked, key) = parse_options(argv).ok_or(ReplyError::SYNTAX)?;
+    Ok(OnceQuery { id, asks_if_blocked, key })
+}
+
+/// Returns the KEY of a call of ONCE without a command, by which a cluster client routes it.
+pub(super) fn once_query_key<'a>(argv: &[&'a [u8]]) -> Option<&'a [u8]> {
+    parse_options(argv).filter(|_| argv[0].eq_ignore_ascii_case(b"ONCE"))?.1
 }

@@ -57,8 +57,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
                 "RAFT|NODES",
                 Arity::Exactly(2),
                 "",
-                "Returns the nodes in the format of CLUSTER NODES, even without `cluster-enabled`.",
-                super::cluster::nodes,
+                "Returns the members in the format of CLUSTER NODES, even without `cluster-enabled`.",
+                super::cluster::members,
             )
         },
         command(

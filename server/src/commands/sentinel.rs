@@ -19,7 +19,7 @@ const fn sentinel(
     summary: &'static str,
     handler: HandlerFn,
 ) -> CommandSpec<LocalHandler> {
-    let flags = flags!(ADMIN | NO_SCRIPT);
+    let flags = flags!(ADMIN | NO_SCRIPT | NO_SHARDS);
     entry(name, Arity::Exactly(arg_count), flags, Plain(handler), (summary, syntax, "2.8.4"))
 }
 

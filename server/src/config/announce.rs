@@ -44,6 +44,7 @@ impl Config {
             host: host.cloned().unwrap_or_default(),
             port: override_or(parts.port, port),
             tls_port: override_or(parts.tls_port, self.tls.port),
+            cluster_port: if self.shard.is_on() { self.shard.port } else { 0 },
         }
     }
 }

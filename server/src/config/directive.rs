@@ -8,7 +8,9 @@ use super::accessors::Accessors;
 use super::error::ValueError;
 use super::secret::Secret;
 use super::syntax::ValueSyntax;
-use super::{Config, console, ignored, listeners, persistence, process, server, server_mode};
+use super::{
+    Config, console, ignored, listeners, persistence, process, server, server_mode, shard,
+};
 
 /// The definition of one setting.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +63,7 @@ pub const SECTIONS: &[Section] = &[
     Section { title: "TLS", tables: &[listeners::TLS] },
     Section { title: "Clients and requests", tables: &[server::CLIENTS] },
     Section { title: "Cluster", tables: &[server::CLUSTER] },
+    Section { title: "Shards", tables: &[shard::TABLE] },
     Section { title: "Storage", tables: &[server::STORAGE, persistence::TABLE] },
     Section { title: "Data and eviction (shared by all nodes)", tables: &[server::REPLICATED] },
     Section {

@@ -39,6 +39,11 @@ pub enum ConfigError {
          secret DIR` on a member."
     )]
     ClusterSecret { origin: String, source: Box<dyn Error + Send + Sync> },
+    #[error(
+        "cannot use the shard secret in {origin}: {source}. Nothing was changed. It must be one line of text, or two during a \
+         rotation, and the same on all shards. For a new deployment, {ADVICE}."
+    )]
+    ShardSecret { origin: String, source: Box<dyn Error + Send + Sync> },
     #[error("Aborting Redis startup because of ACL errors: {0}")]
     AclFile(#[from] AclFileError),
     #[error("Error in user declaration '{0}': Unmatched parenthesis")]
@@ -120,6 +125,8 @@ pub enum ValidationError {
          diverge"
     )]
     FsyncInCluster,
+    #[error("--shard needs {0}")]
+    Shard(&'static str),
     #[error(
         "Configured to not listen anywhere, exiting. Clients need --port, --tls-port or --unixsocket"
     )]

@@ -21,9 +21,9 @@ const NO_PRIMARY: &str = "a node cannot replicate from Redis. To copy a Redis se
 const RAFT: &str =
     "nodes replicate with Raft, and a write is acknowledged once a quorum has stored it";
 const WRITES_EVERYWHERE: &str = "every node accepts reads and writes";
-const NO_BUS: &str = "there is no cluster bus";
-const SINGLE_SHARD: &str = "the nodes form one shard that owns all slots; Raft handles membership and failover (see \
-     `cluster`)";
+const NO_BUS: &str = "there is no cluster bus; shards reach each other at `cluster-port`";
+const RAFT_SHARDS: &str =
+    "Raft handles the membership and the failover of each shard (see `cluster` and `shard`)";
 const ENCODINGS: &str = "values use Redis's default encodings on every node";
 const INCREMENTAL: &str =
     "keys expire on time, and memory is freed and defragmented in small steps between requests";
@@ -119,29 +119,28 @@ pub(super) const TABLE: &[Directive] = &[
     // ---- Redis Cluster ----
     ignored("cluster-announce-bus-port", &[], COUNT, "0", NO_BUS),
     ignored("cluster-announce-human-nodename", &[], TEXT, "", NO_BUS),
-    ignored("cluster-allow-pubsubshard-when-down", &[], YES_NO, "yes", SINGLE_SHARD),
-    ignored("cluster-allow-reads-when-down", &[], YES_NO, "no", SINGLE_SHARD),
-    ignored("cluster-allow-replica-migration", &[], YES_NO, "yes", SINGLE_SHARD),
-    ignored("cluster-config-file", &[], TEXT, "nodes.conf", SINGLE_SHARD),
-    ignored("cluster-link-sendbuf-limit", &[], ValueSyntax::Memory(0, u64::MAX), "0", SINGLE_SHARD),
-    ignored("cluster-migration-barrier", &[], COUNT, "1", SINGLE_SHARD),
-    ignored("cluster-node-timeout", &[], COUNT, "15000", SINGLE_SHARD),
-    ignored("cluster-port", &[], COUNT, "0", SINGLE_SHARD),
+    ignored("cluster-allow-pubsubshard-when-down", &[], YES_NO, "yes", RAFT_SHARDS),
+    ignored("cluster-allow-reads-when-down", &[], YES_NO, "no", RAFT_SHARDS),
+    ignored("cluster-allow-replica-migration", &[], YES_NO, "yes", RAFT_SHARDS),
+    ignored("cluster-config-file", &[], TEXT, "nodes.conf", RAFT_SHARDS),
+    ignored("cluster-link-sendbuf-limit", &[], ValueSyntax::Memory(0, u64::MAX), "0", RAFT_SHARDS),
+    ignored("cluster-migration-barrier", &[], COUNT, "1", RAFT_SHARDS),
+    ignored("cluster-node-timeout", &[], COUNT, "15000", RAFT_SHARDS),
     ignored(
         "cluster-replica-no-failover",
         &["cluster-slave-no-failover"],
         YES_NO,
         "no",
-        SINGLE_SHARD,
+        RAFT_SHARDS,
     ),
     ignored(
         "cluster-replica-validity-factor",
         &["cluster-slave-validity-factor"],
         COUNT,
         "10",
-        SINGLE_SHARD,
+        RAFT_SHARDS,
     ),
-    ignored("cluster-require-full-coverage", &[], YES_NO, "yes", SINGLE_SHARD),
+    ignored("cluster-require-full-coverage", &[], YES_NO, "yes", RAFT_SHARDS),
     // ---- value encodings ----
     ignored("hash-max-listpack-entries", &["hash-max-ziplist-entries"], COUNT, "512", ENCODINGS),
     ignored("list-compress-depth", &[], COUNT, "0", ENCODINGS),

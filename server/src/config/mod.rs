@@ -2,8 +2,8 @@
 //! command line, CONFIG GET and SET, and docs/configuration.md are derived. Conflicting settings
 //! are detected before the node starts.
 //!
-//! The tables are in `server`, `listeners`, `persistence`, `process` and `server_mode`. `ignored`
-//! lists the Redis settings that have no effect. `start` builds a [`Config`] from the lines that
+//! The tables are in `server`, `listeners`, `persistence`, `process`, `server_mode` and `shard`.
+//! `ignored` lists the Redis settings that have no effect. `start` builds a [`Config`] from the lines that
 //! `sources` and `file` read, and `rewrite` implements CONFIG REWRITE.
 //!
 //! ACL users and settings that affect replies are replicated state. `start_values` decides which of
@@ -31,6 +31,7 @@ mod rewrite;
 pub mod secret;
 mod server;
 mod server_mode;
+mod shard;
 mod sources;
 mod start;
 pub(crate) mod start_values;
@@ -65,6 +66,7 @@ pub(crate) use memory_plan::MemoryPlan;
 pub use persistence::{ImportMode, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
+pub use shard::ShardSettings;
 pub use start::LoadedConfig;
 pub use start_values::ConfigSources;
 pub use stats::StatsSettings;
@@ -127,6 +129,8 @@ pub struct Config {
     /// The cluster secret from `cluster-secret-file` or the environment; empty to use the stored
     /// secret.
     pub cluster_secret: ClusterSecret,
+    /// The shard that this node belongs to, if any.
+    pub shard: ShardSettings,
     /// The `host:port` announced to clients; empty to derive it from the other settings.
     pub announce: String,
     /// Redis settings that override individual parts of the announced address.
@@ -271,6 +275,7 @@ impl Default for Config {
             join: false,
             cluster_secret_file: String::new(),
             cluster_secret: ClusterSecret::default(),
+            shard: ShardSettings::default(),
             announce: String::new(),
             announce_overrides: AnnounceOverrides::default(),
             sentinel_port: 0,
@@ -359,6 +364,7 @@ impl Config {
             }
         }
         self.validate_listeners()?;
+        shard::validate(self)?;
         if self.members.is_empty() && self.join {
             return Err(ValidationError::JoinWithoutCluster);
         }
@@ -418,6 +424,13 @@ impl Config {
     /// Returns the hosts to listen on for clients, and whether each is optional.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         parse_bind_hosts(&self.bind)
+    }
+
+    /// Returns the host on which a cluster member listens for other nodes.
+    pub(crate) fn peer_bind_host(&self) -> String {
+        let this_node = self.members.iter().find(|member| member.id == self.node_id);
+        let host = self.peer_bind.map(|ip| ip.to_string());
+        host.or_else(|| this_node.map(|it| it.host.clone())).unwrap_or_default()
     }
 
     /// Returns whether this node is started as one of several nodes, or to join a cluster.

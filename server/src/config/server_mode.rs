@@ -90,8 +90,8 @@ pub(super) const TABLE: &[Directive] = &[
     directive(
         "cluster-enabled",
         ValueSyntax::YesNo,
-        "answer Redis Cluster clients. The nodes appear as one shard that owns all slots \
-         (docs/discovery.md). Replication does not depend on this setting; it is configured with \
+        "answer Redis Cluster clients. Without `shard`, the nodes appear as one shard that owns all \
+         slots (docs/discovery.md). Replication does not depend on this setting; it is configured with \
          `cluster`",
         Effect::Startup(YesNo(|c| &c.mode.cluster_enabled, |c| &mut c.mode.cluster_enabled)),
     ),

@@ -1,6 +1,7 @@
 //! Builds a node's settings from the command line and the config file. Later values override
 //! earlier ones.
 
+use super::cluster_secret::CLUSTER_SECRET;
 use super::directive::{find, is_secret};
 use super::error::{ConfigError, ValidationError};
 use super::file::{self, ConfigLine};
@@ -80,8 +81,13 @@ impl Config {
             return Err(ValidationError::NodeIdWithoutCluster.into());
         }
         config.persistence.decide(!config.members.is_empty());
-        config.cluster_secret =
-            cluster_secret::read(&config.cluster_secret_file, environment, &mut notes)?;
+        config.cluster_secret = cluster_secret::read(
+            &CLUSTER_SECRET,
+            &config.cluster_secret_file,
+            environment,
+            &mut notes,
+        )?;
+        super::shard::complete(&mut config, environment, &mut notes)?;
         config.sources = ConfigSources {
             arguments: arguments.iter().map(|arg| arg.as_str().into()).collect(),
             stdin: stdin.as_str().into(),

@@ -53,7 +53,7 @@ impl Config {
             }
             (users, self.user_lines.iter().any(|(name, _)| name.as_bytes() == DEFAULT))
         };
-        if !users.is_within_limit() {
+        if users.encoded_bytes() > steadfast_core::acl::BYTES_MAX {
             return Err(ConfigError::UsersTooLarge);
         }
         self.sources.default_user =

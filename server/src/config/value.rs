@@ -59,21 +59,26 @@ pub(crate) struct AnnouncedAddress {
     pub port: u16,
     /// The TLS port; 0 for none.
     pub tls_port: u16,
+    /// The port for the nodes of other shards; 0 for none.
+    pub cluster_port: u16,
 }
 
 impl AnnouncedAddress {
     /// Parses an announced address. Returns `None` if the text is malformed.
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        let suffix =
+            text.rsplit_once('@').and_then(|(rest, port)| Some((rest, port.parse().ok()?)));
+        let (text, cluster_port) = suffix.unwrap_or((text, 0));
         let Some((plain, tls)) = text.rsplit_once(',') else {
             let (host, port) = parse_address(text)?;
-            return Some(Self { host, port, tls_port: 0 });
+            return Some(Self { host, port, tls_port: 0, cluster_port });
         };
         let tls_port = tls.parse().ok().filter(|port| *port > 0)?;
         let (host, port) = match plain.strip_suffix(":0") {
             Some(host) => (parse_address(&format!("{host}:1"))?.0, 0),
             None => parse_address(plain)?,
         };
-        Some(Self { host, port, tls_port })
+        Some(Self { host, port, tls_port, cluster_port })
     }
 
     /// Returns the TLS port if `uses_tls` is set, and the plain port otherwise. If the chosen port
@@ -86,7 +91,10 @@ impl AnnouncedAddress {
 impl fmt::Display for AnnouncedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&address(&self.host, self.port))?;
-        if self.tls_port > 0 { write!(f, ",{}", self.tls_port) } else { Ok(()) }
+        if self.tls_port > 0 {
+            write!(f, ",{}", self.tls_port)?;
+        }
+        if self.cluster_port > 0 { write!(f, "@{}", self.cluster_port) } else { Ok(()) }
     }
 }
 

@@ -16,9 +16,9 @@ use steadfast_core::machine::ReadOutcome;
 use steadfast_core::spec::{CommandSpec, Flags, KeyAccess, Keys};
 use steadfast_core::txn::Handler;
 
-use super::EventLoop;
 use super::multi::{queue, runs_immediately_in_multi};
 use super::reads::waiting_read;
+use super::{EventLoop, shard};
 use crate::client::login::UserName;
 use crate::client::session::Consistency;
 use crate::client::{Client, ReadPurpose, ReplySlot};
@@ -32,7 +32,7 @@ use crate::stats::{Counter, RunningCommand};
 /// A copy of the session's state, taken when a command arrives.
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct CallState<'a> {
-    client_id: u64,
+    pub(super) client_id: u64,
     pub(super) protocol: Protocol,
     pub(super) db: usize,
     pub(super) consistency: Consistency,
@@ -191,7 +191,12 @@ impl EventLoop {
     /// Returns whether the command was sent with ONCE, and its reply must be recorded. Repeating a
     /// read or a node-local command is harmless.
     #[inline]
-    fn is_recorded(&self, call: &CallState<'_>, found: ResolvedCommand, argv: &[&[u8]]) -> bool {
+    pub(super) fn is_recorded(
+        &self,
+        call: &CallState<'_>,
+        found: ResolvedCommand,
+        argv: &[&[u8]],
+    ) -> bool {
         call.once.is_some()
             && match found {
                 ResolvedCommand::Core(spec) => {
@@ -313,6 +318,9 @@ impl EventLoop {
         }
         if call.is_monitor && touches_keys(found) {
             return Err(errors::MONITOR_MODE);
+        }
+        if self.machine().shard().is_some() {
+            shard::admit(self, call, found, argv)?;
         }
         match found {
             ResolvedCommand::Core(spec) if spec.handler.is_write() => {
@@ -437,6 +445,15 @@ impl EventLoop {
                     }
                 }
             }
+            Some(_) if spec.flags.contains(Flags::ALL_SHARDS) && self.sharding.is_some() => {
+                let read = waiting_read(client, call, argv, ReadPurpose::SearchAllShards);
+                self.enqueue_read(client, read);
+                // A later write would take the search into the log of this shard.
+                let mut replies = client.replies.borrow_mut();
+                if !replies.is_empty() {
+                    replies.stall();
+                }
+            }
             Some(_) if spec.flags.contains(Flags::STEPPED) => {
                 self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Search));
             }
@@ -444,56 +461,68 @@ impl EventLoop {
             None if self.is_script_read(call, spec, argv) && !self.logs_reads(call.consistency) => {
                 self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Script));
             }
-            _ => {
-                let once =
-                    call.once.filter(|_| self.is_recorded(call, ResolvedCommand::Core(spec), argv));
-                if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler
-                    && once.is_none()
-                    && self.answer_no_op(client, call, no_op, argv)
-                {
-                    return;
-                }
-                // A fenced pop never blocks, but its job needs the same cleanup.
-                let may_wait = spec.handler.may_block(argv)
-                    || self
-                        .fenced_command(spec, argv)
-                        .is_some_and(|inner| inner.flags.contains(Flags::POPS_JOB));
-                if may_wait
-                    && !spec.handler.is_write()
-                    && let Err(error) = self.replica.admit_write(spec.flags)
-                {
-                    // write commands were already checked on admission
-                    return send_reply(client, call, &Reply::Error(error));
-                }
-                // Subscription confirmations are push messages, not replies.
-                let push_protocol =
-                    spec.flags.is_subscription().then(|| client.session.borrow().protocol);
-                let protocol = push_protocol.unwrap_or(call.protocol);
-                let slot = ReplySlot::Pending { protocol, exec: None };
-                let (id, db) = (client.id, call.db as u16);
-                let ticket =
-                    self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-                        entry::push_once(batch, once, |batch| {
-                            entry::push_command(batch, id, latest, db, argv);
-                        });
-                    });
-                if spec.flags.is_subscription() {
-                    client.begin_subscribing();
-                    self.replica.await_confirmation((id, ticket), spec, argv);
-                }
-                if spec.name == "LOAD|BEGIN" {
-                    client.begin_load();
-                }
-                self.replica.order_publishes_after(client, ticket, spec.flags, argv);
-                if may_wait {
-                    client.block_state.propose(ticket);
-                    // later commands must not overtake this one
-                    client.replies.borrow_mut().stall();
-                }
-                if is_injected(Canary::ReplyBeforeApply) {
-                    reply_before_apply(client, spec, argv);
-                }
+            _ if spec.flags.contains(Flags::CHANGES_DEFINITIONS)
+                && shard::shares_definitions(self) =>
+            {
+                shard::forward(self, client, call, argv, None);
             }
+            _ => self.write(client, call, spec, argv),
+        }
+    }
+
+    /// Proposes a command, unless it is a no-op.
+    #[inline]
+    fn write(
+        &mut self,
+        client: &Rc<Client>,
+        call: &CallState<'_>,
+        spec: &'static CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) {
+        let once = call.once.filter(|_| self.is_recorded(call, ResolvedCommand::Core(spec), argv));
+        if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler
+            && once.is_none()
+            && self.answer_no_op(client, call, no_op, argv)
+        {
+            return;
+        }
+        // A fenced pop never blocks, but its job needs the same cleanup.
+        let may_wait = spec.handler.may_block(argv)
+            || self
+                .fenced_command(spec, argv)
+                .is_some_and(|inner| inner.flags.contains(Flags::POPS_JOB));
+        if may_wait
+            && !spec.handler.is_write()
+            && let Err(error) = self.replica.admit_write(spec.flags)
+        {
+            // write commands were already checked on admission
+            return send_reply(client, call, &Reply::Error(error));
+        }
+        // Subscription confirmations are push messages, not replies.
+        let push_protocol = spec.flags.is_subscription().then(|| client.session.borrow().protocol);
+        let protocol = push_protocol.unwrap_or(call.protocol);
+        let slot = ReplySlot::Pending { protocol, exec: None };
+        let (id, db) = (client.id, call.db as u16);
+        let ticket = self.replica.propose(&mut self.front, client, slot, |batch, latest| {
+            entry::push_once(batch, once, |batch| {
+                entry::push_command(batch, id, latest, db, argv);
+            });
+        });
+        if spec.flags.is_subscription() {
+            client.begin_subscribing();
+            self.replica.await_confirmation((id, ticket), spec, argv);
+        }
+        if spec.name == "LOAD|BEGIN" {
+            client.begin_load();
+        }
+        self.replica.order_publishes_after(client, ticket, spec.flags, argv);
+        if may_wait {
+            client.block_state.propose(ticket);
+            // later commands must not overtake this one
+            client.replies.borrow_mut().stall();
+        }
+        if is_injected(Canary::ReplyBeforeApply) {
+            reply_before_apply(client, spec, argv);
         }
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use steadfast_replication::api::DriverEvent;
 use steadfast_replication::types::CommittedEntry;
 
-use super::EventLoop;
 use super::busy::NodeParts;
 use super::listeners::current_scope;
+use super::{EventLoop, shard};
 use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
@@ -84,8 +84,8 @@ impl EventLoop {
             users_digest,
             reading_client: None,
         };
-        let cx =
-            ApplyContext { env, clients, activity, counters, tracking: &mut self.front.tracking };
+        let (tracking, links) = (&mut self.front.tracking, self.front.links.as_deref());
+        let cx = ApplyContext { env, clients, activity, counters, tracking, links };
         let applied = self.replica.apply(cx, &mut self.scripts.monitored(node), entries);
         let (denials, users) = match applied {
             Ok(effects) => effects,
@@ -126,6 +126,9 @@ impl EventLoop {
             self.replica.request_tick(&self.front.env);
         }
         self.replica.begin_freeing();
+        if self.sharding.is_some() {
+            shard::update_links(self, self.front.env.now());
+        }
         self.update_budget();
         self.evictor.log_rejections(&self.replica, &self.front);
         if self.replica.proposals().has_waiting() {

@@ -11,17 +11,16 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::{self, OnceId, UnblockMode};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
-use super::EventLoop;
 use super::dispatch::{CallState, send_reply};
 use super::reads::waiting_read;
+use super::{EventLoop, shard};
 use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
 use crate::commands::{
-    Closing, LocalHandler, ResolvedCommand, RewriteFn, asks_if_blocked, check_enabled,
-    config_change, find, killed_user, parse_once_id,
+    Closing, LocalHandler, OnceQuery, ResolvedCommand, RewriteFn, check_enabled, config_change,
+    find, killed_user, parse_once_query,
 };
 use crate::config::Config;
 use crate::errors;
-use crate::resp::Protocol;
 use crate::stats::RunningCommand;
 
 /// The arguments of a command.
@@ -64,7 +63,7 @@ impl EventLoop {
             LocalHandler::Plain(_) => match self.replicated_part(&mut None, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
                 Ok(Some(replicated)) => {
-                    self.propose_replicated_part(client, call.protocol, argv, replicated);
+                    self.propose_replicated_part(client, call, argv, replicated);
                 }
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
@@ -106,12 +105,14 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
-                Ok(logged) => self.propose_logged(client, call, &logged),
+                Ok(logged) => self.propose_logged(client, call, spec.flags, &logged),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
-            LocalHandler::Once => match parse_once_id(argv, call.once.is_some()) {
-                Ok(once) if asks_if_blocked(argv) => self.report_blocked(client, call, once),
-                Ok(once) => self.settle_once(client, call, once),
+            LocalHandler::Once => match parse_once_query(argv, call.once.is_some())
+                .and_then(|query| shard::admit_settle(self, call, query.key).map(|()| query))
+            {
+                Ok(query) if query.asks_if_blocked => self.report_blocked(client, call, query.id),
+                Ok(query) => self.settle_once(client, call, &query),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Unblock => {
@@ -124,7 +125,16 @@ impl EventLoop {
         }
     }
 
-    fn propose_logged(&mut self, client: &Rc<Client>, call: &CallState<'_>, logged: &[Vec<u8>]) {
+    fn propose_logged(
+        &mut self,
+        client: &Rc<Client>,
+        call: &CallState<'_>,
+        flags: Flags,
+        logged: &[Vec<u8>],
+    ) {
+        if flags.contains(Flags::CHANGES_DEFINITIONS) && shard::shares_definitions(self) {
+            return shard::forward(self, client, call, logged, None);
+        }
         let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
         let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
         let id = client.id;
@@ -252,7 +262,7 @@ impl EventLoop {
     fn propose_replicated_part(
         &mut self,
         client: &Rc<Client>,
-        protocol: Protocol,
+        call: &CallState<'_>,
         argv: &[&[u8]],
         replicated: OwnedArgv,
     ) {
@@ -261,7 +271,13 @@ impl EventLoop {
             calls: vec![PlannedCall::LoggedThenLocal(full_argv)],
             only_last_reply: true,
         };
-        let (id, slot) = (client.id, ReplySlot::Pending { protocol, exec: Some(Box::new(exec)) });
+        let exec = Some(Box::new(exec));
+        match shard::is_shared_setting(self, &replicated) {
+            Ok(false) => {}
+            Ok(true) => return shard::forward(self, client, call, &replicated, exec),
+            Err(error) => return send_reply(client, call, &Reply::Error(error)),
+        }
+        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_transaction(batch, id, latest, &[], &[(0, replicated)]);
         });
@@ -278,14 +294,17 @@ impl EventLoop {
 
     /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
     /// same request.
-    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, once: OnceId<'_>) {
+    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, query: &OnceQuery<'_>) {
         if let Err(error) = self.replica.admit_write(Flags::empty()) {
             return send_reply(client, call, &Reply::Error(error));
         }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });
+        // Only a shard needs the key, and older releases do not expect one.
+        let key = query.key.filter(|_| self.machine().shard().is_some());
+        let argv: Vec<&[u8]> = [entry::SETTLE_ONCE].into_iter().chain(key).collect();
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_once(batch, Some(&once), |batch| {
-                entry::push_command(batch, id, latest, 0, &[entry::SETTLE_ONCE]);
+            entry::push_once(batch, Some(&query.id), |batch| {
+                entry::push_command(batch, id, latest, 0, &argv);
             });
         });
     }

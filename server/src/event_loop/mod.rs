@@ -24,6 +24,7 @@ mod reads;
 mod script_reads;
 mod searches;
 mod sentinel;
+pub(crate) mod shard;
 pub(crate) mod tasks;
 mod timers;
 
@@ -40,6 +41,7 @@ use busy::Scripts;
 use connection::Buffers;
 use searches::{SearchRunner, Searches};
 use sentinel::Sentinel;
+use shard::Sharding;
 use timers::Timers;
 
 use crate::client::Client;
@@ -81,6 +83,8 @@ pub(crate) struct EventLoop {
     scripts: Scripts,
     searches: Searches,
     sentinel: Sentinel,
+    /// Set if this node is part of a shard.
+    sharding: Option<Sharding>,
     timers: Timers,
     health_log: HealthLog,
 }
@@ -110,6 +114,7 @@ impl EventLoop {
             scripts: Scripts::new(replica.shared_status()),
             searches: Searches::default(),
             sentinel: Sentinel::default(),
+            sharding: None,
             timers: Timers::new(now),
             health_log: HealthLog::default(),
             front: Frontend::new(env, replica.node_id()),

@@ -15,10 +15,10 @@ use steadfast_core::entry;
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::spec::Flags;
 
-use super::EventLoop;
 use super::dispatch::{CallState, send_reply};
 use super::local::{LOCAL_BYTES_PER_BYTE, local_bytes};
 use super::reads::waiting_read;
+use super::{EventLoop, shard};
 use crate::client::login::Login;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Session;
@@ -90,6 +90,11 @@ impl EventLoop {
             // for example, the disk has filled up since the command was queued
             return send_reply(client, call, &Reply::Error(error));
         }
+        if watched.is_empty()
+            && let Err(error) = shard::admit_exec(self, call, &calls)
+        {
+            return send_reply(client, call, &Reply::Error(error));
+        }
         let lookups = self.machine().stats().lookups();
         if watched.is_empty() && self.exec_reads(client, call, &calls) {
             return;
@@ -153,6 +158,7 @@ impl EventLoop {
         };
         let needs_log = call.once.is_some()
             || call.is_tracked
+            || machine.shard().is_some() // only the state machine compares the slots
             || machine.settings().notifies_misses()
             || !self.replica.status().sole_voter()
             || self.replica.readable_index().is_none()

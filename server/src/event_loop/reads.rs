@@ -8,12 +8,12 @@ use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::machine::{ReadOutcome, WatchOutcome};
+use steadfast_core::machine::{ReadOutcome, SearchScope, WatchOutcome};
 use steadfast_core::txn::{NoOpHandler, ReadHandler};
 
-use super::EventLoop;
 use super::auth::reauthorize_read;
 use super::dispatch::CallState;
+use super::{EventLoop, shard};
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
 use crate::client::{Client, ReadPurpose, ReplySlot, ReplyTo, WaitingRead};
@@ -138,7 +138,14 @@ impl EventLoop {
         while has_run {
             has_run = match self.run_plain_reads(client) {
                 Some((ReadPurpose::Search, clock)) => {
-                    self.search_runner().begin_search(client, clock)
+                    self.search_runner().begin_search(client, clock, SearchScope::Whole)
+                }
+                Some((ReadPurpose::SearchPart, clock)) => {
+                    self.search_runner().begin_search(client, clock, SearchScope::Part)
+                }
+                Some((ReadPurpose::SearchAllShards, _)) => {
+                    shard::search::begin(self, client);
+                    false
                 }
                 Some((_, clock)) => self.run_script_read(client, clock),
                 None => self.replica.run_publishes(&mut self.front, client),
@@ -169,7 +176,7 @@ impl EventLoop {
                     return None;
                 } else if read.purpose == ReadPurpose::Publish {
                     return None;
-                } else if matches!(read.purpose, ReadPurpose::Script | ReadPurpose::Search) {
+                } else if read.purpose == ReadPurpose::Script || read.purpose.is_search() {
                     next = Some((read.purpose, clock));
                     return None;
                 } else if read.purpose == ReadPurpose::Watch {

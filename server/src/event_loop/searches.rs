@@ -13,13 +13,14 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{
-    SearchOrigin, SearchOutcome, SearchResults, StepLimits, SteppedSearch,
+    SearchOrigin, SearchOutcome, SearchResults, SearchScope, StepLimits, SteppedSearch,
 };
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::auth::reauthorize_read;
+use super::shard::Charge;
 use super::{EventLoop, SharedEventLoop};
 use crate::client::{Client, ReplyTo};
 use crate::frontend::{Cursor, Frontend};
@@ -79,9 +80,38 @@ struct Search {
     took: Duration,
     work: u64,
     size: SearchSize,
+    /// The error to reply with, if the parts could not be collected.
+    failure: Option<ReplyError>,
+    /// The memory of the parts that the search merges.
+    _charges: Vec<Charge>,
+}
+
+/// The parts of a search from all shards, in the order of their slots.
+pub(super) struct GatheredParts {
+    pub(super) parts: Vec<Vec<u8>>,
+    pub(super) charges: Vec<Charge>,
 }
 
 impl Search {
+    fn new(
+        (to, read_index): (ReplyTo, Option<u64>),
+        clock: UnixMillis,
+        scope: SearchScope,
+    ) -> Self {
+        let (steps, size) = (SteppedSearch::new(scope), SearchSize::Short);
+        Self {
+            to,
+            read_index,
+            clock,
+            steps,
+            took: Duration::ZERO,
+            work: 0,
+            size,
+            failure: None,
+            _charges: Vec::new(),
+        }
+    }
+
     fn record_pause(&mut self, work: u64) {
         coverage::reached(Mark::SearchPaused);
         self.work += work;
@@ -129,7 +159,7 @@ impl Searches {
     }
 
     /// Queues a search that is new, or whose size has changed. One that has to wait starts again later.
-    fn admit(&mut self, search: Search) {
+    fn admit(&mut self, mut search: Search) {
         let has_room = self.has_room_for(search.size);
         let waiting = if search.size == SearchSize::Short {
             &mut self.waiting_short
@@ -139,7 +169,8 @@ impl Searches {
         if has_room && waiting.is_empty() {
             self.running.push_back(search);
         } else {
-            waiting.push_back(Search { steps: SteppedSearch::default(), ..search });
+            search.steps.reset();
+            waiting.push_back(search);
         }
     }
 
@@ -203,6 +234,25 @@ fn continue_search(event_loop: &mut EventLoop) -> bool {
     true
 }
 
+/// Continues a search across shards, whose parts were requested at the monotonic time `began`. `read`
+/// is its reply slot and the read index that was taken from it.
+pub(super) fn merge(
+    event_loop: &mut EventLoop,
+    read: (ReplyTo, Option<u64>),
+    began: Duration,
+    gathered: Result<GatheredParts, ReplyError>,
+) {
+    let now = event_loop.front.env.now();
+    let (clock, took) = (event_loop.replica.log_time_at(now), now.saturating_sub(began));
+    let (scope, charges, failure) = match gathered {
+        Ok(it) => (SearchScope::Merge(it.parts.into()), it.charges, None),
+        Err(error) => (SearchScope::Whole, Vec::new(), Some(error)),
+    };
+    let search = Search { took, failure, _charges: charges, ..Search::new(read, clock, scope) };
+    event_loop.searches.admit(search);
+    event_loop.searches.added.notify_one();
+}
+
 /// The parts of a node that a search uses.
 pub(super) struct SearchRunner<'a> {
     front: &'a mut Frontend,
@@ -213,16 +263,19 @@ pub(super) struct SearchRunner<'a> {
 impl SearchRunner<'_> {
     /// Starts the search at the head of a client's reply queue at log time `clock`. Returns true if
     /// it was answered.
-    pub(super) fn begin_search(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
+    pub(super) fn begin_search(
+        &mut self,
+        client: &Rc<Client>,
+        clock: UnixMillis,
+        scope: SearchScope,
+    ) -> bool {
         let mut replies = client.replies.borrow_mut();
         let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else {
             return false;
         };
         let (to, read_index) = (ReplyTo::new(client, ticket), read.index.take());
         drop(replies);
-        let (steps, took, work) = Default::default();
-        let mut search =
-            Search { to, read_index, clock, steps, took, work, size: SearchSize::Short };
+        let mut search = Search::new((to, read_index), clock, scope);
         if self.searches.may_run_now(self.front.env.now()) {
             let outcome = self.step_search(&mut search);
             self.searches.busy_until += 2 * search.took;
@@ -281,8 +334,10 @@ impl SearchRunner<'_> {
         };
         machine.limit_reads(self.front.clients.budget().read_bytes());
         machine.set_no_touch(client.session.borrow().no_touch);
-        let checked = self
-            .check_client(search)
+        let checked = search
+            .failure
+            .take()
+            .map_or_else(|| self.check_client(search), Err)
             .and_then(|()| reauthorize_read(self.front, self.replica, read, &argv));
         let outcome = checked.map_or_else(SearchOutcome::Failed, |()| {
             let (command, seed) = ((read.login.name(), &argv[..]), self.replica.read_seed());

@@ -8,7 +8,7 @@ use steadfast_replication::histogram::LatencyHistogram;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::{EventLoop, SharedEventLoop};
+use super::{EventLoop, SharedEventLoop, shard};
 use crate::info::{self, health};
 use crate::replica::Evictor;
 use crate::stats::Counter;
@@ -75,6 +75,9 @@ impl EventLoop {
         self.budget().check_uploads(waited, self.config().request_timeout() / 10);
         self.budget().limit_unauthenticated();
         self.budget().resume_unauthenticated(TICK_EVERY);
+        if self.sharding.is_some() {
+            shard::update_links(self, now);
+        }
         self.update_budget();
         self.expire_memory_waits(waited);
         self.poll_deferred_commands(true);

@@ -95,17 +95,27 @@ impl Frontend {
     /// Admits the client that imports Redis data files. It runs in this process and needs no
     /// password.
     pub(crate) fn admit_importer(&mut self) -> Rc<Client> {
-        let (id, address) = (INTERNAL_CLIENT, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        self.lifecycle.begin_import(INTERNAL_CLIENT);
+        self.admit_in_process(INTERNAL_CLIENT, Login::internal())
+    }
+
+    /// Admits a client that runs this shard's part of a search, unless there is no memory for it.
+    pub(crate) fn admit_for_shard(&mut self, login: Login) -> Option<Rc<Client>> {
+        let fits = self.clients.budget().claim_connection(CONNECTION_BYTES);
+        fits.then(|| self.admit_in_process(self.clients.allocate_id(), login))
+    }
+
+    fn admit_in_process(&mut self, id: u64, login: Login) -> Rc<Client> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let endpoints = Endpoints {
             client: address.into(),
             local: None,
             is_sentinel_port: false,
             is_tls: false,
         };
-        let session = Session::new(id, endpoints, Login::internal(), self.env.wall_ms());
+        let session = Session::new(id, endpoints, login, self.env.wall_ms());
         let client = self.clients.create(session, CONNECTION_BYTES);
         self.clients.insert(Rc::clone(&client));
-        self.lifecycle.begin_import(id);
         client
     }
 

@@ -7,6 +7,8 @@ mod admission;
 mod cursors;
 mod limits;
 
+use std::rc::Rc;
+
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
@@ -21,6 +23,7 @@ use crate::client::tracking_mode::TrackingMode;
 use crate::config::MemoryPlan;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
+use crate::shard::Links;
 use crate::stats::Stats;
 use crate::tracking::{InvalidationContext, Tracking};
 
@@ -32,6 +35,8 @@ pub(crate) struct Frontend {
     pub(crate) stats: Stats,
     pub(crate) tracking: Tracking,
     pub(crate) cursors: Cursors,
+    /// The links to the other shards, if this node is part of a shard.
+    pub(crate) links: Option<Rc<Links>>,
 }
 
 impl Frontend {
@@ -46,6 +51,7 @@ impl Frontend {
             stats,
             tracking: Tracking::default(),
             cursors: Cursors::default(),
+            links: None,
         }
     }
 
@@ -80,7 +86,6 @@ impl Frontend {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
     use std::sync::Arc;
 
     use super::*;

@@ -28,6 +28,7 @@ pub(super) struct ConnectionRequest {
 /// Opens connections to the event loop of this process.
 pub(super) struct LocalConnector {
     pub(super) access: ConsoleAccess,
+    pub(super) shard: Option<String>,
     pub(super) requests: mpsc::Sender<ConnectionRequest>,
 }
 
@@ -47,6 +48,10 @@ impl Connector for LocalConnector {
             sent.map_err(|_| unreachable())?;
             receiver.await.map_err(|_| unreachable())?
         })
+    }
+
+    fn shard(&self) -> Option<&str> {
+        self.shard.as_deref()
     }
 }
 

@@ -66,15 +66,17 @@ pub(crate) fn router(
     let (monitoring, reports) = Monitoring::new();
     let (requests, connections) = mpsc::channel(LISTENER_CONNECTIONS_MAX);
     let monitoring = Arc::new(monitoring);
+    let shard = config.shard.is_on().then(|| config.shard.name.clone());
+    let label = shard.clone();
     let router = Router::new()
-        .route("/metrics", get(move |node, headers| scrape(node, headers, clock)))
+        .route("/metrics", get(move |node, headers| scrape(node, headers, clock, label)))
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
         .with_state(Arc::clone(&monitoring));
     let router = match config.console.access {
         ConsoleAccess::No => router.fallback(not_found),
         access => {
-            let connector = LocalConnector { access, requests };
+            let connector = LocalConnector { access, shard, requests };
             router.fallback_service(steadfast_console::router(connector, &config.console.hosts))
         }
     };
@@ -134,14 +136,16 @@ async fn scrape(
     State(node): State<Arc<Monitoring>>,
     headers: HeaderMap,
     clock: Arc<dyn Clock>,
+    shard: Option<String>,
 ) -> Response {
     let report = node.request_report().await;
-    let mut families = MetricFamilies::default();
+    let mut families = MetricFamilies::new(shard);
     let up = f64::from(u8::from(report.is_some()));
     families.gauge("redis_up", "Whether the event loop responded to this scrape", up);
     if let Some(report) = &report {
         metrics::redis::add(&mut families, &report.info);
         metrics::raft::add_report(&mut families, report);
+        report.shard.iter().for_each(|shard| metrics::shard::add(&mut families, shard));
     }
     if let Some((id, status)) = node.node_status.get() {
         metrics::raft::add_status(&mut families, *id, status, &*clock);

@@ -223,6 +223,7 @@ impl Copier {
                 self.evicted_keys = Some(EvictedKeys::new(options.has_commands, margin));
             }
             self.stats.unrecorded_queues = options.undone_flush.map(|_| Vec::new());
+            self.stats.target_shard = self.status.shard().map(str::to_owned);
             self.options = options;
             self.evicted_before = self.evicted_keys().await?;
             Ok(())
@@ -421,6 +422,7 @@ impl Copier {
             }
             RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
+            RdbItem::Shard(name) => self.stats.source_shard = Some(name),
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
             // The node that wrote the file may have been above its limit, and so may an equal node.
             RdbItem::DataLimit(bytes) => {

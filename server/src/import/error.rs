@@ -72,6 +72,8 @@ pub enum ImportError {
          the smallest node more memory"
     )]
     Full(String),
+    #[error("the target node belongs to shard {shard}, which {reason}")]
+    NotForShard { shard: String, reason: String },
     #[error("another client has ended the load with LOAD ABORT, a flush or SWAPDB")]
     Aborted,
 }

@@ -49,6 +49,8 @@ impl KeyFilter {
         if !is_dry_run {
             copier.start().await?;
         }
+        // On a shard, the keys of one command must be in one slot.
+        let keys_max = if copier.status().await?.shard().is_some() { 1 } else { usize::MAX };
         for db in (0..copier.status().await?.databases()).filter(|db| self.has_database(*db)) {
             copier.select(db).await?;
             let mut cursor = Some(b"0".to_vec());
@@ -58,7 +60,13 @@ impl KeyFilter {
                     .await?;
                 let (next, keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
                 if !is_dry_run && !keys.is_empty() {
-                    copier.query_ok(&[&[&b"UNLINK"[..]], &keys[..]].concat()).await?;
+                    let commands = keys.chunks(keys_max).map(|it| [&[&b"UNLINK"[..]], it].concat());
+                    let commands: Vec<_> = commands.collect();
+                    for reply in copier.target.query(&commands, &mut copier.stats).await? {
+                        if let Reply::Error(error) = reply {
+                            return Err(ImportError::refused("UNLINK".into(), &error));
+                        }
+                    }
                 }
                 copier.stats.deleted += keys.len() as u64;
                 cursor = (next != b"0").then(|| next.to_vec());

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::state::load::{LoadMode, SizeEstimator};
 
@@ -96,6 +97,11 @@ pub struct LoadPlan {
     table_bytes: u64,
     largest_element: u64,
     databases: u64,
+    /// The lowest and the highest slot of the selected keys and feeds.
+    slots: Option<(u16, u16)>,
+    /// Whether the file has a feed that records all keys, which no shard can do.
+    has_unsharded_feed: bool,
+    source_shard: Option<String>,
     source_limit: Option<u64>,
     /// The search indexes that the target has and the file lacks.
     other_indexes: Vec<Argv>,
@@ -123,6 +129,9 @@ impl Planner {
             table_bytes: 0,
             largest_element: 0,
             databases: 0,
+            slots: None,
+            has_unsharded_feed: false,
+            source_shard: None,
             source_limit: None,
             other_indexes: Vec::new(),
             settings: BTreeMap::new(),
@@ -151,20 +160,26 @@ impl Planner {
         match item {
             RdbItem::Key(entry) => self.add_part(entry),
             RdbItem::DataLimit(bytes) => plan.source_limit = Some(*bytes),
+            RdbItem::Shard(name) => plan.source_shard = Some(name.clone()),
             _ if !plan.selection.selects(item) => {}
             RdbItem::Unsupported { db, key, kind } => {
                 plan.passes.entry(self.current.0).or_default();
                 plan.found.record_unsupported(*db, key, kind);
             }
             RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
-            RdbItem::Definition(line) => {
-                if let (Some(Definition::Index(args)), Some(estimator)) =
-                    (Definition::parse(line), &mut self.estimator)
-                {
-                    plan.other_indexes.retain(|other| *other != args[1..]);
-                    add_index(estimator, &args[1..]);
+            RdbItem::Definition(line) => match Definition::parse(line) {
+                Some(Definition::Index(args)) => {
+                    if let Some(estimator) = &mut self.estimator {
+                        plan.other_indexes.retain(|other| *other != args[1..]);
+                        add_index(estimator, &args[1..]);
+                    }
                 }
-            }
+                Some(Definition::Feed(_, args)) if plan.source_shard.is_some() => {
+                    plan.add_slot(&args[2]);
+                }
+                Some(Definition::Feed(..)) => plan.has_unsharded_feed = true,
+                _ => {}
+            },
             _ => {}
         }
     }
@@ -186,6 +201,7 @@ impl Planner {
             }
         }
         if entry.part.is_last() {
+            plan.add_slot(&entry.key);
             plan.passes.entry(*pass).or_default().bytes += *bytes;
             plan.databases = plan.databases.max(entry.db.saturating_add(1));
             if is_large || !entry.part.is_first() {
@@ -234,6 +250,39 @@ impl LoadPlan {
         (needed <= available)
             .then_some(())
             .ok_or(ImportError::TooFewDatabases { needed, available })
+    }
+
+    fn add_slot(&mut self, key: &[u8]) {
+        let slot = slot_of(key);
+        let (lowest, highest) = self.slots.unwrap_or((slot, slot));
+        self.slots = Some((lowest.min(slot), highest.max(slot)));
+    }
+
+    /// Returns the name of the shard that wrote the file.
+    pub fn source_shard(&self) -> Option<&str> {
+        self.source_shard.as_deref()
+    }
+
+    /// Checks that the target accepts all selected keys and definitions, if it is a shard.
+    ///
+    /// # Errors
+    /// A key is in another shard's slot, or a definition needs a cluster without shards.
+    pub fn check_shard(&self, target: &TargetStatus) -> Result<(), ImportError> {
+        let Some(shard) = target.shard() else { return Ok(()) };
+        let reason = match (target.slots(), self.slots, self.has_unsharded_feed) {
+            (None, ..) => "has no slots until you run `steadfast shard create`".to_owned(),
+            (Some((first, last)), Some((lowest, highest)), _)
+                if lowest < first || highest > last =>
+            {
+                format!(
+                    "can load only the keys of slots {first}-{last}, but the data has keys in slots \
+                     {lowest}-{highest}"
+                )
+            }
+            (.., true) => "cannot load the feeds of a cluster without shards".to_owned(),
+            _ => return Ok(()),
+        };
+        Err(ImportError::NotForShard { shard: shard.to_owned(), reason })
     }
 
     /// Returns whether the node that wrote the file had no more memory than the target, and had all

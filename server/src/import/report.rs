@@ -54,6 +54,10 @@ pub struct ImportStats {
     pub other_settings: Vec<String>,
     /// Descriptions of skipped metadata. No key or value depends on this metadata.
     pub skipped: BTreeSet<String>,
+    /// The shard that wrote the file.
+    pub source_shard: Option<String>,
+    /// The shard to which the target belongs.
+    pub target_shard: Option<String>,
     /// Whether the node runs without persistence.
     pub is_in_memory_only: bool,
     /// The count and one example for each kind of omitted data.
@@ -189,7 +193,7 @@ pub(super) fn describe_key(key: &[u8], db: u64) -> String {
 }
 
 /// Formats a size for a message.
-pub(crate) fn format_bytes(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     match bytes >> 20 {
         0 => format!("{bytes} bytes"),
         _ => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),

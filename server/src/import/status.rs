@@ -44,6 +44,17 @@ impl TargetStatus {
         u128::from_str_radix(self.text("cluster-id"), 16).unwrap_or(0)
     }
 
+    /// Returns the name of the target's shard, or `None` in a cluster without shards.
+    pub fn shard(&self) -> Option<&str> {
+        self.0.get("shard").map(String::as_str)
+    }
+
+    /// Returns the first and the last slot of the target's shard, if it has any.
+    pub(super) fn slots(&self) -> Option<(u16, u16)> {
+        let (first, last) = self.text("slots").split_once('-')?;
+        first.parse().ok().zip(last.parse().ok())
+    }
+
     /// Returns the number of keys in all databases.
     pub fn keys(&self) -> u64 {
         self.number("keys")

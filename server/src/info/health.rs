@@ -10,6 +10,7 @@ use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
 
 use super::{NodeView, SectionContext, SectionFields};
+use crate::shard::LinkProblems;
 
 /// How long a starting node may apply no entry, although it has a leader.
 const START_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -64,7 +65,7 @@ pub(crate) struct Problem {
 
 /// Returns the reason why the node is not ready, if there is one, followed by the warnings.
 pub(crate) fn problems(node: NodeView<'_>) -> Vec<Problem> {
-    readiness_problem(node).into_iter().chain(warnings(node)).collect()
+    readiness_problem(node).into_iter().chain(warnings(node)).chain(shard_warnings(node)).collect()
 }
 
 /// Returns why a new client could not read and write, or why this node could not help to elect a
@@ -249,6 +250,41 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
         warn(
             "certificate-expiring",
             &format!("a certificate in `{setting}` is valid only until {time}. Replace the file"),
+        );
+    }
+    found
+}
+
+/// Returns the warnings that involve other shards. Their names begin with `shard-`, which tells
+/// `steadfast cluster status` that they are no reason to postpone the maintenance of this shard.
+fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
+    let layout = node.machine().shard().filter(|_| node.front.lifecycle.is_serving());
+    let Some((layout, links)) = layout.zip(node.front.links.as_ref()) else { return Vec::new() };
+    let LinkProblems { unreachable, is_outdated } = links.problems(layout.version());
+    let mut found = Vec::new();
+    let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
+    if layout.shards().is_empty() {
+        warn(
+            "shard-without-slots",
+            "this shard has no slots, so commands with keys fail. Run `steadfast shard create`",
+        );
+    }
+    if !unreachable.is_empty() {
+        let shards = unreachable.join(" and shard ");
+        warn(
+            "shard-unreachable",
+            &format!(
+                "no link to or from shard {shards}, so published messages are lost, and users and \
+                 settings may be outdated. Start the nodes that are down, or check the shard secret \
+                 and the access to `cluster-port`"
+            ),
+        );
+    }
+    if is_outdated {
+        warn(
+            "shard-outdated",
+            "another shard has newer users, settings, queue rules or indexes. Check that this shard \
+             has a leader, and read the leader's log",
         );
     }
     found

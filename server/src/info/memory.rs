@@ -141,7 +141,7 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("mem_total_replication_buffers", 0);
     out.put("mem_clients_slaves", 0);
     out.put("mem_clients_normal", memory.clients);
-    out.put("mem_cluster_links", 0);
+    out.put("mem_cluster_links", node.front.links.as_ref().map_or(0, |links| links.memory_bytes()));
     out.put("mem_aof_buffer", 0);
     out.put("mem_allocator", "libc");
     out.put("mem_overhead_db_hashtable_rehashing", 0);

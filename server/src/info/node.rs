@@ -23,6 +23,9 @@ pub(super) fn server(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put("redis_git_dirty", 0);
     out.put("redis_build_id", format!("steadfast-{}", env!("CARGO_PKG_VERSION")));
     out.put("steadfast_version", env!("CARGO_PKG_VERSION"));
+    if config.shard.is_on() {
+        out.put("shard_name", config.shard.name.as_str());
+    }
     let at_sentinel = context.session.is_some_and(|session| session.endpoints.is_sentinel_port);
     out.put("redis_mode", config.mode.name(at_sentinel));
     let system_name = Some(&usage.system).filter(|system| !system.is_empty());

@@ -1,16 +1,21 @@
 //! The nodes, their client addresses and the leader, as reported by CLUSTER, SENTINEL and ROLE.
 //!
-//! Cluster clients see one shard that owns all slots. Sentinel clients see one master with
-//! replicas. Every node still accepts reads and writes, so connecting to the leader only saves a
-//! network hop.
+//! Without shards, cluster clients see one shard that owns all slots, and Sentinel clients see one
+//! master with replicas. Every node of a shard accepts reads and writes, so connecting to the leader
+//! only saves a network hop.
+
+use std::ops::Range;
 
 use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::key_hash::SLOTS;
+use steadfast_core::shard::Layout;
 use steadfast_replication::api::{MemberInfo, Status};
 use steadfast_replication::types::Role;
 
 use super::NodeView;
 use crate::client::session::{Address, Endpoints, Session};
 use crate::config::{AnnouncedAddress, Config, address};
+use crate::shard::{self, NodeStatus, ShardView};
 
 /// A node as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +30,8 @@ pub(crate) struct TopologyNode {
     pub(crate) tls_port: u16,
     /// The plain-text port; 0 if there is none.
     pub(crate) plain_port: u16,
+    /// The port for the nodes of other shards; 0 if there is none or it is unknown.
+    pub(crate) cluster_port: u16,
     /// Whether the node is reported as the leader. If no leader is known, the last leader is
     /// reported. If the last leader is unreachable, the local node is reported instead: it accepts
     /// commands and waits for a new leader, whereas a client sent to a dead node would fail.
@@ -36,6 +43,14 @@ pub(crate) struct TopologyNode {
 }
 
 impl TopologyNode {
+    /// Describes a node that is neither the leader nor the local node.
+    fn new(id: u64, announced: AnnouncedAddress, uses_tls: bool, is_up: bool) -> Self {
+        let port = announced.port_for(uses_tls);
+        let AnnouncedAddress { host, port: plain_port, tls_port, cluster_port } = announced;
+        let (is_leader, is_self) = (false, false);
+        Self { id, host, port, tls_port, plain_port, cluster_port, is_leader, is_self, is_up }
+    }
+
     /// Returns `host:port`.
     pub(crate) fn address(&self) -> String {
         address(&self.host, self.port)
@@ -99,15 +114,11 @@ fn nodes_for(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> Vec<TopologyN
     let progress = status.progress();
     let is_down =
         |id| progress.silent_peers.contains(&id) || progress.unavailable_peers.contains(&id);
-    let node_at = |id, announced: AnnouncedAddress| TopologyNode {
-        id,
-        port: announced.port_for(endpoints.is_some_and(|caller| caller.is_tls)),
-        tls_port: announced.tls_port,
-        plain_port: announced.port,
-        host: announced.host,
-        is_leader: id == leader,
-        is_self: id == self_id,
-        is_up: id == self_id || status.is_connected(id) && !is_down(id),
+    let uses_tls = endpoints.is_some_and(|caller| caller.is_tls);
+    let node_at = |id, announced| {
+        let is_up = id == self_id || status.is_connected(id) && !is_down(id);
+        let node = TopologyNode::new(id, announced, uses_tls, is_up);
+        TopologyNode { is_leader: id == leader, is_self: id == self_id, ..node }
     };
     let to_node = |member: &MemberInfo| node_at(member.id, member_address(node, member));
     let mut nodes: Vec<TopologyNode> = others.map(to_node).collect();
@@ -126,7 +137,12 @@ fn member_address(node: NodeView<'_>, member: &MemberInfo) -> AnnouncedAddress {
         node.machine().gateways().announced(member.id).and_then(AnnouncedAddress::parse);
     let config = node.config();
     let (port, tls_port) = (config.port, config.tls.port);
-    announced.unwrap_or_else(|| AnnouncedAddress { host: member.host.clone(), port, tls_port })
+    announced.unwrap_or_else(|| AnnouncedAddress {
+        host: member.host.clone(),
+        port,
+        tls_port,
+        cluster_port: 0,
+    })
 }
 
 /// Returns this node's announced address. Falls back to the address that the calling client
@@ -141,8 +157,112 @@ fn self_address(node: NodeView<'_>, endpoints: Option<&Endpoints>) -> AnnouncedA
     })
 }
 
-/// Returns a node's name in CLUSTER replies: 40 hex digits that are the same on every node.
+/// Returns the name in CLUSTER replies of a node of this node's group.
 pub(crate) fn cluster_name(node: NodeView<'_>, id: u64) -> String {
+    name_in(&cluster_id(node), id)
+}
+
+/// Returns a node's name in CLUSTER replies: 40 hex digits that are the same on every node.
+fn name_in(cluster_id: &str, id: u64) -> String {
     // Node IDs fit in 8 hex digits (see `parse_cluster`).
-    format!("{:032x}{id:08x}", node.machine().cluster_id())
+    format!("{cluster_id}{id:08x}")
+}
+
+fn cluster_id(node: NodeView<'_>) -> String {
+    format!("{:032x}", node.machine().cluster_id())
+}
+
+/// A shard as clients see it.
+#[derive(Debug)]
+pub(crate) struct TopologyShard {
+    cluster_id: String,
+    pub(crate) term: u64,
+    /// Whether the node that describes the shard serves clients and knows a leader.
+    pub(crate) is_available: bool,
+    pub(crate) slots: Range<u16>,
+    /// The leader first, then the others by ID.
+    pub(crate) nodes: Vec<TopologyNode>,
+    /// The version of the shard's definitions, or `None` if no node of it is linked.
+    pub(crate) version: Option<u64>,
+    /// The IDs of the nodes that get the messages which this node's clients publish.
+    pub(crate) linked: Vec<u64>,
+}
+
+impl TopologyShard {
+    /// Returns the name of one of the shard's nodes in CLUSTER replies.
+    pub(crate) fn name_of(&self, node: &TopologyNode) -> String {
+        name_in(&self.cluster_id, node.id)
+    }
+
+    /// Returns the shard's ID in CLUSTER replies. No node has this name, because no node has ID 0.
+    pub(crate) fn id(&self) -> String {
+        name_in(&self.cluster_id, 0)
+    }
+}
+
+/// Returns this node's own group. Without shards, it owns all slots.
+pub(crate) fn local_shard(node: NodeView<'_>, session: &Session) -> TopologyShard {
+    let (layout, nodes) = (node.machine().shard(), nodes(node, session));
+    TopologyShard {
+        cluster_id: cluster_id(node),
+        term: node.status().term(),
+        is_available: is_available(node),
+        slots: layout.map_or(0..SLOTS as u16, Layout::owned_slots),
+        version: layout.map(Layout::version),
+        linked: nodes.iter().map(|node| node.id).collect(),
+        nodes,
+    }
+}
+
+/// Returns the other shard at position `at` of the layout.
+pub(crate) fn other_shard(node: NodeView<'_>, at: usize, uses_tls: bool) -> TopologyShard {
+    let recorded = &node.machine().shard().expect("the caller has a layout").shards()[at];
+    let ShardView { status, version, linked } = match &node.front.links {
+        Some(links) => links.view(at, recorded),
+        None => ShardView::from(recorded),
+    };
+    let to_node = |it: &NodeStatus| {
+        Some(TopologyNode::new(it.id, AnnouncedAddress::parse(&it.announced)?, uses_tls, it.is_up))
+    };
+    let mut nodes: Vec<TopologyNode> = status.nodes.iter().filter_map(to_node).collect();
+    nodes.first_mut().into_iter().for_each(|first| first.is_leader = true);
+    let (cluster_id, term, slots) = (status.cluster_id, status.term, recorded.slots.clone());
+    let is_available = status.is_available;
+    TopologyShard { cluster_id, term, is_available, slots, nodes, version, linked }
+}
+
+/// Returns all shards in the order of their slots. Until slots are assigned, there is only this one.
+pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard> {
+    let layout = node.machine().shard().filter(|layout| !layout.shards().is_empty());
+    let Some(layout) = layout else { return vec![local_shard(node, session)] };
+    let shard = |at| match layout.local_index() {
+        Some(local) if local == at => local_shard(node, session),
+        _ => other_shard(node, at, session.endpoints.is_tls),
+    };
+    (0..layout.shards().len()).map(shard).collect()
+}
+
+fn is_available(node: NodeView<'_>) -> bool {
+    node.status().leader_id() != 0
+        && node.front.lifecycle.has_started()
+        && !node.replica.is_unavailable()
+}
+
+/// Describes this node's group to the other shards.
+pub(crate) fn shard_status(node: NodeView<'_>) -> shard::Status {
+    let (status, members) = (node.status(), node.status().members());
+    let to_status = |it: TopologyNode| {
+        let peer_host = members.iter().find(|member| member.id == it.id)?.host.clone();
+        let TopologyNode { id, host, plain_port: port, tls_port, cluster_port, is_up, .. } = it;
+        let announced = AnnouncedAddress { host, port, tls_port, cluster_port }.to_string();
+        Some(NodeStatus { id, host: peer_host, announced, is_up })
+    };
+    shard::Status {
+        node: node.replica.node_id(),
+        cluster_id: cluster_id(node),
+        term: status.term(),
+        is_available: is_available(node),
+        version: node.machine().shard().map_or(0, Layout::version),
+        nodes: nodes_for(node, None).into_iter().filter_map(to_status).collect(),
+    }
 }

@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use steadfast_replication::ports::LISTENER_CONNECTIONS_MAX;
 
 use super::SystemProcess;
-use crate::config::Config;
+use crate::config::{Config, ShardSettings};
 use crate::ports::Process;
 
 /// File descriptors reserved for the log, snapshots, dialled peers, the runtime, and connections
@@ -43,7 +43,9 @@ pub(super) fn has_reserved_descriptor(socket: &impl AsRawFd) -> bool {
 pub fn adjust_open_files_limit(config: &mut Config) {
     let limit = raise_open_files_limit(config.maxclients as u64 + FILES_SPARE);
     let listeners = u64::from(config.metrics_port > 0) + u64::from(!config.members.is_empty());
-    let reserved = FILES_RESERVED + listeners * listener_connections_max() as u64;
+    let listeners = listeners + u64::from(config.shard.is_on());
+    let links = if config.shard.is_on() { 2 * ShardSettings::LINKS_MAX as u64 } else { 0 };
+    let reserved = FILES_RESERVED + listeners * listener_connections_max() as u64 + links;
     let max_clients = limit.saturating_sub(reserved).max(1);
     config.maxclients_max = max_clients as usize;
     if max_clients < config.maxclients as u64 {

@@ -21,6 +21,8 @@ pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
 /// The auxiliary field that holds the limit on the data of the node that wrote the file, in bytes.
 pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
+/// The auxiliary field with the name of the shard that wrote the file.
+pub(super) const SHARD: &str = "steadfast-shard";
 /// The auxiliary field that precedes a lock-like key. Its value is one byte, the class of the TTL.
 pub(super) const LOCK: &str = "steadfast-lock";
 
@@ -108,6 +110,8 @@ pub enum RdbItem {
     FencingToken(Vec<u8>),
     /// The limit on the data of the node that wrote the file, in bytes.
     DataLimit(u64),
+    /// The name of the shard that wrote the file. The file has only the keys of that shard.
+    Shard(String),
     /// A replicated setting from a backup: its name, a space and its value.
     Setting(Vec<u8>),
     /// An ACL user from a backup, in the format of ACL LIST.
@@ -243,6 +247,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
             Ok("repl-stream-db") => {
                 Some(self.text()?).filter(|db| db != b"0").map(RdbItem::StreamDatabase)
             }
+            Ok(SHARD) => Some(RdbItem::Shard(self.text()?.escape_ascii().to_string())),
             Ok(FENCING_TOKEN) => Some(RdbItem::FencingToken(self.text()?)),
             Ok(DATA_LIMIT) => {
                 parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)

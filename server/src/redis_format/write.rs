@@ -8,7 +8,7 @@ use steadfast_core::rdb::{crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
-use super::rdb::{DATA_LIMIT, FENCING_TOKEN, LOCK, SAVE_MARKER, opcode};
+use super::rdb::{DATA_LIMIT, FENCING_TOKEN, LOCK, SAVE_MARKER, SHARD, opcode};
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
 const VERSION: u16 = 10;
@@ -87,6 +87,9 @@ impl RdbWriter {
     ) -> Self {
         let mut file = Self::new(compatibility, state.last_stamp().wall_ms(), out);
         file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
+        if let Some(layout) = state.shard() {
+            file.aux_field(SHARD, layout.name().as_bytes(), out);
+        }
         match kind {
             RdbFileKind::Save => file.aux_field(SAVE_MARKER, b"yes", out),
             RdbFileKind::Backup => file.metadata(state, out),

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::acl::{Denial, UserChange};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
@@ -26,6 +27,7 @@ use steadfast_replication::types::{
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
 use super::early_messages::EarlyMessages;
 use super::publish::{Publisher, WaitingPublishes, message_sender};
+use super::writes::AwaitedReplies;
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -33,6 +35,7 @@ use crate::config::limits::OutputLimits;
 use crate::env::Env;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
+use crate::shard::Links;
 use crate::stats::events::Event;
 use crate::stats::{Activity, Counter, Counters, EXEC, FinishedCommand, RunningCommand};
 use crate::tracking::{DeferredTracking, InvalidationContext, Tracking};
@@ -76,6 +79,7 @@ pub(crate) struct ApplyContext<'a> {
     pub(crate) activity: &'a mut Activity,
     pub(crate) counters: &'a mut Counters,
     pub(crate) tracking: &'a mut Tracking,
+    pub(crate) links: Option<&'a Links>,
 }
 
 /// Ends the process if a panic interrupts an entry. The connections could otherwise still send the
@@ -108,6 +112,7 @@ impl Replica {
         let (_guard, was_on_hold) = (ExitOnPanic(cx.env), self.skipped.is_on_hold());
         let mut sink = ClientSink {
             proposals: &mut self.proposals,
+            awaited: &mut self.awaited,
             blocked: &mut self.blocked,
             early_messages: &mut self.early_messages,
             running_client: None,
@@ -170,8 +175,7 @@ impl Replica {
         let effects = (sink.denials, sink.users);
         self.report_cancellation(was_on_hold);
         self.raft.report_digests(checkpoints, flushes);
-        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
+        self.record_replay_cost(entries, work);
         Ok(effects)
     }
 
@@ -182,6 +186,12 @@ impl Replica {
             self.observer.log_time_read(reading);
         }
         now
+    }
+
+    /// Records how long a replay of `entries` would take. `work` is the count before the first one.
+    fn record_replay_cost(&mut self, entries: &[CommittedEntry], work: u64) {
+        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+        self.snapshots.record_applied(bytes, self.machine.work_instructions().wrapping_sub(work));
     }
 
     /// Reports a cancellation, if one has ended the hold.
@@ -226,7 +236,6 @@ fn check_replay(
 /// An injected bug: keys expire by this node's wall clock.
 #[cfg(feature = "canaries")]
 fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
-    use steadfast_core::base::canary::{Canary, is_injected};
     if is_injected(Canary::LocalClockExpiry) {
         machine.expire_by_local_clock(UnixMillis(env.wall_ms()));
     }
@@ -235,6 +244,7 @@ fn expire_by_local_clock(machine: &mut StateMachine, env: &Env) {
 /// Receives the effects of applied entries for this node's clients.
 struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
+    awaited: &'a mut AwaitedReplies,
     blocked: &'a mut BlockedRequests,
     early_messages: &'a mut EarlyMessages,
     /// The client of the running request. Client ids are unique in the cluster.
@@ -300,7 +310,11 @@ impl ClientSink<'_, '_> {
     fn send_reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) -> Option<u64> {
         let is_transaction = std::mem::take(&mut self.is_transaction);
         let started = std::mem::replace(&mut self.started, self.now);
-        let to = self.proposals.take_owner(sequence, position)?;
+        let Some(to) = self.proposals.take_owner(sequence, position) else {
+            let reply = if let Outcome::Reply(reply) = outcome { Some(reply) } else { None };
+            drop(self.awaited.remove(&sequence)?.send(reply.map(Reply::into_owned)));
+            return None;
+        };
         let (client, ticket) = (&to.client, to.ticket);
         let reader = client.replies.borrow_mut().take_tracked(ticket).then_some(client.id);
         if ticket == UNBLOCK_TICKET {
@@ -468,6 +482,16 @@ impl Sink for ClientSink<'_, '_> {
                 )
         };
         self.early_messages.observe(message, is_wanted, send);
+    }
+
+    fn forward_message(&mut self, message: &PublishedMessage) {
+        if let Some(links) = self.cx.links.filter(|_| !is_injected(Canary::MessageNotForwarded)) {
+            links.publish(
+                message.channel(),
+                message.payload(),
+                self.cx.clients.budget().available(),
+            );
+        }
     }
 
     fn keys_touched(&mut self, by: Option<u64>, touched: &TrackedKeys, state: &State) {

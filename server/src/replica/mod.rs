@@ -66,6 +66,7 @@ use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
 use unavailable::StallTracker;
+use writes::AwaitedReplies;
 
 use crate::client::ReplyTo;
 use crate::config::Config;
@@ -89,6 +90,7 @@ pub(crate) struct Replica {
     health: StateHealth,
     raft: RaftHandle,
     proposals: Proposals<ReplyTo>,
+    awaited: AwaitedReplies,
     progress: StallTracker,
     reads: PendingReads,
     blocked: BlockedRequests,
@@ -120,6 +122,7 @@ impl Replica {
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),
+            awaited: AwaitedReplies::new(),
             progress: StallTracker::default(),
             reads: PendingReads::new(),
             blocked: BlockedRequests::default(),
@@ -198,6 +201,12 @@ impl Replica {
             .gateways()
             .state_of(self.node_id())
             .filter(|gateway| gateway.incarnation == self.incarnation())
+    }
+
+    /// Returns whether the state includes this incarnation's registration, and therefore all entries
+    /// that were committed before this process started.
+    pub(crate) fn is_registered(&self) -> bool {
+        self.local_gateway().is_some()
     }
 
     /// Returns the last applied sequence number of this incarnation, or 0 if there is none.

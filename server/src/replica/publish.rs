@@ -124,7 +124,18 @@ impl<'a> Publisher<'a> {
         reply: impl FnOnce(Reply<'static>),
     ) {
         // Only a shard channel is declared as a key.
-        let routes = match self.machine.route_message(!spec.keys.is_none(), argv[1], argv[2]) {
+        self.send(!spec.keys.is_none(), (argv[1], argv[2]), now, reply);
+    }
+
+    /// Passes the number of receivers to `reply`, and then sends a message to this node's subscribers.
+    fn send(
+        &self,
+        is_shard: bool,
+        (channel, payload): (&[u8], &[u8]),
+        now: Duration,
+        reply: impl FnOnce(Reply<'static>),
+    ) {
+        let routes = match self.machine.route_message(is_shard, channel, payload) {
             Ok(routes) => routes,
             Err(error) => return reply(Reply::Error(error)),
         };
@@ -176,12 +187,34 @@ impl<'a> Publisher<'a> {
 }
 
 impl Replica {
+    /// Returns whether all subscribers are on this node.
+    #[inline]
+    fn publishes_locally(&self) -> bool {
+        self.status().is_only_member() && self.machine.shard().is_none()
+    }
+
+    /// Sends a message that was published on another shard to this node's subscribers.
+    pub(crate) fn deliver_from_other_shard(
+        &self,
+        front: &mut Frontend,
+        channel: &[u8],
+        payload: &[u8],
+    ) {
+        let now = front.env.now();
+        Publisher::new(&self.machine, self.node_id(), front).send(
+            false,
+            (channel, payload),
+            now,
+            drop,
+        );
+    }
+
     /// Returns whether a command publishes a message and needs no log entry, unless it is in a
     /// transaction or was sent with ONCE.
     #[inline]
     pub(crate) fn is_local_publish(&self, flags: Flags, argv: &[&[u8]]) -> bool {
         flags.contains(Flags::PUBLISHES)
-            && self.status().is_only_member()
+            && self.publishes_locally()
             && !self.is_restoring()
             && !self.machine.has_feed_for(argv[1])
             && !self
@@ -230,7 +263,7 @@ impl Replica {
         flags: Flags,
         argv: &[&[u8]],
     ) {
-        if !flags.intersects(Flags::SUBSCRIBES | Flags::ADMIN) || !self.status().is_only_member() {
+        if !flags.intersects(Flags::SUBSCRIBES | Flags::ADMIN) || !self.publishes_locally() {
             return;
         }
         if flags.contains(Flags::ADMIN) {
@@ -279,7 +312,7 @@ impl Replica {
         argv: &[&[u8]],
     ) {
         // On a single node, PUBLISH waits for the subscription instead.
-        if !spec.flags.contains(Flags::SUBSCRIBES) || self.status().is_only_member() {
+        if !spec.flags.contains(Flags::SUBSCRIBES) || self.publishes_locally() {
             return;
         }
         let kind = if spec.flags.contains(Flags::CHANNEL_PATTERNS) {

@@ -5,7 +5,9 @@
 
 use steadfast_core::acl::AclPart;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::machine::start_config::CONFIGURE;
+use steadfast_core::machine::shard::SHARD;
+use steadfast_core::machine::start_config::{CONFIGURE, NO_RECORD};
+use steadfast_core::shard::{self, CONFIGURATION_SHARD, Layout};
 
 use super::Replica;
 use crate::config::start_values::{
@@ -16,6 +18,7 @@ use crate::lifecycle::FatalError;
 
 /// The progress of a node's CONFIGURE requests.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags belong to different steps
 pub(crate) struct Startup {
     /// The sequence number of the last request.
     sequence: u64,
@@ -27,6 +30,20 @@ pub(crate) struct Startup {
     is_refresh_due: bool,
     /// Whether one of those commands has saved a file.
     has_saved: bool,
+    /// Whether this node has proposed to make its group a shard.
+    has_proposed_shard: bool,
+    shared_changes: SharedChanges,
+}
+
+/// The progress of the values that this node must apply through the configuration shard.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum SharedChanges {
+    #[default]
+    Unknown,
+    /// The CONFIGURE request that the event loop has yet to send.
+    Due(Vec<Vec<u8>>),
+    Sent,
+    Applied,
 }
 
 impl Startup {
@@ -50,6 +67,11 @@ impl Startup {
             return false;
         }
         replica.observer.serving();
+        if matches!(self.shared_changes, SharedChanges::Due(_) | SharedChanges::Sent)
+            || !self.is_in_configured_shard(replica, front)
+        {
+            return false;
+        }
         match self.awaited_record.take() {
             None if self.is_configured => {}
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
@@ -67,6 +89,45 @@ impl Startup {
             front.lifecycle.finish_start();
         }
         front.lifecycle.is_serving()
+    }
+
+    /// Returns whether the state and `--shard` agree. If they do not, makes an empty group a shard,
+    /// or stops the node.
+    fn is_in_configured_shard(&mut self, replica: &mut Replica, front: &mut Frontend) -> bool {
+        let name = &front.env.config().shard.name;
+        let error = match replica.machine.shard().map_or("", Layout::name) {
+            current if current == name => return true,
+            "" if front.lifecycle.is_importing() => {
+                FatalError::NotAShard("its directory has files of Redis to import")
+            }
+            "" if replica.machine.level() < shard::LEVEL => {
+                FatalError::NotAShard("the upgrade of its cluster has not been finalized")
+            }
+            "" if self.has_proposed_shard => FatalError::NotAShard("its cluster has data"),
+            "" => {
+                let argv = [SHARD, b"NAME", name.as_bytes()];
+                self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
+                self.has_proposed_shard = true;
+                return false;
+            }
+            current => FatalError::OtherShard(current.to_owned()),
+        };
+        replica.stop(front, Err(error));
+        false
+    }
+
+    /// Takes the CONFIGURE request that must be sent to the configuration shard, if there is one.
+    /// Startup continues after [`Self::finish_shared_changes`].
+    pub(crate) fn take_shared_changes(&mut self) -> Option<Vec<Vec<u8>>> {
+        let SharedChanges::Due(argv) = &mut self.shared_changes else { return None };
+        let argv = std::mem::take(argv);
+        self.shared_changes = SharedChanges::Sent;
+        Some(argv)
+    }
+
+    /// Records that this shard has the values from [`Self::take_shared_changes`].
+    pub(crate) fn finish_shared_changes(&mut self) {
+        self.shared_changes = SharedChanges::Applied;
     }
 
     /// Logs any configuration warnings and the ready message, and reports readiness to the process
@@ -127,8 +188,11 @@ impl Startup {
             Some(previous) => previous == configured.record(),
             None => front.env.config().members.is_empty() && configured.record().is_empty(),
         };
-        let changes =
+        let mut changes =
             configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
+        if self.shared_changes == SharedChanges::Applied {
+            changes.clear(); // any difference comes from a later change
+        }
         if changes.is_empty() && is_recorded {
             self.is_configured = true;
             return;
@@ -146,6 +210,12 @@ impl Startup {
                 "removing the password of the user `default` on all nodes, because this node's \
                  flags and config files do not specify one"
             );
+        }
+        let shard = replica.machine.shard().and_then(Layout::local_index);
+        if !changes.is_empty() && shard.is_some_and(|it| it != CONFIGURATION_SHARD) {
+            self.shared_changes =
+                SharedChanges::Due(configure_request(NO_RECORD.to_vec(), changes));
+            return;
         }
         let record = configured.record().encode(replica.incarnation());
         self.awaited_record = Some(record.clone());
@@ -182,16 +252,22 @@ impl Startup {
         record: Vec<u8>,
         changes: ReplicatedValues,
     ) {
-        let pairs = changes.into_iter().flat_map(|(name, value)| [name.into(), value]);
-        let argv: Vec<Vec<u8>> = [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect();
+        let argv = configure_request(record, changes);
         self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
     }
+}
+
+fn configure_request(record: Vec<u8>, changes: ReplicatedValues) -> Vec<Vec<u8>> {
+    let pairs = changes.into_iter().flat_map(|(name, value)| [name.into(), value]);
+    [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect()
 }
 
 fn start_kind(replica: &Replica, front: &Frontend, has_record: bool) -> StartKind {
     if front.env.config().reapply_config {
         StartKind::Reapply
-    } else if front.env.config().members.is_empty() || replica.is_sole_voter() {
+    } else if front.env.config().members.is_empty()
+        || replica.is_sole_voter() && !front.env.config().shard.is_on()
+    {
         StartKind::Single
     } else if has_record {
         StartKind::Restart

@@ -1,5 +1,6 @@
 //! The write path up to the log: admission, queueing and sending.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -7,11 +8,13 @@ use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
 use steadfast_core::spec::Flags;
 use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
+use tokio::sync::oneshot;
 
 use super::Replica;
 use crate::client::{Client, ReplySlot, ReplyTo, WaitingRead};
@@ -30,6 +33,13 @@ const INFLIGHT_MAX_CLUSTER: usize = 8;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Placeholder for a request's `latest` stamp until the request gets its sequence number.
 const LATEST_UNSET: UnixMillis = UnixMillis(0);
+/// The most awaited commands in flight. They bypass the other limits, as internal commands do.
+const AWAITED_MAX: usize = 8;
+/// The client id of an awaited command. Unlike `INTERNAL_CLIENT`, it lets the command evict keys.
+const AWAITED_CLIENT: u64 = u64::MAX;
+
+/// For each sequence number of [`Replica::propose_awaited`], where to send the reply.
+pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Option<Reply<'static>>>>;
 
 /// Appends a request from `user` to a batch. If `password` is given, the request runs only if the
 /// password is still valid for that user.
@@ -143,10 +153,47 @@ impl Replica {
         db: u16,
         argv: &[impl AsRef<[u8]>],
     ) -> u64 {
+        self.propose_now((Principal::INTERNAL, None), entry::INTERNAL_CLIENT, latest, db, argv)
+    }
+
+    /// Proposes a command that has no connection on this node. The receiver gets its reply, or
+    /// `None` if log time has passed `latest`. Returns `None` if the node cannot propose it now.
+    pub(crate) fn propose_awaited(
+        &mut self,
+        front: &Frontend,
+        caller: (Principal<'_>, Option<&PasswordHash>),
+        latest: UnixMillis,
+        db: u16,
+        argv: &[impl AsRef<[u8]>],
+    ) -> Option<oneshot::Receiver<Option<Reply<'static>>>> {
+        self.awaited.retain(|sequence, _| !self.proposals.is_applied(*sequence));
+        let can_propose = self.awaited.len() < AWAITED_MAX
+            && self.is_registered()
+            && self.status().leader_id() != 0
+            && !front.lifecycle.is_closing()
+            && self.check_health().and_then(|()| self.admit_write(Flags::empty())).is_ok();
+        can_propose.then(|| {
+            let (sender, receiver) = oneshot::channel();
+            let sequence = self.propose_now(caller, AWAITED_CLIENT, latest, db, argv);
+            self.awaited.insert(sequence, sender);
+            front.env.request_flush();
+            receiver
+        })
+    }
+
+    /// Numbers and sends a command ahead of the queue. Returns its last sequence number.
+    fn propose_now(
+        &mut self,
+        (principal, password): (Principal<'_>, Option<&PasswordHash>),
+        client: u64,
+        latest: UnixMillis,
+        db: u16,
+        argv: &[impl AsRef<[u8]>],
+    ) -> u64 {
         let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
         let encode = |batch: &mut Vec<u8>| {
-            entry::push_as(batch, Principal::INTERNAL, None, |batch| {
-                entry::push_command(batch, entry::INTERNAL_CLIENT, latest, db, &argv);
+            entry::push_as(batch, principal, password, |batch| {
+                entry::push_command(batch, client, latest, db, &argv);
             });
         };
         self.proposals.assign_sequence_internal(self.raft.origin(), encode, |sequence, op| {

@@ -173,6 +173,7 @@ fn run_on(
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
         peers: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
+        shard_net: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
         disk,
         clock: Arc::new(SystemClock),
         process: Rc::new(SystemProcess::new(credentials)),

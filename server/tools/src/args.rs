@@ -19,6 +19,7 @@ use crate::offline::inspect::InspectTarget;
 use crate::offline::recover::RecoverArgs;
 use crate::paths::PathKind;
 use crate::redis_cli::cli_options;
+use crate::shard::ShardArgs;
 use crate::transfer::args::{ImportArgs, RestoreArgs};
 use crate::transfer::backup::BackupArgs;
 
@@ -109,6 +110,8 @@ pub(crate) enum Command {
     Dev(DevArgs),
     /// Show cluster status, transfer leadership, or change membership.
     Cluster(Box<ClusterArgs>),
+    /// Assign the hash slots to shards, show the status of all shards, or create a feed on each.
+    Shard(Box<ShardArgs>),
     /// Import data from Redis files or from a running Redis server.
     Import(ImportArgs),
     /// Back up a running node or cluster to an RDB file for `restore`. Redis can load it too, but
@@ -160,6 +163,7 @@ impl Command {
     fn node_mut(&mut self) -> Option<&mut NodeArgs> {
         match self {
             Self::Cluster(args) => Some(&mut args.node),
+            Self::Shard(args) => Some(&mut args.node),
             Self::Backup(args) => Some(&mut args.node),
             Self::Import(args) => Some(&mut args.target),
             Self::Restore(args) => Some(&mut args.target),
@@ -252,9 +256,9 @@ mod tests {
 
     #[test]
     fn tools_share_the_connection_options() {
-        for tool in
-            ["cluster status", "backup file", "restore file", "import file", "history purge"]
-        {
+        let tools =
+            "cluster status, shard status, backup file, restore file, import file, history purge";
+        for tool in tools.split(", ") {
             for options in ["-h db -p 7 --user me -a p@ss --tls", "-u rediss://me:p%40ss@db:7"] {
                 let line = format!("steadfast {tool} {options}");
                 let mut parsed = CommandLine::parse_argv(line.split(' ').map(OsString::from));

@@ -16,6 +16,7 @@ mod paths;
 mod progress;
 mod redis_cli;
 mod schedule;
+mod shard;
 mod signals;
 mod transfer;
 
@@ -58,6 +59,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Check { path } => check::run(&path),
         Command::Inspect(target) => inspect::run(&target),
         Command::Cluster(args) => cluster::run(&args),
+        Command::Shard(args) => shard::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),

@@ -15,7 +15,7 @@ use std::ptr::null_mut;
 use std::task::{Context, Poll};
 
 /// The maximum number of owners. Owner 0 is used for allocations that do not belong to any node.
-const OWNERS: usize = 16;
+const OWNERS: usize = 32;
 /// The minimum size of the header before each block. The header is larger if the block's alignment
 /// requires it.
 const HEADER_BYTES: usize = 8;

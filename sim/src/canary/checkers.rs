@@ -85,6 +85,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("departures"),
     checker("backup"),
     checker("undo"),
+    checker("one-owner"),
+    checker("definitions"),
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),

@@ -8,7 +8,7 @@ use steadfast_core::base::canary::Canary;
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, departures,
     disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison,
-    queues, reliable_queues, search, settings, snapshots, streams, unavailable,
+    queues, reliable_queues, search, settings, shard, snapshots, streams, unavailable,
 };
 
 /// All injected bugs.
@@ -780,6 +780,16 @@ pub const ALL: &[CanarySpec] = &[
     search::SEES_LATER_DOCUMENT,
     search::RETURNS_LATER_VALUE,
     search::RECOMPUTES_CENTER,
+    shard::OWNER_UNCHECKED,
+    shard::OWNER_UNCHECKED_BY_READS,
+    shard::SETTLED_ANYWHERE,
+    shard::SCRIPT_LEAVES_SLOT,
+    shard::DEAD_LETTER_IN_OTHER_SLOT,
+    shard::NEW_SHARD_SERVES,
+    shard::CONFIRMED_EARLY,
+    shard::CHANGED_LOCALLY,
+    shard::FORWARDED_BY_ALL,
+    shard::NOT_FORWARDED,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

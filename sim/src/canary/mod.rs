@@ -30,6 +30,7 @@ mod queues;
 mod reliable_queues;
 mod search;
 mod settings;
+mod shard;
 mod snapshots;
 mod streams;
 mod unavailable;

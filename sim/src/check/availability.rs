@@ -46,6 +46,19 @@ pub fn check(
     wrong.map(|wrong| Violation::new("availability", text(wrong))).into_iter().collect()
 }
 
+/// Checks that a shard without faults answers promptly, whatever happens to the other shards.
+/// `stability.rs` reports its requests that get no reply.
+pub fn check_undisturbed(
+    operations: &[Operation],
+    subscriptions: &[SubscriptionRecord],
+) -> Option<Violation> {
+    operations.iter().filter(|it| it.outcome.reply().is_some()).find_map(|operation| {
+        let problem = problem(operation, operations, subscriptions)?;
+        let text = format!("the shard had no faults, but {problem}: {}", operation.readable());
+        Some(Violation::new("availability", text))
+    })
+}
+
 /// Returns whether the operation is a read that may have timed out because log time lags.
 fn waits_for_log_time(operation: &Operation) -> bool {
     let Outcome::Unknown(text) = &operation.outcome else { return false };

@@ -12,7 +12,8 @@ use crate::model::Model;
 use crate::plan::{Fault, Plan};
 use crate::ports::net::StreamScope;
 
-/// The key that the applications write. Each value occurs once on a connection.
+/// The key that the applications write, apart from a hash tag. Each value occurs once on a
+/// connection.
 pub const APPLICATION_KEY: &[u8] = b"session";
 
 /// Checks a run, unless its faults can close the connections of clients.
@@ -54,7 +55,9 @@ fn closed_by_node<'a>(
 }
 
 fn find_late_write(operations: &[Operation], log: &BTreeMap<u64, LogRecord>) -> Option<Violation> {
-    let is_of_application = |it: &&Operation| matches!(it.request.calls(), [call] if call.get(1).is_some_and(|key| key == APPLICATION_KEY));
+    let is_key = |key: &Vec<u8>| key.starts_with(APPLICATION_KEY);
+    let is_of_application =
+        |it: &&Operation| matches!(it.request.calls(), [call] if call.get(1).is_some_and(is_key));
     let closed: Vec<_> = closed_by_node(operations, CLOSED).filter(is_of_application).collect();
     closed.first()?;
     let mut model = Model::default();

@@ -87,7 +87,7 @@ impl Grant<'_> {
         let mut unreachable = arrivals.unreachable.range((node, later.arrival.0)..);
         // Under ONCE, a request loses its place if its connection closes before the next attempt.
         let may_be_overtaken =
-            matches!(later.operation.request, Request::Once(..) | Request::Settle(_))
+            matches!(later.operation.request, Request::Once(..) | Request::Settle(..))
                 || unreachable.next().is_some_and(|first| *first <= (node, granted_by));
         if self.token == later.token || granted_by < self.arrival.0 {
             Some("the fencing token did not rise")
@@ -132,7 +132,7 @@ fn grants<'a>(operations: &'a [Operation], arrivals: &Arrivals) -> Vec<Grant<'a>
     for operation in operations {
         let request = match &operation.request {
             Request::Once(id, _) => *attempts.entry(id).or_insert(&operation.request),
-            Request::Settle(id) => attempts.get(id).copied().unwrap_or(&operation.request),
+            Request::Settle(id, _) => attempts.get(id).copied().unwrap_or(&operation.request),
             other => other,
         };
         for call in operation.request.calls() {

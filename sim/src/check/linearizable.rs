@@ -57,7 +57,7 @@ pub fn check(operations: &[Operation]) -> LinearizabilityResult {
         objects.parent.keys().filter(|key| objects.root(key) == *key).collect();
     for root in roots {
         // Only the log tells whether a key was evicted.
-        if objects.skipped.contains(root) || root == PROBE_KEY {
+        if objects.skipped.contains(root) || root.starts_with(PROBE_KEY) {
             continue;
         }
         let steps: Vec<Step> =

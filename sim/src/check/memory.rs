@@ -80,7 +80,13 @@ mod tests {
         let fault = Fault::Storm { node: Target::Leader, clients: 100 };
         for at in [1000, 9000] {
             let (when, fault) = (Trigger::At(at), fault.clone());
-            plan.faults.push(PlannedFault { number: at as u32, when, duration_ms: 900, fault });
+            plan.faults.push(PlannedFault {
+                number: at as u32,
+                shard: 0,
+                when,
+                duration_ms: 900,
+                fault,
+            });
         }
         let with_storms = limit_bytes(&plan);
         assert!(check(2, base, base).is_none() && check(2, base + 1, base).is_some());
@@ -88,6 +94,7 @@ mod tests {
         assert!(check(2, base + 1, with_storms).is_none());
         plan.faults.push(PlannedFault {
             number: 3,
+            shard: 0,
             when: Trigger::At(1800),
             duration_ms: 100,
             fault,

@@ -5,7 +5,8 @@
 //! them. If the connection broke, the last messages may be missing. The messages that directly
 //! precede the subscription in the log may come first.
 //!
-//! Only a node without peers may leave a message out of the log (`unlogged_messages.rs`).
+//! Only a node without peers and without shards may leave a message out of the log
+//! (`unlogged_messages.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +77,7 @@ fn may_have_one_member(plan: &Plan) -> bool {
     let removals = plan.faults.iter().filter(|it| {
         matches!(it.fault, Fault::ChangeMembership { change: PlannedMemberChange::Remove(_) })
     });
-    plan.nodes() - plan.header.spares <= 1 + removals.count() as u64
+    !plan.is_sharded() && plan.nodes() - plan.header.spares <= 1 + removals.count() as u64
 }
 
 fn check_connection(record: &SubscriptionRecord, expected: &[Value]) -> Option<Violation> {

@@ -27,6 +27,7 @@ pub mod restore;
 pub mod retained_history;
 pub mod service;
 pub mod sessions;
+pub mod shard;
 pub mod stability;
 mod unlogged_messages;
 pub mod wall_time;

@@ -21,6 +21,7 @@ use steadfast_server::ports::Observer;
 use super::corruption::{Corruptions, fake_gateways};
 use super::failover::LeaseChecker;
 use super::final_state::{self, Items};
+use super::shard::ShardObserver;
 use crate::base::Violation;
 use crate::base::heap;
 use crate::trace::{Actor, EventKind, SharedTrace, record_event};
@@ -40,7 +41,7 @@ pub struct LogRecord {
     pub applied_at: Duration,
 }
 
-/// Everything that the node observers have recorded during a run.
+/// Everything that the observers of one Raft group have recorded during a run.
 #[derive(Debug, Default)]
 pub struct Observations {
     /// The committed log.
@@ -71,6 +72,8 @@ pub struct Observations {
     pub leases: LeaseChecker,
     /// The status that each node's latest process publishes.
     pub statuses: BTreeMap<u64, Weak<Status>>,
+    /// The record of the slots and the definitions, if the group is a shard.
+    pub shard: Option<ShardObserver>,
 }
 
 impl Observations {
@@ -258,6 +261,15 @@ impl NodeObserver {
         }
     }
 
+    /// Checks the keys of a shard and records its definitions, once for each entry.
+    fn observe_shard(&self, index: u64, machine: &StateMachine) {
+        let observations = &mut *self.observations.borrow_mut();
+        let is_new = index > observations.highest_index();
+        if let Some(shard) = observations.shard.as_mut().filter(|_| is_new) {
+            observations.violations.extend(shard.observe(machine));
+        }
+    }
+
     /// Records the node's contents once the run is ending.
     fn record_final_state(&self, machine: &StateMachine) {
         if self.observations.borrow().closing {
@@ -300,6 +312,7 @@ impl Observer for NodeObserver {
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _untracked = heap::untracked();
         self.check_capacity(index, machine);
+        self.observe_shard(index, machine);
         let digest = machine.digest();
         let record = LogRecord {
             term,

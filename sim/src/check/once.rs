@@ -52,11 +52,11 @@ fn group_attempts(operations: &[Operation]) -> Result<Vec<Attempts<'_>>, String>
     let mut requests: BTreeMap<&OnceId, Attempts<'_>> = BTreeMap::new();
     let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
     for operation in operations {
-        let (Request::Once(id, _) | Request::Settle(id)) = &operation.request else { continue };
+        let (Request::Once(id, _) | Request::Settle(id, _)) = &operation.request else { continue };
         let highest = highest.entry(&id.session).or_default();
         *highest = id.number.max(*highest);
         let attempts = requests.entry(id).or_insert(Attempts { first: operation, result: None });
-        if matches!(attempts.first.request, Request::Settle(_)) {
+        if matches!(attempts.first.request, Request::Settle(..)) {
             attempts.first = operation; // the earlier attempts found no connection
         }
         let Some((reply, at)) = operation.outcome.reply().zip(operation.returned) else { continue };
@@ -147,8 +147,11 @@ mod tests {
         let attempt = |(ms, (number, command, reply)): (u64, &(u64, &str, Option<Value>))| {
             let id = OnceId { session: "c1".to_owned(), number: *number };
             let call = Box::new(Request::Command(command.split(' ').map(Vec::from).collect()));
-            let request =
-                if command.is_empty() { Request::Settle(id) } else { Request::Once(id, call) };
+            let request = if command.is_empty() {
+                Request::Settle(id, None)
+            } else {
+                Request::Once(id, call)
+            };
             (
                 ms * 10,
                 request,

@@ -23,7 +23,10 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
 
 fn frees_space(request: &Request) -> bool {
     let Request::Command(argv) = request else { return false };
-    matches!(slices(argv)[..], [b"DEL" | b"UNLINK" | b"XACK" | b"LREM", ..] | [b"QUEUE", b"ACK"])
+    matches!(
+        slices(argv)[..],
+        [b"DEL" | b"UNLINK" | b"XACK" | b"LREM", ..] | [b"QUEUE", b"ACK", ..]
+    )
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ fn check_jobs(operations: &[Operation]) -> Option<String> {
                 ([b"LPUSH", key, job], Some(_)) if key.starts_with(PREFIX) => {
                     pushed.insert(*job);
                 }
-                ([b"QUEUE", b"ACK"], reply) => {
+                ([b"QUEUE", b"ACK", ..], reply) => {
                     let Some(job) = held.remove(&operation.connection) else { continue };
                     match reply {
                         Some(Value::Int(0)) => continue, // the job had already returned

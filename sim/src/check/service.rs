@@ -27,6 +27,8 @@ pub const OUTAGE_MAX: Duration = Duration::from_secs(20);
 pub struct Sample {
     /// The simulated time.
     pub at: Duration,
+    /// The number of nodes in earlier shards, whose ids precede those in `nodes`.
+    pub id_offset: u64,
     /// The nodes, in the order of their ids.
     pub nodes: Vec<NodeSample>,
     /// The clients that may use any node.
@@ -71,7 +73,11 @@ impl Sample {
     }
 
     fn node_of(&self, client: usize) -> &NodeSample {
-        &self.nodes[self.clients[client].node as usize - 1]
+        &self.nodes[(self.clients[client].node - self.id_offset) as usize - 1]
+    }
+
+    fn id_of(&self, index: usize) -> u64 {
+        self.id_offset + index as u64 + 1
     }
 }
 
@@ -98,7 +104,8 @@ fn check_readiness(samples: &[Sample], index: usize) -> impl Iterator<Item = Vio
         (node.is_ready && !node.is_exempt).then_some(node.last_write)
     };
     periods(samples, REACTION_TIME, last_write).map(move |period| {
-        let text = format!("n{} was ready, but completed no write {}", index + 1, span(period));
+        let node = period[0].id_of(index);
+        let text = format!("n{node} was ready, but completed no write {}", span(period));
         Violation::new("readiness", text)
     })
 }
@@ -108,7 +115,8 @@ fn check_hung_waiters(samples: &[Sample], index: usize) -> impl Iterator<Item = 
         (sample.majority_serves() && sample.nodes[index].is_hung_but_reachable).then_some(())
     };
     periods(samples, REACTION_TIME, is_served).map(move |period| {
-        let text = format!("n{} had a hung disk, but was reachable {}", index + 1, span(period));
+        let node = period[0].id_of(index);
+        let text = format!("n{node} had a hung disk, but was reachable {}", span(period));
         Violation::new("sessions", text)
     })
 }
@@ -170,7 +178,7 @@ mod tests {
                 ..NodeSample::default()
             };
             let clients = vec![ClientSample { node: 1, last_write: at }];
-            Sample { at, nodes: vec![node; 3], clients }
+            Sample { at, id_offset: 0, nodes: vec![node; 3], clients }
         };
         let mut samples: Vec<Sample> = (10..60).map(sample).collect();
         samples.iter_mut().take(seconds as usize + 1).for_each(change);

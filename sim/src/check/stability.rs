@@ -199,8 +199,13 @@ mod tests {
                 from: CutFrom::Peers,
                 held: false,
             };
-            plan.faults =
-                vec![PlannedFault { number: 1, when: Trigger::At(1), duration_ms: 1, fault }];
+            plan.faults = vec![PlannedFault {
+                number: 1,
+                shard: 0,
+                when: Trigger::At(1),
+                duration_ms: 1,
+                fault,
+            }];
             assert_eq!(!check(&plan, &leaders(&[700, 3000]), 0, &[], 0).is_empty(), quiet);
         }
     }
@@ -211,8 +216,13 @@ mod tests {
     fn only_a_persistently_slow_leader_disk_justifies_an_election() {
         let is_allowed = |nodes: &[Target], duration_ms| {
             let slow = |node: &Target| Fault::SlowDisk { node: *node, ms: 1000 };
-            let planned =
-                |fault| PlannedFault { number: 1, when: Trigger::At(1), duration_ms, fault };
+            let planned = |fault| PlannedFault {
+                number: 1,
+                shard: 0,
+                when: Trigger::At(1),
+                duration_ms,
+                fault,
+            };
             let mut plan = plan();
             plan.faults = nodes.iter().map(slow).map(planned).collect();
             check(&plan, &leaders(&[700, 3000]), 0, &[], 0).is_empty()
@@ -232,8 +242,13 @@ mod tests {
             let (mut plan, fault) =
                 (plan(), Fault::SlowDisk { node: Target::Node(node), ms: 2000 });
             plan.header.heal_ms = 12_000;
-            plan.faults =
-                vec![PlannedFault { number: 1, when: Trigger::At(3000), duration_ms, fault }];
+            plan.faults = vec![PlannedFault {
+                number: 1,
+                shard: 0,
+                when: Trigger::At(3000),
+                duration_ms,
+                fault,
+            }];
             !check(&plan, &leaders(ms), 0, &[], 0).is_empty()
         };
         assert!(is_violation(1, 60_000, &[700]));
@@ -248,7 +263,8 @@ mod tests {
     fn elections_after_healing_are_bounded() {
         let mut plan = plan();
         let fault = Fault::PowerCutAll;
-        plan.faults = vec![PlannedFault { number: 1, when: Trigger::At(1), duration_ms: 1, fault }];
+        plan.faults =
+            vec![PlannedFault { number: 1, shard: 0, when: Trigger::At(1), duration_ms: 1, fault }];
         plan.header.heal_ms = 5000;
         assert!(check(&plan, &leaders(&[1, 2, 3, 4, 5, 6000, 7000, 8000]), 0, &[], 0).is_empty());
         let four = leaders(&[6000, 7000, 8000, 9000]);
@@ -265,8 +281,9 @@ mod tests {
     fn connected_follower_needs_no_snapshot() {
         let mut plan = plan();
         let is_violation = |plan: &Plan| !check(plan, &[], 0, &[], 1).is_empty();
-        let planned =
-            |fault| vec![PlannedFault { number: 1, when: Trigger::At(1), duration_ms: 1, fault }];
+        let planned = |fault| {
+            vec![PlannedFault { number: 1, shard: 0, when: Trigger::At(1), duration_ms: 1, fault }]
+        };
         plan.faults = planned(Fault::SlowDisk { node: Target::Follower, ms: 1000 });
         plan.header.snapshot_log_bytes = LARGE_LOG_BYTES;
         assert!(is_violation(&plan) && check(&plan, &[], 0, &[], 0).is_empty());

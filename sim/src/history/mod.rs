@@ -3,12 +3,16 @@
 pub mod value;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::commands::resolve;
 
 use value::{Argv, Value, code, readable_argv};
+
+use crate::ports::net::CLIENT_PORT;
 
 /// The prefix of the keys that hold hashes whose fields expire.
 pub const HASH_PREFIX: &[u8] = b"hash:";
@@ -36,8 +40,9 @@ pub enum Request {
     Stale(Argv),
     /// One attempt of a command or a transaction under `ONCE`.
     Once(OnceId, Box<Self>),
-    /// `ONCE` without a command. It returns the request's reply, or cancels the request.
-    Settle(OnceId),
+    /// `ONCE` without a command. It returns the request's reply, or cancels the request. A shard
+    /// also needs one of the request's keys.
+    Settle(OnceId, Option<Vec<u8>>),
 }
 
 /// Identifies a request under `ONCE` across all of its attempts.
@@ -53,6 +58,11 @@ impl OnceId {
     /// Returns `ONCE session number`.
     pub fn prefix(&self) -> Argv {
         value::argv([b"ONCE", self.session.as_bytes(), self.number.to_string().as_bytes()])
+    }
+
+    /// Returns the command that settles the request.
+    pub fn settle(&self, key: Option<&[u8]>) -> Argv {
+        [self.prefix(), key.map(|key| value::argv([b"KEY", key])).unwrap_or_default()].concat()
     }
 }
 
@@ -125,7 +135,7 @@ impl Request {
             Self::Once(id, request) => {
                 format!("{} {}", readable_argv(&id.prefix()), request.readable())
             }
-            Self::Settle(id) => readable_argv(&id.prefix()),
+            Self::Settle(id, key) => readable_argv(&id.settle(key.as_deref())),
         }
     }
 
@@ -135,7 +145,7 @@ impl Request {
             Self::Command(argv) | Self::Stale(argv) => argv.first().map_or(&[], Vec::as_slice),
             Self::Transaction(_) => b"EXEC",
             Self::Discarded(_) => b"DISCARD",
-            Self::Once(..) | Self::Settle(_) => b"ONCE",
+            Self::Once(..) | Self::Settle(..) => b"ONCE",
         }
     }
 
@@ -145,8 +155,36 @@ impl Request {
             Self::Command(argv) | Self::Stale(argv) => std::slice::from_ref(argv),
             Self::Transaction(calls) => calls,
             Self::Once(_, request) => request.calls(),
-            Self::Discarded(_) | Self::Settle(_) => &[],
+            Self::Discarded(_) | Self::Settle(..) => &[],
         }
+    }
+
+    /// Returns the keys that decide which shard serves the request, according to the command table.
+    pub fn keys(&self) -> Vec<&[u8]> {
+        let calls = match self {
+            Self::Settle(_, key) => return key.as_deref().into_iter().collect(),
+            Self::Discarded(calls) => calls,
+            _ => self.calls(),
+        };
+        let mut keys = Vec::new();
+        for argv in calls.iter().map(value::slices) {
+            if let [b"WATCH", watched @ ..] = &argv[..] {
+                keys.extend(watched); // the table has only replicated commands
+            } else if let Ok(spec) = resolve(&argv) {
+                keys.extend(spec.keys.extract(&argv));
+            }
+        }
+        keys
+    }
+
+    /// Returns the slots of the request's keys.
+    pub fn slots(&self) -> BTreeSet<u16> {
+        self.keys().into_iter().map(slot_of).collect()
+    }
+
+    /// Returns whether the request is a command that changes a definition.
+    pub fn is_definition(&self) -> bool {
+        matches!(self, Self::Command(call) if is_definition(call))
     }
 
     /// Returns the request that `ONCE` wraps, or else the request itself.
@@ -189,6 +227,15 @@ impl Request {
     }
 }
 
+/// Returns whether a call changes a user, a setting or a queue rule. All shards share these
+/// definitions.
+pub fn is_definition(call: &Argv) -> bool {
+    matches!(
+        value::slices(call)[..],
+        [b"ACL" | b"CONFIG" | b"QUEUE", b"SET" | b"DEL" | b"SETUSER" | b"DELUSER", ..]
+    )
+}
+
 /// The reason that is recorded when a client disconnects after sending only part of a request.
 pub const TRUNCATED_BY_CLIENT: &str = "truncated by the client";
 
@@ -197,6 +244,11 @@ pub const CLOSED: &str = "connection closed";
 /// The reason that is recorded when the connection ends between the replies to
 /// `CLIENT CONSISTENCY stale` and to the read.
 pub const CLOSED_AT_STALE_READ: &str = "connection closed at the stale read";
+
+/// Returns whether an error says that a shard does not serve the slots of a request.
+pub fn is_routing_error(error: &str) -> bool {
+    matches!(code(error), "MOVED" | "CROSSSLOT" | "CLUSTERDOWN")
+}
 
 /// The outcome of a request, as the client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -223,10 +275,20 @@ impl Outcome {
         match value {
             Value::Error(text) => match code(&text) {
                 "TRYAGAIN" | "LOADING" | "BUSY" | "EXECABORT" => Self::NotApplied(text),
+                _ if is_routing_error(&text) => Self::NotApplied(text),
+                "UNKNOWN" if !text.starts_with(TAKEN_OVER) => Self::Unknown(text),
                 _ => Self::Reply(Value::Error(text)),
             },
             value => Self::Reply(value),
         }
+    }
+
+    /// Returns the slot and the node in a `MOVED` error.
+    pub fn moved_to(&self) -> Option<(u16, u64)> {
+        let Self::NotApplied(text) = self else { return None };
+        let (slot, address) = text.strip_prefix("MOVED ")?.split_once(' ')?;
+        let node = address.strip_prefix('n')?.strip_suffix(&format!(":{CLIENT_PORT}"))?;
+        Some((slot.parse().ok()?, node.parse().ok()?))
     }
 
     /// Formats the outcome for the trace.
@@ -261,11 +323,11 @@ pub struct Operation {
     pub request: Request,
     /// The time at which the request was sent.
     pub invoked: Duration,
-    /// The highest index that any node had applied when the request was sent.
+    /// The highest index that any node of the group had applied when the request was sent.
     pub applied_at_invocation: u64,
     /// The time at which the outcome was recorded, or `None` if it never was.
     pub returned: Option<Duration>,
-    /// The highest index that any node had applied when the outcome was recorded.
+    /// The highest index that any node of the group had applied when the outcome was recorded.
     pub applied_at_return: u64,
     /// The outcome of the request.
     pub outcome: Outcome,

@@ -1,8 +1,10 @@
 //! The model of string and scripting commands, written from the Redis documentation.
 
+use steadfast_core::base::key_hash::slot_of;
+
 use super::{Item, Model, fields, scripts};
-use crate::history::ConnectionId;
 use crate::history::value::{Argv, Value, overwrite, range, slices};
+use crate::history::{ConnectionId, is_definition};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -86,6 +88,25 @@ impl Model {
             }
             (name, args) => self.counter_or_range_command(name, args),
         }
+    }
+
+    /// Executes a call if it changes a shard's layout or definitions, and returns whether it is
+    /// such a call. Its client may belong to another shard, so `check/shard` checks the reply.
+    pub(super) fn shard_command(&mut self, call: &Argv, is_late: bool) -> bool {
+        match slices(call)[..] {
+            [b"SHARD", b"NAME", _] if !is_late => self.shard.is_on = true,
+            [b"SHARD", b"DEFINITIONS", version, copy] if !is_late => {
+                if let Some(rules) = self.shard.accept_copy(version, copy) {
+                    self.queues.clear_rules();
+                    rules.iter().for_each(|rule| drop(self.command(rule)));
+                }
+            }
+            [b"SHARD", ..] => {}
+            _ if !self.shard.is_on || !is_definition(call) => return false,
+            [b"QUEUE", ..] if !is_late => drop(self.command(call)),
+            _ => {}
+        }
+        true
     }
 
     /// Executes the counter and substring commands, and dispatches all others.
@@ -283,6 +304,7 @@ impl Model {
                 return count;
             }
             (scripts::TRANSFER, [to, by]) => return self.transfer(key, to, by),
+            (scripts::SET_UNDECLARED, [other, it]) => return self.set_undeclared(key, other, it),
             (scripts::RUNAWAY | scripts::RUNAWAY_EVENTS | scripts::RUNAWAY_CALL, _) => {
                 self.suspended.extend(self.caller);
                 return error("ERR the script was stopped");
@@ -320,6 +342,15 @@ impl Model {
                 Value::Int(1)
             }
         }
+    }
+
+    fn set_undeclared(&mut self, declared: &[u8], other: &[u8], value: &[u8]) -> Value {
+        if slot_of(declared) != slot_of(other) {
+            return error("ERR the script left its slot");
+        }
+        self.set(declared, value, &[]);
+        self.set(other, value, &[]);
+        Value::Int(1)
     }
 
     fn transfer(&mut self, from: &[u8], to: &[u8], by: &[u8]) -> Value {

@@ -30,6 +30,7 @@ mod reference;
 mod reliable_queues;
 pub mod scripts;
 pub mod search;
+mod shard;
 mod streams;
 
 pub use blocking::block_timeout_ms;
@@ -76,7 +77,8 @@ pub struct ExecutedRequest {
     pub client: u64,
     /// The commands of the request. Only a transaction has more than one.
     pub calls: Vec<Argv>,
-    /// The expected reply, or `None` if the request missed its deadline or is blocked.
+    /// The expected reply, or `None` if the request missed its deadline, spans several slots of a
+    /// shard, or is blocked.
     pub reply: Option<Value>,
     /// The index of the entry that completed the request. This is a later entry if the request
     /// blocked.
@@ -151,6 +153,7 @@ pub struct Model {
     indexes: BTreeSet<Vec<u8>>,
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
+    shard: shard::ShardState,
     /// If set, computes all replies in place of the model.
     reference: Option<Rc<RefCell<Reference>>>,
     /// The reference's digest.
@@ -300,9 +303,8 @@ impl Model {
         executed: &mut Vec<ExecutedRequest>,
     ) -> Result<(), entry::EntryError> {
         let Some(gateway) = self.gateways.get_mut(&proposal.node) else { return Ok(()) };
-        if gateway.incarnation != proposal.incarnation
-            || gateway.applied_sequence + 1 != proposal.sequence
-        {
+        let expected = (gateway.incarnation, gateway.applied_sequence + 1);
+        if (proposal.incarnation, proposal.sequence) != expected {
             return Ok(());
         }
         gateway.applied_sequence = proposal.sequence;
@@ -320,27 +322,28 @@ impl Model {
             if self.take_cancelled() {
                 continue;
             }
+            let caller = connection_of(proposal, &request);
             if let RequestBody::Unblock { client, mode } = request.body {
-                let target = ConnectionId { client, ..connection_of(proposal, &request) };
-                self.close(target, mode, executed);
+                self.close(ConnectionId { client, ..caller }, mode, executed);
                 continue;
             }
-            let calls = calls(&request.body);
-            if let Some([name, pairs @ ..]) = calls.first().map(Vec::as_slice)
-                && name == b"EVICT"
-            {
-                if self.stamp <= request.latest.0 {
-                    self.evict(pairs);
+            let (calls, is_late) = (calls(&request.body), self.stamp > request.latest.0);
+            if let Some(call) = calls.first().filter(|call| call[0] == b"EVICT") {
+                if !is_late {
+                    self.evict(&call[1..]);
                 }
                 self.serve(executed);
                 continue;
             }
-            if request.client == entry::INTERNAL_CLIENT && calls.first().is_some_and(is_node_report)
-            {
-                self.resume_scripts(connection_of(proposal, &request), &calls[0]);
+            let is_internal = request.client == entry::INTERNAL_CLIENT;
+            if is_internal && calls.first().is_some_and(is_node_report) {
+                self.resume_scripts(caller, &calls[0]);
                 continue;
             }
-            self.caller = Some(connection_of(proposal, &request));
+            if calls.first().is_some_and(|call| self.shard_command(call, is_late)) {
+                continue;
+            }
+            self.caller = Some(caller);
             let mut done = ExecutedRequest {
                 at: self.position,
                 node: proposal.node,
@@ -361,7 +364,7 @@ impl Model {
                 executed.push(done);
                 continue;
             }
-            if self.stamp > request.latest.0 {
+            if is_late || self.shard.crosses_slots(&request.body, &done.calls) {
                 executed.push(done);
             } else if let Some(id) = request.once {
                 self.run_once(id, &request.body, done, executed);

@@ -53,6 +53,10 @@ impl ReliableQueues {
             .for_each(|job| job.deliveries -= 1);
     }
 
+    pub(super) fn clear_rules(&mut self) {
+        self.rules.clear();
+    }
+
     /// Returns the matching rule with the longest pattern.
     fn rule(&self, key: &[u8]) -> Option<&Rule> {
         self.rules.iter().rfind(|(prefix, _)| key.starts_with(prefix)).map(|(_, rule)| rule)
@@ -74,7 +78,10 @@ impl Model {
                 self.queues.rules.insert(prefix.to_vec(), rule);
                 Value::ok()
             }
-            [b"ACK"] => Value::Int(i64::from(self.acknowledge_job())),
+            [b"DEL", [prefix @ .., b'*']] => {
+                Value::Int(i64::from(self.queues.rules.remove(prefix).is_some()))
+            }
+            [b"ACK"] | [b"ACK", _] => Value::Int(i64::from(self.acknowledge_job())),
             [b"PENDING", key] => {
                 let jobs = self.queues.pending.iter().filter(|job| job.key == *key);
                 Value::Array(jobs.map(|job| self.describe_job(job)).collect())
@@ -149,8 +156,10 @@ impl Model {
                 self.push_element(&job.key, &job.element, job.is_from_left);
                 self.queues.deliveries.insert(job.element, job.deliveries);
             } else {
-                let key =
-                    job.rule.dead_letter.unwrap_or_else(|| [&job.key, &b":dead"[..]].concat());
+                let key = job
+                    .rule
+                    .dead_letter
+                    .unwrap_or_else(|| self.shard.default_dead_letter(&job.key));
                 self.push_element(&key, &job.element, !job.is_from_left);
             }
         }

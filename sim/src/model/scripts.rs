@@ -101,6 +101,13 @@ pub const FLUSH_OTHER: &str = "
         return 1
     ";
 
+/// Sets its key and an undeclared key to a value. A shard must roll it back if their slots differ.
+pub const SET_UNDECLARED: &str = "
+        redis.call('set', KEYS[1], ARGV[2])
+        pcall(redis.call, 'set', ARGV[1], ARGV[2])
+        return 1
+    ";
+
 /// Reads one key. It is sent by `EVAL_RO`, and the checkers treat it as a `GET`.
 pub const GET: &str = "return redis.call('get', KEYS[1])";
 
@@ -139,6 +146,6 @@ pub fn sha(body: &[u8]) -> Vec<u8> {
 pub fn named(name: &[u8]) -> Option<&'static str> {
     [RELEASE, EXTEND, REACQUIRE, RELEASE_UNCHECKED, LIMIT, TRANSFER, RUNAWAY, RANDOM, FLUSH]
         .into_iter()
-        .chain([RUNAWAY_EVENTS, RUNAWAY_CALL, FLUSH_OTHER])
+        .chain([RUNAWAY_EVENTS, RUNAWAY_CALL, FLUSH_OTHER, SET_UNDECLARED])
         .find(|body| sha(body.as_bytes()) == name)
 }

@@ -15,6 +15,10 @@ use crate::ports::net::StreamScope;
 pub struct PlannedFault {
     /// Identifies the fault in the trace, and selects its random stream.
     pub number: u32,
+    /// The shard in which the fault happens. Its nodes, its leader and its Raft messages are the
+    /// only ones that `when` and `fault` refer to.
+    #[serde(default, skip_serializing_if = "super::is_zero")]
+    pub shard: usize,
     /// When the fault begins.
     pub when: Trigger,
     /// How long the fault lasts. For a fault that stops a process, this is the delay until the
@@ -123,14 +127,16 @@ pub enum CutDirection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CutFrom {
-    /// All other nodes.
+    /// All other nodes of the node's Raft group.
     Peers,
     /// All clients.
     Clients,
-    /// All other nodes and all clients.
+    /// All other nodes, also those of other shards, and all clients.
     All,
     /// One node.
     Node(u64),
+    /// All nodes of another shard.
+    Shard(usize),
 }
 
 /// A disk operation that fails once.
@@ -243,7 +249,7 @@ pub enum Fault {
         /// If set, the connections are dropped without notifying the other side.
         silent: bool,
     },
-    /// All machines lose power at once, including those whose node is down.
+    /// All machines of a Raft group lose power at once, including those whose node is down.
     PowerCutAll,
     /// A node is partitioned from other hosts.
     Cut {
@@ -453,6 +459,7 @@ impl Fault {
             Self::PowerCut { silent: false, .. } => "power-cut",
             Self::PowerCut { silent: true, .. } => "silent-power-cut",
             Self::PowerCutAll => "power-cut-all",
+            Self::Cut { from: CutFrom::Shard(_), .. } => "cut-shards",
             Self::Cut { held: true, .. } => "hold",
             Self::Cut { from: CutFrom::Clients, .. } => "cut-clients",
             Self::Cut { direction: CutDirection::Both, .. } => "cut",
@@ -513,6 +520,7 @@ impl fmt::Display for CutFrom {
             Self::Peers => f.write_str("its peers"),
             Self::Clients => f.write_str("the clients"),
             Self::All => f.write_str("all hosts"),
+            Self::Shard(shard) => write!(f, "shard {shard}"),
             Self::Node(id) => write!(f, "n{id}"),
         }
     }
@@ -624,9 +632,19 @@ impl fmt::Display for Fault {
     }
 }
 
+impl PlannedFault {
+    /// Describes the fault, and names its shard unless that is the first or the only group.
+    pub fn description(&self) -> String {
+        match self.shard {
+            0 => self.fault.to_string(),
+            shard => format!("in shard {shard}, {}", self.fault),
+        }
+    }
+}
+
 impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.when, self.fault)?;
+        write!(f, "{}: {}", self.when, self.description())?;
         if self.duration_ms > 0 { write!(f, ", for {} ms", self.duration_ms) } else { Ok(()) }
     }
 }

@@ -121,6 +121,11 @@ pub enum WorkloadKind {
     Feeds,
     /// Searches over hashes and JSON documents: `workload/search.rs`.
     Search,
+    /// Requests at the ends of the shards' slot ranges, and requests that span several slots:
+    /// `workload/shard.rs`.
+    Slots,
+    /// Changes to users, settings and queue rules, which all shards share: `workload/shard.rs`.
+    Definitions,
 }
 
 impl WorkloadKind {
@@ -143,6 +148,20 @@ impl WorkloadKind {
     /// The workloads that the `swarm` scenario adds: all of them if the cache is full.
     pub const EXTRA: &[Self] =
         &[Self::Once, Self::FairLocks, Self::ReliableQueues, Self::Feeds, Self::Search];
+
+    /// The workloads that run with and without shards, in addition to [`Self::ALL`].
+    pub const ALSO_SHARDED: &[Self] = &[
+        Self::Messages,
+        Self::Fences,
+        Self::Fields,
+        Self::LargeEntries,
+        Self::Once,
+        Self::FairLocks,
+        Self::ReliableQueues,
+    ];
+
+    /// The workloads that need shards.
+    pub const ONLY_SHARDED: &[Self] = &[Self::Slots, Self::Definitions];
 }
 
 /// The workloads of a run and their parameters.

@@ -18,6 +18,7 @@ use steadfast_replication::storage::HistoryLimits;
 mod fault;
 mod injected_bug;
 mod mix;
+mod shard;
 mod validate;
 
 pub use fault::{
@@ -26,6 +27,7 @@ pub use fault::{
 };
 pub use injected_bug::InjectedBug;
 pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};
+pub use shard::{LAST_SLOT, Layout, PlannedShard, key_in_slot, shard_name};
 pub use validate::PlanError;
 
 /// The number of clients in a connection storm that request large replies and never read them. They
@@ -60,6 +62,9 @@ pub struct PlanHeader {
     pub class: FaultClass,
     /// One clock per node. The length is the number of nodes.
     pub clocks: Vec<ClockPlan>,
+    /// The shards, or none for a single cluster without `--shard`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<PlannedShard>,
     /// The number of spare nodes. They are the last nodes in the list, are not initial members, and
     /// wait to be added.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -144,9 +149,8 @@ fn is_scrub_pause_ms(ms: &u64) -> bool {
     *ms == SCRUB_PAUSE_MS
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// The initial skew and drift of a node's clock.
@@ -234,8 +238,13 @@ impl Plan {
 
     /// Adds a fault that starts at `at_ms`.
     pub fn add_fault(&mut self, at_ms: u64, duration_ms: u64, fault: Fault) {
-        let number = self.faults.len() as u32 + 1;
-        self.faults.push(PlannedFault { number, when: Trigger::At(at_ms), duration_ms, fault });
+        self.add_shard_fault(0, at_ms, duration_ms, fault);
+    }
+
+    /// Adds a fault of `shard` that starts at `at_ms`.
+    pub fn add_shard_fault(&mut self, shard: usize, at_ms: u64, duration_ms: u64, fault: Fault) {
+        let (number, when) = (self.faults.len() as u32 + 1, Trigger::At(at_ms));
+        self.faults.push(PlannedFault { number, shard, when, duration_ms, fault });
     }
 
     /// Returns the number of nodes.
@@ -266,7 +275,13 @@ impl fmt::Display for Plan {
             header.latency_ms,
             header.segment_bytes,
             header.request_timeout_ms
-        )
+        )?;
+        let layout = self.layout();
+        for shard in layout.shards().filter(|_| layout.is_sharded()) {
+            let (nodes, slots) = (layout.nodes(shard), layout.slots(shard));
+            write!(f, "; shard {shard} has nodes {nodes:?} and slots {slots:?}")?;
+        }
+        Ok(())
     }
 }
 
@@ -282,6 +297,7 @@ mod tests {
             seed: 7,
             class: FaultClass::BoundedClocks,
             clocks: vec![ClockPlan { skew_ms: -3, drift_ppm: 100 }; 3],
+            shards: Vec::new(),
             spares: 0,
             latency_ms: 5,
             segment_bytes: 4096,
@@ -316,8 +332,14 @@ mod tests {
             moment: IoPhase::During,
         };
         let faults = vec![
-            PlannedFault { number: 4, when: Trigger::At(1500), duration_ms: 700, fault: cut },
-            PlannedFault { number: 9, when: on_io, duration_ms: 100, fault: kill },
+            PlannedFault {
+                number: 4,
+                shard: 0,
+                when: Trigger::At(1500),
+                duration_ms: 700,
+                fault: cut,
+            },
+            PlannedFault { number: 9, shard: 0, when: on_io, duration_ms: 100, fault: kill },
         ];
         Plan { header, faults }
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CutFrom, Fault, FaultClass, Plan, PlannedFault, Target, Trigger, VERSION};
+use super::{CutFrom, Fault, FaultClass, Plan, PlannedFault, Target, Trigger, VERSION, shard};
 use crate::trace::TracedMessage;
 
 /// An error from parsing or validating a plan.
@@ -41,6 +41,9 @@ pub enum PlanError {
         "`checks_service` and `backup_ms` need a fixed membership, and workloads that the model supports"
     )]
     UncheckableService,
+    /// The shards are inconsistent, or the plan uses something that does not work with them.
+    #[error("{0}")]
+    Shards(String),
     /// Two faults have the same number.
     #[error(
         "two faults have the same number; numbers must be unique because they select each fault's \
@@ -63,8 +66,15 @@ pub(super) fn check(plan: &Plan) -> Result<(), PlanError> {
     if let Some(unknown_id) = lost.iter().find(|id| !is_node(**id, nodes)) {
         return Err(PlanError::UnknownNode(*unknown_id, nodes));
     }
-    if lost.len() as u64 * 2 >= nodes && !lost.is_empty() {
-        return Err(PlanError::NoMajority(lost.len(), nodes));
+    if let Some(reason) = shard::invalid_reason(plan) {
+        return Err(PlanError::Shards(reason));
+    }
+    let layout = plan.layout();
+    for ids in layout.shards().map(|shard| layout.nodes(shard)) {
+        let (lost, nodes) = (lost.range(ids.clone()).count(), ids.count() as u64);
+        if lost as u64 * 2 >= nodes {
+            return Err(PlanError::NoMajority(lost, nodes));
+        }
     }
     if plan.header.spares >= nodes {
         return Err(PlanError::OnlySpares);
@@ -105,6 +115,18 @@ fn invalid_reason(planned: &PlannedFault, plan: &Plan) -> Option<String> {
     }
     if let Some(unknown_id) = referenced_nodes(planned).find(|id| !is_node(*id, nodes)) {
         return Some(format!("node {unknown_id} does not exist; the plan has {nodes} nodes"));
+    }
+    let (layout, shard) = (plan.layout(), planned.shard);
+    if !layout.shards().contains(&shard) {
+        return Some(format!("shard {shard} does not exist"));
+    }
+    if let Some(id) = referenced_nodes(planned).find(|id| layout.shard_of(*id) != shard) {
+        return Some(format!("node {id} is not in shard {shard}; set `shard` for the fault"));
+    }
+    if let Fault::Cut { from: CutFrom::Shard(other), .. } = planned.fault
+        && (other == shard || !layout.shards().contains(&other))
+    {
+        return Some(format!("shard {other} is not another shard of the plan"));
     }
     if matches!(planned.fault, Fault::Throttle { ms: 100.., .. }) {
         return Some("the node would never run; use `pause` instead".to_owned());
@@ -204,7 +226,7 @@ mod tests {
     fn error_with_fault(class: FaultClass, when: Trigger, fault: Fault) -> Option<String> {
         validation_error(|plan| {
             plan.header.class = class;
-            plan.faults.push(PlannedFault { number: 9, when, duration_ms: 100, fault });
+            plan.faults.push(PlannedFault { number: 9, shard: 0, when, duration_ms: 100, fault });
         })
     }
 
@@ -272,7 +294,13 @@ mod tests {
                 (plan.header.class, plan.header.corruptible) =
                     (FaultClass::StorageCorruption, vec![2]);
                 let (when, fault) = (when.clone(), fault.clone());
-                plan.faults.push(PlannedFault { number: 9, when, duration_ms: 100, fault });
+                plan.faults.push(PlannedFault {
+                    number: 9,
+                    shard: 0,
+                    when,
+                    duration_ms: 100,
+                    fault,
+                });
             });
             assert_eq!(error.is_none(), is_valid, "{when:?} {fault:?}: {error:?}");
         }
@@ -287,6 +315,7 @@ mod tests {
         assert!(validation_error(|plan| plan.header.abandoned = vec![1, 2]).is_some());
         let kill = PlannedFault {
             number: 1,
+            shard: 0,
             when: Trigger::At(9),
             duration_ms: 9,
             fault: Fault::Kill { node: Target::Node(3) },

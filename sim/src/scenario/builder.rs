@@ -49,7 +49,7 @@ impl PlanBuilder {
     /// Adds a fault and returns its number.
     pub(super) fn add(&mut self, when: Trigger, duration_ms: u64, fault: Fault) -> u32 {
         let number = self.faults.len() as u32 + 1;
-        self.faults.push(PlannedFault { number, when, duration_ms, fault });
+        self.faults.push(PlannedFault { number, shard: 0, when, duration_ms, fault });
         number
     }
 

@@ -57,6 +57,7 @@ mod reliable_queues;
 pub(crate) mod retained_history;
 mod rolling_upgrade;
 mod search;
+mod shard;
 mod silent_gateway;
 mod single_node;
 mod slow_disks;
@@ -576,6 +577,21 @@ pub const ALL: &[Scenario] = &[
              changed",
         plan: client_cache::with_snapshots,
     },
+    Scenario {
+        name: "shards",
+        description: "swarm faults on two or three shards, cuts between them, and clients that follow MOVED",
+        plan: shard::swarm,
+    },
+    Scenario {
+        name: "shard-loss",
+        description: "one of three shards is lost for six seconds; the others must not pause",
+        plan: shard::loss,
+    },
+    Scenario {
+        name: "sixteen-shards",
+        description: "16 shards, a few of which are lost or cut off from another",
+        plan: shard::sixteen,
+    },
 ];
 
 /// Returns the scenario with the given name.
@@ -617,6 +633,7 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         seed,
         class: FaultClass::BoundedClocks,
         clocks: (0..nodes).map(|_| bounded_clock(rng)).collect(),
+        shards: Vec::new(),
         spares: 0,
         latency_ms: rng.between(1, 15),
         segment_bytes: if small { 4096 } else { 1 << 20 },

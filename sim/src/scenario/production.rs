@@ -171,7 +171,7 @@ fn full_cluster(seed: u64, nodes: u64) -> Plan {
     plan
 }
 
-fn use_full_cache(header: &mut PlanHeader) {
+pub(super) fn use_full_cache(header: &mut PlanHeader) {
     header.maxmemory = LARGE_MAXMEMORY;
     header.snapshot_log_bytes *= 4; // each snapshot is much larger than usual
     // Large values that cannot be evicted would leave no room for the cache.

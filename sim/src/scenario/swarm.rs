@@ -2,6 +2,8 @@
 //! some bugs appear only when certain faults are absent (swarm testing, Groce et al. 2012). One
 //! seed in ten has no faults, and one in ten has exactly one family.
 
+use std::ops::RangeInclusive;
+
 use crate::base::rng::SimRng;
 use crate::plan::{
     ClockPlan, CutDirection, CutFrom, DiskError, Fault, FaultClass, FileClass, Impairment, Plan,
@@ -84,35 +86,52 @@ const FAMILY_WEIGHTS: [(FaultFamily, u64, bool); 21] = [
 pub(super) fn plan(seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "swarm");
     let nodes = rng.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5, 1]);
-    let mut header = super::default_header(seed, &mut rng, nodes);
+    let mut plan =
+        Plan { header: super::default_header(seed, &mut rng, nodes), faults: Vec::new() };
     let wild = rng.chance(25);
-    let mut families = families(&mut rng, nodes > 1);
+    add_faults(&mut plan, 0, wild, &mut rng, SimRng::new(seed, "faults"));
+    plan
+}
+
+/// Adds random faults to one Raft group. `rng` selects the families, and `fault_rng` the faults. If
+/// `wild` is set, the group's clocks can behave arbitrarily.
+pub(super) fn add_faults(
+    plan: &mut Plan,
+    shard: usize,
+    wild: bool,
+    rng: &mut SimRng,
+    fault_rng: SimRng,
+) {
+    let nodes = plan.layout().nodes(shard);
+    let (header, has_peers) = (&mut plan.header, nodes.start() < nodes.end());
+    let (mut families, mut corruptible) = (families(rng, has_peers), Vec::new());
     if wild {
         header.class = FaultClass::WildClocks;
-        header.clocks.iter_mut().for_each(|clock| *clock = wild_clock(&mut rng));
+        nodes.clone().for_each(|id| header.clocks[id as usize - 1] = wild_clock(rng));
     } else {
         families.retain(|family| !family.needs_wild_clocks());
     }
     if families.contains(&FaultFamily::Corruption) {
-        header.class = if wild { FaultClass::WildClocks } else { FaultClass::StorageCorruption };
-        header.corruptible = minority(&mut rng, nodes);
-    } else if nodes > 1 && rng.chance(30) {
+        header.class = header.class.max(FaultClass::StorageCorruption);
+        corruptible = minority(rng, &nodes);
+        header.corruptible.extend(&corruptible);
+    } else if has_peers && rng.chance(30) {
         // Faults on abandoned nodes never heal, and the remaining quorum must make progress.
-        header.abandoned = minority(&mut rng, nodes);
+        header.abandoned.extend(minority(rng, &nodes));
     }
     let mut swarm = SwarmBuilder {
         pace_ms: rng.pick(&[300, 600, 1200, 2500]),
-        rng: SimRng::new(seed, "faults"),
+        rng: fault_rng,
+        shard,
         nodes,
-        corruptible: header.corruptible.clone(),
-        faults: Vec::new(),
+        corruptible,
+        faults: &mut plan.faults,
     };
     let mut at = swarm.rng.between(500, 2500);
     while at < header.heal_ms && !families.is_empty() {
         swarm.add(&families, at);
         at += swarm.rng.between(100, swarm.pace_ms);
     }
-    Plan { header, faults: swarm.faults }
 }
 
 fn families(rng: &mut SimRng, peers: bool) -> Vec<FaultFamily> {
@@ -131,10 +150,11 @@ fn families(rng: &mut SimRng, peers: bool) -> Vec<FaultFamily> {
 }
 
 /// Returns a random minority of the nodes.
-fn minority(rng: &mut SimRng, nodes: u64) -> Vec<u64> {
+fn minority(rng: &mut SimRng, ids: &RangeInclusive<u64>) -> Vec<u64> {
+    let nodes = ids.end() + 1 - ids.start();
     let count = rng.between(1, (nodes - 1) / 2);
     let first = rng.below(nodes);
-    let mut minority: Vec<u64> = (0..count).map(|at| (first + at) % nodes + 1).collect();
+    let mut minority: Vec<u64> = (0..count).map(|at| (first + at) % nodes + ids.start()).collect();
     minority.sort_unstable();
     minority
 }
@@ -146,19 +166,25 @@ fn wild_clock(rng: &mut SimRng) -> ClockPlan {
     }
 }
 
-struct SwarmBuilder {
+struct SwarmBuilder<'a> {
     rng: SimRng,
-    nodes: u64,
+    shard: usize,
+    /// The ids of the shard's nodes.
+    nodes: RangeInclusive<u64>,
     /// The nodes whose disks may be corrupted.
     corruptible: Vec<u64>,
     pace_ms: u64,
-    faults: Vec<PlannedFault>,
+    faults: &'a mut Vec<PlannedFault>,
 }
 
-impl SwarmBuilder {
+impl SwarmBuilder<'_> {
     fn push(&mut self, when: Trigger, duration_ms: u64, fault: Fault) {
         let number = self.faults.len() as u32 + 1;
-        self.faults.push(PlannedFault { number, when, duration_ms, fault });
+        self.faults.push(PlannedFault { number, shard: self.shard, when, duration_ms, fault });
+    }
+
+    fn random_node(&mut self) -> u64 {
+        self.rng.between(*self.nodes.start(), *self.nodes.end())
     }
 
     fn random_duration(&mut self) -> u64 {
@@ -170,7 +196,7 @@ impl SwarmBuilder {
         match self.rng.below(10) {
             0..2 => Target::Leader,
             2 => Target::Follower,
-            _ => Target::Node(self.rng.between(1, self.nodes)),
+            _ => Target::Node(self.random_node()),
         }
     }
 
@@ -185,7 +211,7 @@ impl SwarmBuilder {
     /// Returns the other side of a partition.
     fn random_cut_from(&mut self) -> CutFrom {
         match self.rng.below(10) {
-            0..2 => CutFrom::Node(self.rng.between(1, self.nodes)),
+            0..2 => CutFrom::Node(self.random_node()),
             2..4 => CutFrom::All,
             _ => CutFrom::Peers,
         }
@@ -291,7 +317,7 @@ impl SwarmBuilder {
 
     /// Stops a node at a random disk operation, and sometimes again during its recovery.
     fn add_stop_at_io(&mut self, duration_ms: u64) {
-        let node = self.rng.between(1, self.nodes);
+        let node = self.random_node();
         let kinds =
             [None, None, None, Some(IoKind::Sync), Some(IoKind::Rename), Some(IoKind::Create)];
         let kind = self.rng.pick(&kinds);

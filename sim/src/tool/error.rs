@@ -41,6 +41,9 @@ pub enum ToolError {
     /// This value of `--seeds` is an empty range.
     #[error("--seeds {0}: the range is empty (its end is exclusive)")]
     EmptyRange(String),
+    /// The plan to render has shards.
+    #[error("`view` cannot draw a run with shards; use `replay --trace` instead")]
+    ViewOfShards,
     /// The plan to minimize does not fail.
     #[error("the plan does not fail, so there is nothing to minimize")]
     NothingToMinimize,

@@ -88,8 +88,13 @@ pub(super) fn report() -> Report {
     let mut plan = crate::scenario::find("calm").expect("the scenario exists").plan(7);
     plan.header.clocks.truncate(3);
     plan.header.clients = 2;
-    let planned =
-        |number, fault| PlannedFault { number, when: Trigger::At(0), duration_ms: 300, fault };
+    let planned = |number, fault| PlannedFault {
+        number,
+        shard: 0,
+        when: Trigger::At(0),
+        duration_ms: 300,
+        fault,
+    };
     let cut = Fault::Cut {
         node: Target::Leader,
         direction: CutDirection::Both,

@@ -197,6 +197,7 @@ impl FaultSpan {
                     CutFrom::Clients => "clients".to_owned(),
                     CutFrom::All => "all".to_owned(),
                     CutFrom::Node(id) => format!("n{id}"),
+                    CutFrom::Shard(_) => from.to_string(),
                 };
                 let verb = match direction {
                     CutDirection::Both => "cut off from",

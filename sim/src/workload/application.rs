@@ -66,9 +66,11 @@ impl Application {
     }
 
     async fn write_until_closed(&self, client: &mut Client, shared: &RefCell<SharedClientState>) {
+        let layout = client.layout();
+        let key = layout.key_on(layout.shard_of(client.node()), APPLICATION_KEY);
         while !shared.borrow().healed {
             let value = now().as_millis().to_string();
-            let set = Request::command([b"SET", APPLICATION_KEY, value.as_bytes(), b"EX", b"600"]);
+            let set = Request::command([b"SET", &key, value.as_bytes(), b"EX", b"600"]);
             match client.call(set).await {
                 Outcome::Reply(reply) if reply == Value::ok() => {
                     self.progress.update(|progress| ClientSample { last_write: now(), ..progress });

@@ -25,7 +25,7 @@ pub const COUNTED_KEYS: &str =
 /// Writes this client's share of a full cache.
 pub(super) async fn fill_cache(client: &mut WorkloadClient) {
     let clients = client.shared.borrow().clients as u64;
-    for _ in 0..=LARGE_MAXMEMORY / LARGE_ENTRY_BYTES / clients {
+    for _ in 0..=large_entries_max(client) / clients {
         let request = large_entry_request(client);
         client.call_until_applied(request).await;
     }
@@ -42,8 +42,14 @@ pub(super) async fn use_large_entries(client: &mut WorkloadClient) {
     client.call(request).await;
 }
 
+/// Returns about how many large entries fit in all Raft groups together.
+fn large_entries_max(client: &WorkloadClient) -> u64 {
+    client.connection.layout().shards().len() as u64 * LARGE_MAXMEMORY / LARGE_ENTRY_BYTES
+}
+
 fn large_entry_key(client: &mut WorkloadClient) -> Vec<u8> {
-    format!("page:{}", client.rng.below(4 * LARGE_MAXMEMORY / LARGE_ENTRY_BYTES)).into_bytes()
+    let keys = 4 * large_entries_max(client);
+    format!("page:{}", client.rng.below(keys)).into_bytes()
 }
 
 /// Uses SETRANGE, so that the log stays small.

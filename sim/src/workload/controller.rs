@@ -16,7 +16,7 @@ use crate::base::Violation;
 use crate::base::rng::SimRng;
 use crate::client::{Client, MALFORMED, Recorder, read_reply};
 use crate::history::Request;
-use crate::history::value::{Value, argv, encode_command};
+use crate::history::value::{Argv, Value, argv, encode_command};
 use crate::model::PROBE_KEY;
 use crate::plan::PlannedMemberChange;
 use crate::ports::net::ClientStream;
@@ -113,13 +113,17 @@ impl ClientController {
         }
     }
 
+    fn probe_key(&self, node: u64) -> Vec<u8> {
+        let layout = self.client.layout();
+        layout.key_on(layout.shard_of(node), PROBE_KEY)
+    }
+
     /// Checks that a node accepts a write and answers a read.
     async fn check_serves(&mut self, node: u64) -> Result<(), Violation> {
         self.client.move_to(node);
         let until = now() + SERVE_TIMEOUT;
-        for args in
-            [argv([b"SET", PROBE_KEY, node.to_string().as_bytes()]), argv([b"GET", PROBE_KEY])]
-        {
+        let key = self.probe_key(node);
+        for args in [argv([b"SET", &key, node.to_string().as_bytes()]), argv([b"GET", &key])] {
             let request = Request::Command(args);
             loop {
                 let outcome = self.client.call(request.clone()).await;
@@ -146,9 +150,10 @@ impl ClientController {
     async fn responds(&mut self, node: u64) -> bool {
         self.client.move_to(node);
         let until = now() + SERVE_TIMEOUT;
+        let read = argv([b"GET", &self.probe_key(node)]);
         while now() < until {
-            let read = Request::Command(argv([b"GET", PROBE_KEY]));
-            if self.client.call(read).await.reply().is_some() || rejects_reads(node).await {
+            let outcome = self.client.call(Request::Command(read.clone())).await;
+            if outcome.reply().is_some() || rejects_reads(node, &read).await {
                 return true;
             }
             sleep(RETRY_INTERVAL).await;
@@ -158,9 +163,9 @@ impl ClientController {
 }
 
 /// Returns whether a node replies to a read with an error.
-async fn rejects_reads(node: u64) -> bool {
+async fn rejects_reads(node: u64, read: &Argv) -> bool {
     let mut request = Vec::new();
-    encode_command(&mut request, &argv([b"GET", PROBE_KEY]));
+    encode_command(&mut request, read);
     let exchange = async {
         let mut stream = ClientStream::connect(node).await?;
         stream.write_all(&request).await?;

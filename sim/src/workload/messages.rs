@@ -26,7 +26,8 @@ pub(super) async fn use_channels(client: &mut WorkloadClient) {
         client.send(requests).await;
         return;
     }
-    if client.rng.chance(15) {
+    // Shards change no setting in a transaction.
+    if client.rng.chance(15) && !client.is_sharded() {
         let names = [&b"CONFIG"[..], b"SET", b"notify-keyspace-events", b"Ex"];
         client.send(vec![Request::Transaction(vec![argv(names)])]).await;
         return;

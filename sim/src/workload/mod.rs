@@ -28,6 +28,7 @@ pub mod registers;
 mod reliable_queues;
 mod search;
 mod settings;
+pub mod shard;
 pub mod storm;
 mod transactions;
 
@@ -82,6 +83,8 @@ pub struct SharedClientState {
     pub counts: [u64; 3],
     /// The number of clients.
     pub clients: usize,
+    /// Whether the run has shards, and not all of them have their slots yet.
+    pub awaits_slots: bool,
     /// Whether all faults have healed.
     pub healed: bool,
     /// The nodes that will never recover. Clients avoid them after healing.
@@ -236,11 +239,13 @@ impl WorkloadClient {
             WorkloadKind::Feeds => feeds::use_feeds(self).await,
             WorkloadKind::Search => search::use_indexes(self).await,
             WorkloadKind::Fields => fields::use_fields(self).await,
+            WorkloadKind::Slots => shard::use_slots(self).await,
+            WorkloadKind::Definitions => shard::change_definition(self).await,
         }
     }
 
-    /// Sends a final write. Every node reports its full state when it applies this write
-    /// (`check/final_state.rs`).
+    /// Sends a final write to each Raft group. Every node reports its full state when it applies
+    /// this write (`check/final_state.rs`).
     async fn final_write(&mut self) {
         if self.mix.kinds.contains(&WorkloadKind::Jobs) {
             jobs::finish_jobs(self).await;
@@ -254,27 +259,31 @@ impl WorkloadClient {
         if self.mix.kinds.contains(&WorkloadKind::Feeds) {
             feeds::finish_feeds(self).await;
         }
+        if self.mix.kinds.contains(&WorkloadKind::Definitions) {
+            shard::finish_definitions(self).await;
+        }
         self.connection.request_final_states();
-        let value = self.unique_value();
-        while self.call(Request::command([b"SET", b"end", &value])).await.reply().is_none() {
-            sleep(Duration::from_millis(50)).await;
+        let (value, layout) = (self.unique_value(), self.connection.layout().clone());
+        for key in layout.shards().map(|shard| layout.key_on(shard, b"end")) {
+            self.call_until_applied(Request::command([b"SET", &key, &value])).await;
         }
     }
 
     /// Reads all keys, retrying until the read is answered. Every acknowledged write must still be
     /// present.
     async fn final_read(&mut self, private_counter: &counters::CounterBounds) {
-        let mut args = vec![b"MGET".to_vec()];
-        args.extend(FINAL_READ_KEYS.iter().map(|key| key.to_vec()));
-        args.push(counters::private_counter_key(self));
-        loop {
-            let outcome = self.call(Request::Command(args.clone())).await;
-            if let Some(reply) = outcome.reply() {
-                counters::check_private_counter(self, private_counter, reply);
-                return;
-            }
-            sleep(Duration::from_millis(50)).await;
+        let mut keys: Vec<Vec<u8>> = FINAL_READ_KEYS.iter().map(|key| key.to_vec()).collect();
+        keys.push(counters::private_counter_key(self));
+        let mut reply = Value::Nil;
+        for keys in keys.chunks(if self.is_sharded() { 1 } else { keys.len() }) {
+            let read = Request::Command([&[b"MGET".to_vec()], keys].concat());
+            reply = self.call_until_applied(read).await;
         }
+        counters::check_private_counter(self, private_counter, &reply);
+    }
+
+    fn is_sharded(&self) -> bool {
+        self.connection.layout().is_sharded()
     }
 
     fn move_to_random_node(&mut self) {
@@ -285,6 +294,7 @@ impl WorkloadClient {
     /// Moves to a healthy node if the current one will never recover.
     fn leave_abandoned_node(&mut self) {
         let shared = self.shared.borrow();
+        self.connection.avoid(&shared.abandoned);
         if shared.healed && shared.abandoned.contains(&self.connection.node()) {
             let healthy = (1..=self.nodes).find(|node| !shared.abandoned.contains(node));
             drop(shared);

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::WorkloadClient;
 use crate::check::once::COUNTER_PREFIX;
+use crate::client::with_hash_tags;
 use crate::history::value::{Argv, Value, argv};
 use crate::history::{OnceId, Outcome, Request, TAKEN_OVER};
 
@@ -68,7 +69,9 @@ pub(super) async fn call_once(
 ) -> Value {
     client.progress.session.number += 1;
     let id = OnceId { session: client.name.clone(), number: client.progress.session.number };
-    let attempt = Request::Once(id.clone(), Box::new(request));
+    let key = client.is_sharded().then(|| with_hash_tags(request.clone()).keys()[0].to_vec());
+    let settle = Request::Settle(id.clone(), key);
+    let attempt = Request::Once(id, Box::new(request));
     let mut is_sent = client.rng.chance(15);
     if is_sent {
         let stays_open = client.rng.chance(60);
@@ -78,7 +81,7 @@ pub(super) async fn call_once(
     }
     loop {
         let settles = is_sent && (!may_repeat || client.rng.chance(25));
-        let next = if settles { Request::Settle(id.clone()) } else { attempt.clone() };
+        let next = if settles { settle.clone() } else { attempt.clone() };
         match client.call(next).await {
             Outcome::Reply(result) if !result.is_error(TAKEN_OVER) => {
                 let finished = &mut client.progress.session.finished;

@@ -18,7 +18,7 @@ use crate::ports::net::{ClientStream, PEER_PORT};
 
 /// Long enough for any reply that does not wait for replication.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY_INTERVAL: Duration = Duration::from_millis(150);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Makes each requested change in turn, retrying for as long as necessary.
 pub(super) async fn run(

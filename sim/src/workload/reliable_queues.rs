@@ -19,11 +19,17 @@ const RULES: [&str; 2] = [
     "QUEUE SET queue:work:*",
     "QUEUE SET queue:work:timed* TIMEOUT 200 RETRIES 1 DEADLETTER queue:dead",
 ];
+/// The dead-letter lists on a shard, where they must be in the slot of their queue.
+const SHARD_DEAD_LETTER_LISTS: [&[u8]; 2] = [b"queue:dead", b"{queue:work:plain}:dead"];
+/// The rules on a shard. More jobs reach the default dead-letter list than with `RULES`.
+const SHARD_RULES: [&str; 2] = [
+    "QUEUE SET queue:work:* RETRIES 1",
+    "QUEUE SET queue:work:timed* TIMEOUT 200 DEADLETTER queue:dead RETRIES 1",
+];
 
 pub(super) async fn use_reliable_queues(client: &mut WorkloadClient) {
     if !std::mem::replace(&mut client.progress.has_set_queue_rules, true) {
-        let rules = RULES.map(|rule| rule.split(' ').map(Vec::from).collect());
-        client.call_until_applied(Request::Transaction(rules.into())).await;
+        set_rules(client).await;
     }
     if client.rng.chance(42) {
         let pushes = (0..client.rng.between(1, 3)).map(|_| push_job_request(client)).collect();
@@ -39,11 +45,22 @@ pub(super) async fn use_reliable_queues(client: &mut WorkloadClient) {
     }
 }
 
+async fn set_rules(client: &mut WorkloadClient) {
+    let call = |rule: &str| rule.split(' ').map(Vec::from).collect();
+    if client.is_sharded() {
+        for rule in SHARD_RULES {
+            super::shard::define(client, call(rule)).await;
+        }
+    } else {
+        client.call_until_applied(Request::Transaction(RULES.map(call).into())).await;
+    }
+}
+
 /// Lists all jobs, until none is pending or the jobs have had enough time to return.
 pub(super) async fn finish_reliable_queues(client: &mut WorkloadClient) {
     client.connection.disconnect();
-    let lists =
-        QUEUES.iter().chain(&DEAD_LETTER_LISTS).map(|key| argv([b"LRANGE", key, b"0", b"-1"]));
+    let dead = if client.is_sharded() { SHARD_DEAD_LETTER_LISTS } else { DEAD_LETTER_LISTS };
+    let lists = QUEUES.iter().chain(&dead).map(|key| argv([b"LRANGE", key, b"0", b"-1"]));
     let calls: Vec<Argv> =
         QUEUES.iter().map(|key| argv([b"QUEUE", b"PENDING", key])).chain(lists).collect();
     let mut first_reply_at = None;
@@ -74,7 +91,8 @@ async fn work_on_job(client: &mut WorkloadClient) -> bool {
     }
     let work_ms = if client.rng.chance(15) { 300 } else { 20 };
     sleep(Duration::from_millis(client.rng.below(work_ms))).await;
-    let ack = argv([b"QUEUE", b"ACK"]);
+    let mut ack = argv([b"QUEUE", b"ACK"]);
+    ack.extend(client.is_sharded().then(|| QUEUES[0].to_vec())); // both queues are in one slot
     let request = match client.rng.below(10) {
         0..2 => Request::Command(ack),
         2 => Request::Transaction(vec![argv([b"INCR", b"jobs-done"]), ack]),

@@ -24,7 +24,9 @@ pub(super) async fn transfer(client: &mut WorkloadClient) {
         let runaway = Request::command([b"EVAL", body, b"1", &from, by.as_bytes()]);
         let body = scripts::TRANSFER.as_bytes();
         let next = Request::command([b"EVAL", body, b"2", &from, &to, by.as_bytes()]);
-        client.send(vec![Request::Transaction(vec![budget]), runaway, next]).await;
+        // Shards start with that limit, because they change no setting in a transaction.
+        let budget = (!client.is_sharded()).then(|| Request::Transaction(vec![budget]));
+        client.send(budget.into_iter().chain([runaway, next]).collect()).await;
         return;
     }
     if client.rng.chance(25) {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use super::World;
 use super::build::CLIENTS;
+use super::{Group, World};
 use crate::base::rng::random_at;
 use crate::plan::Impairment;
 use crate::ports::net::{Delay, StreamFaults, StreamScope};
@@ -105,13 +105,25 @@ impl World<'_> {
         }
         let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
         let is_abandoned = |index: usize| ids.get(index).is_some_and(|id| abandoned.contains(id));
-        let leader = self.leader();
+        let leaders: Vec<usize> = self.groups.iter().filter_map(Group::leader).collect();
+        let shard_of = |host: &String| {
+            let node = self.nodes.iter().find(|node| node.name == *host)?;
+            Some(self.recorder.layout.shard_of(node.id))
+        };
         self.active_faults.iter_mut().for_each(|active| {
             // A slow leader is not replaced, and the clients could not finish before the deadline.
             let slows_leader =
-                matches!(active.effect, FaultEffect::Delay(..)) && Some(active.node) == leader;
-            let is_permanent =
-                is_abandoned(active.node) && !resets_streams(&active.effect) && !slows_leader;
+                matches!(active.effect, FaultEffect::Delay(..)) && leaders.contains(&active.node);
+            // Neither is a leader that cannot reach the configuration shard.
+            let parts_shards = matches!(
+                &active.effect,
+                FaultEffect::Partition(one, other) | FaultEffect::Held(one, other)
+                    if shard_of(one).zip(shard_of(other)).is_some_and(|(one, other)| one != other)
+            );
+            let is_permanent = is_abandoned(active.node)
+                && !resets_streams(&active.effect)
+                && !slows_leader
+                && !parts_shards;
             active.until = if is_permanent { FOREVER } else { Duration::ZERO };
         });
         self.end_expired_faults(Duration::ZERO);
@@ -132,7 +144,8 @@ impl World<'_> {
         for active in expired {
             self.apply_effect(&active.effect);
             if active.effect.affects_clients() {
-                self.service.reset_connections_to(active.node as u64 + 1);
+                let id = active.node as u64 + 1;
+                self.group_of(id).service.reset_connections_to(id);
             }
             let still_active = self.active_faults.iter().any(|other| other.number == active.number);
             if last != Some(active.number) && !still_active {

@@ -12,7 +12,7 @@ use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
-use steadfast_server::config::{Config, Persistence, ServerMode};
+use steadfast_server::config::{Config, Persistence, ServerMode, ShardSettings};
 use steadfast_server::run::{NodeDependencies, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -22,28 +22,28 @@ use turmoil::{Builder, Sim};
 use super::drive::DEADLINE;
 use super::expected_exits::RecentDiskError;
 use super::poison::{Poisons, ProcessObserver};
-use super::service::{self, ServiceMonitor};
+use super::service;
 use super::stops::CLEAN_EXIT;
-use super::{NodeHandle, World};
+use super::{Group, NodeHandle, World};
 use crate::base::fault_counts::FaultCounts;
 use crate::base::heap;
 use crate::base::rng::SimRng;
 use crate::check::observer::NodeObserver;
 use crate::check::persistence::PersistenceChecker;
-use crate::check::wall_time::ClockHistory;
-use crate::client::{Client, Recorder};
+use crate::client::{Client, Recorder, SlotMap};
 use crate::model::PROTECTED_PREFIX;
-use crate::plan::{ClockPlan, InjectedBug, Plan, PlanHeader, WorkloadKind};
+use crate::plan::{ClockPlan, InjectedBug, Plan, PlanHeader, WorkloadKind, shard_name};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedDiskImage;
 use crate::ports::net::{
-    CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, Tap, TurmoilNet,
+    CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, SHARD_PORT, Tap, TurmoilNet,
 };
 use crate::ports::pause::Pausable;
 use crate::scenario::{BUSY, NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
+use crate::workload::shard::assign_slots;
 use crate::workload::{ClientProgress, SharedClientState, WorkloadClient};
 
 /// The host that runs all clients. A single host is enough because faults affect all clients alike.
@@ -99,7 +99,8 @@ impl World<'_> {
         let header = &plan.header;
         let mut sim = network(header);
         let initial_members = plan.nodes() - header.spares;
-        let persistence = Arc::new(Mutex::new(PersistenceChecker::default()));
+        let layout = &recorder.layout;
+        let groups: Vec<Group> = layout.shards().map(|it| Group::new(plan, it, recorder)).collect();
         let poisons = Rc::default();
         let nodes = (1..)
             .zip(&header.clocks)
@@ -115,7 +116,13 @@ impl World<'_> {
                     config,
                     poisons: Rc::clone(&poisons),
                 };
-                add_node(&mut sim, &handle, host, recorder, &persistence);
+                add_node(
+                    &mut sim,
+                    &handle,
+                    host,
+                    recorder,
+                    &groups[layout.shard_of(id)].persistence,
+                );
                 handle
             })
             .collect();
@@ -124,8 +131,8 @@ impl World<'_> {
             plan: plan.clone(),
             sim,
             nodes,
+            groups,
             recorder: recorder.clone(),
-            persistence,
             violations: Vec::new(),
             bug,
             pending_faults: plan.faults.clone(),
@@ -142,8 +149,6 @@ impl World<'_> {
             backups: Vec::new(),
             fault_counters: FaultCounts::default(),
             poisons,
-            clock_history: ClockHistory::new(plan),
-            service: ServiceMonitor::new(plan),
         };
         world.note(plan.to_string());
         world
@@ -154,8 +159,10 @@ impl World<'_> {
         let nodes = self.nodes.len() as u64;
         let worker = |at: u64| {
             let name = format!("c{}", at + 1);
+            let map = [SlotMap::Empty, SlotMap::Correct, SlotMap::Wrong][at as usize % 3];
+            let client = Client::new(name.clone(), at % nodes + 1, self.recorder.clone());
             WorkloadClient {
-                connection: Client::new(name.clone(), at % nodes + 1, self.recorder.clone()),
+                connection: client.with_slot_map(map),
                 name: name.clone(),
                 seed: header.seed,
                 rng: SimRng::new(header.seed, name.clone()),
@@ -183,8 +190,15 @@ impl World<'_> {
             self.recorder.clone(),
         );
         let call_receiver = self.call_receiver.take();
-        let applications = self.service.tasks(clients + 2, &self.recorder, shared);
+        let (services, mut next_client) = (self.groups.iter().map(|it| &it.service), clients + 2);
+        let applications: Vec<_> =
+            services.flat_map(|it| it.tasks(&mut next_client, &self.recorder, shared)).collect();
+        let layout = self.plan.layout();
+        shared.borrow_mut().awaits_slots = layout.is_sharded();
+        let assignment =
+            layout.is_sharded().then(|| assign_slots(layout, header.seed, Rc::clone(shared)));
         self.sim.client(CLIENTS, async move {
+            drop(assignment.map(spawn_local));
             applications.into_iter().for_each(|task| drop(spawn_local(task)));
             let controller_task =
                 call_receiver.map(|call_receiver| spawn_local(controller.run(call_receiver)));
@@ -204,8 +218,9 @@ impl World<'_> {
 
 /// Returns the configuration of node `id`.
 pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
-    let (header, count) = (&plan.header, plan.nodes());
-    let initial_members = count - header.spares;
+    let (header, layout) = (&plan.header, plan.layout());
+    let (shard, ids) = (layout.shard_of(id), layout.nodes(layout.shard_of(id)));
+    let last_member = ids.end() - header.spares;
     let member = |id| Member { id, host: format!("n{id}"), port: PEER_PORT };
     Config {
         port: CLIENT_PORT,
@@ -214,14 +229,15 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         mode: ServerMode { cluster_enabled: true, ..ServerMode::default() },
         node_id: id,
         members: match id {
-            _ if count == 1 => Vec::new(),
-            id if id > initial_members => vec![member(id)],
-            _ => (1..=initial_members).map(member).collect(),
+            _ if plan.nodes() == 1 && !layout.is_sharded() => Vec::new(),
+            id if id > last_member => vec![member(id)],
+            _ => (*ids.start()..=last_member).map(member).collect(),
         },
-        join: id > initial_members,
+        join: id > last_member,
+        shard: if layout.is_sharded() { shard_settings(shard) } else { ShardSettings::default() },
         // The wait would take a quarter of a run. Only runs with fewer than three initial members
         // can lose the disks of all of them.
-        listen_time: match initial_members {
+        listen_time: match last_member {
             1 | 2 if header.spares > 0 => Config::default().listen_time,
             _ => Duration::ZERO,
         },
@@ -255,6 +271,15 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         lease_reads: header.class.has_bounded_clocks(),
         replicated: replicated_settings(header),
         ..Config::default()
+    }
+}
+
+fn shard_settings(shard: usize) -> ShardSettings {
+    ShardSettings {
+        name: shard_name(shard),
+        port: SHARD_PORT,
+        secret: ClusterSecret::parse("the secret of all shards").expect("the secret is valid"),
+        ..ShardSettings::default()
     }
 }
 
@@ -299,6 +324,9 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     let mut shared = if header.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
     if header.mix.kinds.contains(&WorkloadKind::Settings) {
         shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
+    }
+    if !header.shards.is_empty() {
+        shared.insert("script-instructions-max", "1000000".to_owned()); // for runaway scripts
     }
     if header.mix.kinds.contains(&WorkloadKind::Once) {
         // After a full outage with unbounded clocks, log time may advance by hours.
@@ -388,8 +416,9 @@ fn add_node(
             host.is_probed.then(|| service::readiness_probe(&is_ready)).unzip();
         let disk = image.mount();
         *mounted.borrow_mut() = Some(disk.clone());
-        shared_recorder.observations.borrow_mut().applied.remove(&id);
-        let checkers = NodeObserver::new(id, &shared_recorder.observations, &shared_recorder.trace);
+        let observations = shared_recorder.observations_of(id);
+        observations.borrow_mut().applied.remove(&id);
+        let checkers = NodeObserver::new(id, observations, &shared_recorder.trace);
         let observer = ProcessObserver::new(checkers, &host.poisons, &disk, &exit_slot);
         let gate = disk.gate().clone();
         let environment = NodeEnvironment {
@@ -408,7 +437,8 @@ fn add_node(
         .with_environment(environment);
         let parts = NodeDependencies {
             net: net.clone(),
-            peers: Box::new(net),
+            peers: Box::new(net.clone()),
+            shard_net: Box::new(net),
             disk: Arc::new(disk),
             clock: Arc::new(clock.clone()),
             process: Rc::new(()),

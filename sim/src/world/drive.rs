@@ -2,13 +2,14 @@
 //! violation. After healing, the cluster must converge.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Weak;
 use std::time::Duration;
 
 use steadfast_replication::types::StateHealth;
 
-use super::World;
+use super::{Group, World};
 use crate::base::Violation;
 use crate::base::panics;
 use crate::check::log_time::ClockModel;
@@ -53,10 +54,10 @@ impl World<'_> {
             self.throttle();
             self.supervise(now);
             self.sample_clocks(now);
-            self.sample_statuses(now);
+            self.groups.iter().for_each(|group| self.sample_statuses(group, now));
             let panicked = panics::take_recorded().into_iter();
             self.violations.extend(panicked.map(|text| Violation::new("no-panic", text)));
-            if self.has_violation(shared) {
+            if self.has_node_violation() || !shared.borrow().violations.is_empty() {
                 return Vec::new();
             }
             let is_quiescent = || {
@@ -73,32 +74,37 @@ impl World<'_> {
                 return Vec::new();
             }
             if now > DEADLINE {
-                return vec![self.progress_violation(&shared.borrow(), clients)];
+                let stuck = self.progress_violation(&shared.borrow(), clients);
+                return self.differing_definitions().into_iter().chain([stuck]).collect();
             }
         }
     }
 
     /// Samples the wall clocks of the voters. Sampling stops at the first membership change.
     fn sample_clocks(&mut self, now: Duration) {
-        if self.changes_requested > 0 || !self.clock_history.is_due(now) {
-            return;
+        let has_faults = !self.active_faults.is_empty() || !self.damaged.is_empty();
+        for group in &mut self.groups {
+            if self.changes_requested > 0 || !group.clock_history.is_due(now) {
+                continue;
+            }
+            let nodes = &self.nodes[group.indexes()];
+            let voters = || nodes.iter().filter(|node| self.members.contains(&node.id));
+            let clocks_ms: Vec<u64> = voters().map(|node| node.clock.wall_ms_at(now)).collect();
+            let all_running = voters().all(|it| it.down_until.is_none() && it.shutdown.is_none());
+            group.clock_history.record(now, &clocks_ms, all_running && !has_faults);
         }
-        let voters = || self.nodes.iter().filter(|node| self.members.contains(&node.id));
-        let clocks_ms: Vec<u64> = voters().map(|node| node.clock.wall_ms_at(now)).collect();
-        let all_running = voters().all(|node| node.down_until.is_none() && node.shutdown.is_none());
-        let is_healthy = all_running && self.active_faults.is_empty() && self.damaged.is_empty();
-        self.clock_history.record(now, &clocks_ms, is_healthy);
     }
 
     /// Checks the leases of the running nodes, and records when one reports that it has diverged. A
     /// violation does not stop the run, so that the other checkers can report its effects.
-    fn sample_statuses(&self, now: Duration) {
-        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+    fn sample_statuses(&self, group: &Group, now: Duration) {
+        let persistence = group.persistence();
         let Some(leader) = persistence.leaders.last() else { return };
-        let observations = &mut *self.recorder.observations.borrow_mut();
+        let observations = &mut *group.observations.borrow_mut();
         // A node with a restored disk may not know yet that it is no longer the only voter.
         let is_restored = |id| self.damaged.get(&id).is_some_and(|damage| damage.restored);
-        for node in self.nodes.iter().filter(|it| it.down_until.is_none() && !is_restored(it.id)) {
+        let nodes = self.nodes[group.indexes()].iter();
+        for node in nodes.filter(|it| it.down_until.is_none() && !is_restored(it.id)) {
             let Some(status) = observations.statuses.get(&node.id).and_then(Weak::upgrade) else {
                 continue;
             };
@@ -111,25 +117,23 @@ impl World<'_> {
     }
 
     pub(super) fn check_wall_time(&mut self) {
-        let log = &self.recorder.observations.borrow().log;
-        self.violations.extend(self.clock_history.check(log, ClockModel::of(&self.plan)));
-    }
-
-    fn has_violation(&self, shared: &Rc<RefCell<SharedClientState>>) -> bool {
-        !shared.borrow().violations.is_empty()
-            || !self.recorder.observations.borrow().violations.is_empty()
-            || !self.violations.is_empty()
+        for group in &self.groups {
+            let (log, clocks) = (&group.observations.borrow().log, ClockModel::of(&group.plan));
+            self.violations.extend(group.label(group.clock_history.check(log, clocks)));
+        }
     }
 
     fn progress_violation(&self, shared: &SharedClientState, clients: usize) -> Violation {
+        let groups = self.groups.iter();
+        let applied: BTreeMap<_, _> =
+            groups.flat_map(|group| group.observations.borrow().applied.clone()).collect();
         let text = format!(
             "{} of {clients} clients finished, {} of {} membership changes completed, removed \
-             nodes that have not exited: {:?}, applied state: {:?}",
+             nodes that have not exited: {:?}, applied state: {applied:?}",
             shared.finished,
             shared.membership_changes,
             self.changes_requested,
             self.removed_members,
-            self.recorder.observations.borrow().applied
         );
         Violation::new("progress", text)
     }

@@ -1,13 +1,13 @@
 //! Starts faults: decides when each is due, resolves its target and applies it. `active_faults.rs`
 //! handles lasting effects, and `stops.rs` handles faults that stop a process.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::World;
 use super::active_faults::{ActiveFault, FaultEffect};
 use super::build::CLIENTS;
 use super::stops::StopKind;
-use crate::check::persistence::PersistenceChecker;
 use crate::plan::{
     CutDirection, CutFrom, DiskError, Fault, InjectedBug, PlannedFault, PlannedMemberChange,
     Target, Trigger,
@@ -36,45 +36,35 @@ impl World<'_> {
     /// Starts all faults that are due.
     pub(super) fn start_due_faults(&mut self, now: Duration) {
         self.start_io_triggered_faults(now);
-        let is_due = {
-            let persistence = self.persistence.lock().expect("the mutex is not poisoned");
-            self.pending_faults.iter().any(|planned| self.is_due(planned, now, &persistence))
-        };
-        if !is_due {
+        if !self.pending_faults.iter().any(|planned| self.is_due(planned, now)) {
             return;
         }
-        let (due, rest): (Vec<_>, Vec<_>) = {
-            let persistence = self.persistence.lock().expect("the mutex is not poisoned");
-            let cause = |planned: &PlannedFault| match &planned.when {
-                Trigger::LeaderElected(_) => persistence.leaders.last().map(|(_, id)| *id),
-                Trigger::Message { kind, .. } => persistence.last_sender(kind),
+        let waiting = std::mem::take(&mut self.pending_faults).into_iter();
+        let (due, rest): (Vec<_>, Vec<_>) = waiting.partition(|planned| self.is_due(planned, now));
+        self.pending_faults = rest;
+        for planned in due {
+            let group = &self.groups[planned.shard];
+            let cause = match &planned.when {
+                Trigger::LeaderElected(_) => group.leader(),
+                Trigger::Message { kind, .. } => {
+                    group.persistence().last_sender(kind).map(|id| id as usize - 1)
+                }
                 _ => None,
             };
-            let waiting = std::mem::take(&mut self.pending_faults).into_iter();
-            waiting
-                .map(|planned| (cause(&planned), planned))
-                .partition(|(_, planned)| self.is_due(planned, now, &persistence))
-        };
-        self.pending_faults = rest.into_iter().map(|(_, planned)| planned).collect();
-        for (cause, planned) in due {
-            self.start_fault(&planned, now, cause.map(|id| id as usize - 1));
+            self.start_fault(&planned, now, cause);
         }
     }
 
-    fn is_due(
-        &self,
-        planned: &PlannedFault,
-        now: Duration,
-        persistence: &PersistenceChecker,
-    ) -> bool {
+    fn is_due(&self, planned: &PlannedFault, now: Duration) -> bool {
+        let persistence = || self.groups[planned.shard].persistence();
         match &planned.when {
             Trigger::At(ms) => now >= Duration::from_millis(*ms),
             Trigger::After { fault, ms } => {
                 let since = self.start_times.get(fault);
                 since.is_some_and(|since| now >= *since + Duration::from_millis(*ms))
             }
-            Trigger::LeaderElected(nth) => persistence.leaders.len() as u64 >= *nth,
-            Trigger::Message { kind, nth } => persistence.sent_so_far(kind) >= *nth,
+            Trigger::LeaderElected(nth) => persistence().leaders.len() as u64 >= *nth,
+            Trigger::Message { kind, nth } => persistence().sent_so_far(kind) >= *nth,
             Trigger::Io { .. } => false, // handled by `start_io_triggered_faults`
         }
     }
@@ -109,21 +99,17 @@ impl World<'_> {
         }
     }
 
-    /// Returns the index of the most recent leader.
-    pub(super) fn leader(&self) -> Option<usize> {
-        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
-        persistence.leaders.last().map(|(_, id)| *id as usize - 1)
-    }
-
-    /// Returns the index of the node that `target` refers to.
-    fn resolve_target(&self, target: Target, cause: Option<usize>) -> usize {
-        let count = self.nodes.len();
-        let leader = || self.leader().unwrap_or(0).min(count - 1);
-        match target {
-            Target::Node(id) => (id as usize).saturating_sub(1).min(count - 1),
-            Target::Leader => leader(),
-            Target::Follower => (leader() + 1) % count,
-            Target::Cause => cause.unwrap_or(0),
+    /// Returns the index of the node that a fault's target refers to.
+    fn resolve_target(&self, planned: &PlannedFault, cause: Option<usize>) -> usize {
+        let group = &self.groups[planned.shard];
+        let Range { start: first, end } = group.indexes();
+        let leader = || group.leader().unwrap_or(first);
+        match planned.fault.target() {
+            None => first,
+            Some(Target::Node(id)) => (id as usize).saturating_sub(1).min(end - 1),
+            Some(Target::Leader) => leader(),
+            Some(Target::Follower) => first + (leader() + 1 - first) % (end - first),
+            Some(Target::Cause) => cause.unwrap_or(first),
         }
     }
 
@@ -132,12 +118,12 @@ impl World<'_> {
         let (number, until) = (planned.number, now + Duration::from_millis(planned.duration_ms));
         self.start_times.insert(number, now);
         self.fault_counters.count(planned.fault.family(), 1);
-        let text = planned.fault.to_string();
+        let text = planned.description();
         self.event(Actor::World, EventKind::Fault { number, begins: Some(text) });
         if self.bug == Some(InjectedBug::IdleInjector) {
             return;
         }
-        let index = planned.fault.target().map_or(0, |target| self.resolve_target(target, cause));
+        let index = self.resolve_target(planned, cause);
         let new_effect =
             |effect: FaultEffect, ms: u64| ActiveFault { number, effect, node: index, ms, until };
         let effects: Vec<ActiveFault> = match &planned.fault {
@@ -228,14 +214,14 @@ impl World<'_> {
     fn cut_all_power(&mut self, planned: &PlannedFault, now: Duration) {
         let number = planned.number;
         let mut rng = self.fault_rng(number, 0);
-        for index in 0..self.nodes.len() {
+        for index in self.groups[planned.shard].indexes() {
             let down = Duration::from_millis(rng.between(50, planned.duration_ms.max(50)));
             self.stop(index, now + down, StopKind::PowerCut { number, silent: false });
         }
     }
 
     fn corrupt_next_entry(&self, node: u64) {
-        let mut observations = self.recorder.observations.borrow_mut();
+        let mut observations = self.recorder.observations_of(node).borrow_mut();
         let index = observations.highest_index() + 1;
         observations.corruptions.add(node, index);
     }
@@ -286,7 +272,7 @@ impl World<'_> {
         self.stop(index, until, StopKind::Kill);
         self.damaged.entry(id).or_default().wiped = true;
         image.lock().wipe();
-        self.recorder.observations.borrow_mut().forget_node(id);
+        self.recorder.observations_of(id).borrow_mut().forget_node(id);
         self.poisons.borrow_mut().lose_record(id);
     }
 
@@ -318,7 +304,7 @@ impl World<'_> {
             } else {
                 self.damaged.entry(id).or_default().restored = true;
             }
-            self.recorder.observations.borrow_mut().forget_node(id);
+            self.recorder.observations_of(id).borrow_mut().forget_node(id);
             self.poisons.borrow_mut().lose_record(id);
             self.event(Actor::Node(id), EventKind::Stopped("disk restored from a backup".into()));
         }
@@ -330,13 +316,14 @@ impl World<'_> {
 
     /// Returns the links that a partition affects, as (from, to) pairs.
     fn links(&self, index: usize, direction: CutDirection, from: CutFrom) -> Vec<(String, String)> {
-        let peers =
-            || (0..self.nodes.len()).filter(|other| *other != index).map(|at| self.name(at));
+        let others_in = |all: Range<usize>| all.filter(|at| *at != index).map(|at| self.name(at));
+        let peers = || others_in(self.group_of(index as u64 + 1).indexes());
         let clients = || std::iter::once(CLIENTS.to_owned());
         let others: Vec<String> = match from {
             CutFrom::Peers => peers().collect(),
             CutFrom::Clients => clients().collect(),
-            CutFrom::All => peers().chain(clients()).collect(),
+            CutFrom::All => others_in(0..self.nodes.len()).chain(clients()).collect(),
+            CutFrom::Shard(shard) => others_in(self.groups[shard].indexes()).collect(),
             CutFrom::Node(id) => peers().filter(|name| *name == format!("n{id}")).collect(),
         };
         let own_name = self.name(index);

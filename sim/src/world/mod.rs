@@ -1,11 +1,10 @@
 //! Runs one plan with its nodes, disks, clocks, clients and faults. After the fault phase, at least
 //! a majority of the nodes is healed. Every client must then finish, and all healed nodes must
-//! converge to the same state.
+//! converge to the same state. With shards, this applies to each of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use steadfast_core::base::coverage;
@@ -17,19 +16,11 @@ use crate::base::fault_counts::{self, FaultCounts};
 use crate::base::heap;
 use crate::base::panics;
 use crate::base::rng::SimRng;
-use crate::check::log_time::ClockModel;
 use crate::check::observer::LogRecord;
-use crate::check::persistence::PersistenceChecker;
-use crate::check::wall_time::ClockHistory;
-use crate::check::{
-    CheckerResults, availability, closed_connections, discovery, disk_usage, divergence, failover,
-    fair_locks, feeds, final_state, log, memory, messages, once, rejections, reliable_queues,
-    retained_history, sessions, stability,
-};
+use crate::check::{disk_usage, memory, retained_history, shard};
 use crate::client::Recorder;
 use crate::history::Operation;
-use crate::model::Model;
-use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY, WorkloadKind};
+use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY};
 use crate::ports::clock::SimClock;
 use crate::ports::disk::{SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
@@ -41,13 +32,17 @@ use crate::workload::controller::ControllerRequest;
 
 mod active_faults;
 mod build;
+mod checks;
 mod drive;
 mod expected_exits;
 mod faults;
+mod group;
 mod poison;
 mod restore;
 mod service;
 mod stops;
+
+use group::Group;
 
 /// A few syncs or name lookups of this length exceed the usual time limits of a node.
 const LONG_DELAY: Duration = Duration::from_millis(500);
@@ -67,7 +62,7 @@ pub struct Report {
     pub hash_checkpoints: Vec<u128>,
     /// The history of client operations.
     pub operations: Vec<Operation>,
-    /// The committed log.
+    /// The committed log. With shards, it is that of the first shard.
     pub log: BTreeMap<u64, LogRecord>,
     /// Command counts: `[answered, rejected, unknown outcome]`.
     pub counts: [u64; 3],
@@ -117,8 +112,9 @@ struct World<'a> {
     plan: Plan,
     sim: Sim<'a>,
     nodes: Vec<NodeHandle>,
+    /// The Raft groups, by the number of their shard.
+    groups: Vec<Group>,
     recorder: Recorder,
-    persistence: Arc<Mutex<PersistenceChecker>>,
     /// The violations that the world itself has found.
     violations: Vec<Violation>,
     bug: Option<InjectedBug>,
@@ -148,13 +144,11 @@ struct World<'a> {
     backups: Vec<faults::Backup>,
     fault_counters: FaultCounts,
     poisons: Rc<RefCell<poison::Poisons>>,
-    clock_history: ClockHistory,
-    service: service::ServiceMonitor,
 }
 
 /// Runs `plan`, optionally with an injected bug, and checks the result.
 pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
-    let recorder = begin_run(bug);
+    let recorder = begin_run(plan, bug);
     let shared = Rc::new(RefCell::new(SharedClientState::default()));
     let mut world = World::new(plan, &recorder, bug, build::node_config);
     let clients = world.add_clients(&shared);
@@ -163,63 +157,37 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     check_world(&mut world, &shared.borrow());
     // List the violations closest to the root cause first.
     let mut violations = std::mem::take(&mut world.violations);
-    violations.append(&mut recorder.observations.borrow_mut().violations);
+    for group in &world.groups {
+        violations.extend(group.label(group.observations.borrow_mut().violations.drain(..)));
+    }
     violations.append(&mut shared.borrow_mut().violations);
     let simulated = world.sim.elapsed();
     let mut fault_counters = world.fault_counters();
 
-    let leader_history =
-        world.persistence.lock().expect("the mutex is not poisoned").leader_history();
-    let all_healed = world.lost_nodes().is_empty();
-    let service_violations = world.check_service(&leader_history);
+    let (all_healed, groups) = (world.lost_nodes().is_empty(), std::mem::take(&mut world.groups));
     // Dropping the world also drops its clients, which share the recorder.
     drop(world);
-    let log = std::mem::take(&mut recorder.observations.borrow_mut().log);
-    let finals = std::mem::take(&mut recorder.observations.borrow_mut().final_states);
-    let installs = recorder.observations.borrow().installs;
-    let operations = std::mem::take(&mut recorder.history.borrow_mut().operations);
-    let subscriptions = std::mem::take(&mut recorder.history.borrow_mut().subscriptions);
-    let is_modeled = plan.header.mix.is_modeled();
-    violations.extend(check_history(plan, bug, &operations, &log, &mut fault_counters));
-    violations.extend(reliable_queues::check(plan, &operations, all_healed));
-    violations.extend(rejections::check(&operations));
-    violations.extend(closed_connections::check(plan, &operations, &log));
-    violations.extend(divergence::check(&operations, &recorder.observations.borrow()));
-    violations.extend(messages::check(plan, &operations, &subscriptions, &log));
-    violations.extend(is_modeled.then(|| final_state::check(&log, &finals)).into_iter().flatten());
-    violations.extend([drive_violations, failover::check(plan, &leader_history, &log)].concat());
+    let history = recorder.history.take();
+    let shards = groups.iter().filter_map(|it| it.observations.borrow().shard.clone()).collect();
+    let groups = groups.into_iter().map(|group| group.finish(&history, &recorder)).collect();
+    let mut run = checks::FinishedRun { plan, history, groups, shards, all_healed };
     let shared = shared.borrow();
-    violations.extend(stability::check(
-        plan,
-        &leader_history,
-        shared.removals_after_heal,
-        &operations,
-        installs,
-    ));
-    if all_healed {
-        let (healed, class) = (Duration::from_millis(plan.header.heal_ms), plan.header.class);
-        violations.extend(availability::check(
-            &operations,
-            &subscriptions,
-            healed,
-            class.has_bounded_clocks(),
-        ));
-    }
     let mut trace = recorder.trace.lock().expect("the trace mutex is not poisoned");
-    violations.extend(sessions::check(plan, trace.events(), &log));
-    violations.extend(discovery::check(&shared.discovery_replies, trace.events()));
+    violations.extend(run.check_safety(bug, &mut fault_counters));
+    violations.extend(drive_violations);
+    violations.extend(run.check_liveness(&shared, trace.events()));
     if violations.is_empty() {
-        violations = restore::check(plan, &log);
+        violations = restore::check(plan, &run.groups[0].log);
     }
-    violations.extend(service_violations);
+    violations.extend(run.check_groups(service::check));
     Report {
         plan: plan.clone(),
         violations,
         hash: trace.hash(),
         hash_checkpoints: trace.hash_checkpoints().to_vec(),
         events: trace.take_events(),
-        operations,
-        log,
+        operations: run.history.operations,
+        log: run.groups.swap_remove(0).log,
         counts: shared.counts,
         steps: shared.steps.clone(),
         simulated,
@@ -229,58 +197,25 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
 }
 
 /// Activates the injected bug, resets what earlier runs have recorded, and returns a new recorder.
-fn begin_run(bug: Option<InjectedBug>) -> Recorder {
+fn begin_run(plan: &Plan, bug: Option<InjectedBug>) -> Recorder {
     if let Some(injected_bug) = bug {
         injected_bug.activate();
     }
     panics::start_recording();
     heap::reset();
-    Recorder::default()
+    Recorder::new(plan.layout())
 }
 
 /// Runs the checks that inspect the nodes and their disks at the end of a run.
 fn check_world(world: &mut World<'_>, shared: &SharedClientState) {
     world.check_durability();
-    world.violations.extend(world.recorder.observations.borrow().leases.violation());
+    let leases = world.groups.iter().filter_map(|it| it.observations.borrow().leases.violation());
+    world.violations.extend(leases);
     world.check_disk_usage();
     world.check_memory_usage();
     world.check_retained_history();
     world.check_wall_time();
     world.check_unresponsive_nodes(shared.unresponsive_nodes.as_deref().unwrap_or_default());
-}
-
-/// Checks the clients' operations against the log and the model, and counts the checkers' searches.
-fn check_history(
-    plan: &Plan,
-    bug: Option<InjectedBug>,
-    operations: &[Operation],
-    log: &BTreeMap<u64, LogRecord>,
-    fault_counters: &mut FaultCounts,
-) -> Vec<Violation> {
-    let model =
-        if plan.header.mix.is_modeled() { Model::default() } else { Model::with_reference() };
-    let log_violations = log::check_with_model(model, operations, log, ClockModel::of(plan));
-    let checker_results = run_history_checkers(operations, log_violations, bug);
-    fault_counters.count(fault_counts::SEARCHED, checker_results.searched as u64);
-    fault_counters.count(fault_counts::UNDECIDED, checker_results.undecided as u64);
-    let mut violations = checker_results.into_violations();
-    violations.extend(once::check(operations));
-    violations.extend(feeds::check(operations));
-    if plan.header.mix.kinds.contains(&WorkloadKind::FairLocks) {
-        violations.extend(fair_locks::check(operations, log));
-    }
-    violations
-}
-
-/// Combines the results of all history checkers. An injected bug may disable the log checker.
-fn run_history_checkers(
-    operations: &[Operation],
-    log_violations: Vec<Violation>,
-    bug: Option<InjectedBug>,
-) -> CheckerResults {
-    let is_disabled = bug.is_some_and(InjectedBug::disables_log_checker);
-    let from_log = if is_disabled { Vec::new() } else { log_violations };
-    CheckerResults::of(operations, from_log, bug == Some(InjectedBug::UnknownAsNotApplied))
 }
 
 impl World<'_> {
@@ -293,25 +228,31 @@ impl World<'_> {
         record_event_at(&self.recorder.trace, self.sim.elapsed(), actor, kind);
     }
 
+    fn group_of(&self, node: u64) -> &Group {
+        &self.groups[self.recorder.layout.shard_of(node)]
+    }
+
     /// Returns the random stream for the effect of a fault on a node.
     fn fault_rng(&self, number: u32, node: u64) -> SimRng {
         SimRng::new(self.plan.header.seed, format!("fault {number} n{node}"))
     }
 
-    /// Returns whether nodes with a corrupted log or an empty disk can recover. Recovery needs at
-    /// least three voters, and replies from all other voters. A node never recovers from a restored
-    /// disk, or from an empty one if it has lost a generated secret with it.
-    fn can_repair_damage(&self) -> bool {
+    /// Returns whether the nodes of a group can recover from a corrupted log or an empty disk.
+    /// Recovery needs at least three voters, and replies from all other voters. A node never
+    /// recovers from a restored disk, or from an empty one if it lost a generated secret with it.
+    fn can_repair_damage(&self, group: &Group) -> bool {
         let has_secret = !build::configured_secret(&self.plan.header).is_empty();
-        let is_permanent = self.damaged.values().any(|it| it.restored || it.wiped && !has_secret);
-        self.members.len() > 2 && self.plan.header.abandoned.is_empty() && !is_permanent
+        let mut damaged = self.damaged.range(group.ids.clone());
+        let is_permanent = damaged.any(|(_, it)| it.restored || it.wiped && !has_secret);
+        let voters = self.members.range(group.ids.clone()).count();
+        voters > 2 && group.plan.header.abandoned.is_empty() && !is_permanent
     }
 
     /// Returns the nodes that are not required to be healthy at the end.
     fn lost_nodes(&self) -> Vec<u64> {
         let is_lost = |id: &u64| {
             let is_abandoned = self.plan.header.abandoned.contains(id);
-            self.damaged.contains_key(id) && !self.can_repair_damage()
+            self.damaged.contains_key(id) && !self.can_repair_damage(self.group_of(*id))
                 || is_abandoned
                 || !self.members.contains(id)
         };
@@ -320,8 +261,9 @@ impl World<'_> {
 
     /// Checks at the end of the run that everything the nodes acknowledged is on their disks.
     fn check_durability(&mut self) {
-        self.violations
-            .append(&mut self.persistence.lock().expect("the mutex is not poisoned").violations);
+        for group in &self.groups {
+            self.violations.append(&mut group.persistence().violations);
+        }
         for index in 0..self.nodes.len() {
             if self.nodes.get(index).is_some_and(|node| node.down_until.is_none()) {
                 self.check_node_durability(index);
@@ -345,8 +287,8 @@ impl World<'_> {
     /// Replays the retained history. This costs as much as applying the log, so most runs check
     /// only one node. A run that has already failed has no reliable past to compare with.
     fn check_retained_history(&mut self) {
-        let (header, observations) = (&self.plan.header, self.recorder.observations.borrow());
-        if !self.violations.is_empty() || !observations.violations.is_empty() {
+        let header = &self.plan.header;
+        if self.has_node_violation() {
             return;
         }
         let has_fault = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|it| is(&it.fault));
@@ -371,9 +313,15 @@ impl World<'_> {
                 node.id,
                 &node.image,
                 expected,
-                &observations,
+                &self.recorder.observations_of(node.id).borrow(),
             ));
         }
+    }
+
+    /// Returns whether the world or an observer has found a violation.
+    fn has_node_violation(&self) -> bool {
+        !self.violations.is_empty()
+            || self.groups.iter().any(|group| !group.observations.borrow().violations.is_empty())
     }
 
     /// Checks that no node used more memory than the workload justifies, regardless of faults.
@@ -402,36 +350,49 @@ impl World<'_> {
 
     /// Returns the fault counters, including snapshot installs and elections.
     fn fault_counters(&self) -> FaultCounts {
-        let observations = self.recorder.observations.borrow();
-        let terms: BTreeSet<u64> = observations.log.values().map(|record| record.term).collect();
         let mut fault_counters = self.fault_counters.clone();
-        fault_counters.count(fault_counts::SNAPSHOT_INSTALLS, observations.installs);
-        fault_counters.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
+        for observations in self.groups.iter().map(|group| group.observations.borrow()) {
+            let terms: BTreeSet<u64> = observations.log.values().map(|it| it.term).collect();
+            fault_counters.count(fault_counts::SNAPSHOT_INSTALLS, observations.installs);
+            fault_counters.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
+        }
         fault_counters
     }
 
-    /// Returns the nodes that must be healthy. Nodes that are cut off from an abandoned leader are
-    /// excluded, because that leader may keep its majority and never be replaced.
-    fn required_nodes(&self) -> impl Iterator<Item = u64> {
-        let leader =
-            self.leader().and_then(|index| self.nodes.get(index)).map(|leader| &leader.name);
+    /// Returns the nodes of a group that must be healthy. Nodes that are cut off from an abandoned
+    /// leader are excluded, because that leader may keep its majority and never be replaced.
+    fn required_nodes(&self, group: &Group) -> Vec<u64> {
+        let leader = group.leader().map(|index| &self.nodes[index].name);
         let lost_nodes = self.lost_nodes();
         let is_required = move |node: &&NodeHandle| {
             !lost_nodes.contains(&node.id)
                 && !leader.is_some_and(|leader| self.is_cut(leader, &node.name))
         };
-        self.nodes.iter().filter(is_required).map(|node| node.id)
+        self.nodes[group.indexes()].iter().filter(is_required).map(|node| node.id).collect()
     }
 
-    /// Returns whether all required nodes have reported their final state and agree on it.
+    /// Returns whether the required nodes of each group have reported their final state and agree
+    /// on it, and whether all shards have the same definitions.
     fn converged(&self) -> bool {
-        let observations = self.recorder.observations.borrow();
-        let mut states = self.required_nodes().map(|id| {
-            let has_reported = observations.final_states.contains_key(&id);
-            observations.applied.get(&id).filter(|_| has_reported)
-        });
-        let first = states.next().flatten();
-        first.is_some() && states.all(|state| state == first)
+        let agrees = |group: &Group| {
+            let observations = group.observations.borrow();
+            let mut states = self.required_nodes(group).into_iter().map(|id| {
+                let has_reported = observations.final_states.contains_key(&id);
+                observations.applied.get(&id).filter(|_| has_reported)
+            });
+            let first = states.next().flatten();
+            first.is_some() && states.all(|state| state == first)
+        };
+        self.groups.iter().all(agrees) && self.differing_definitions().is_none()
+    }
+
+    /// Returns a violation if the definitions of the shards differ at this moment.
+    fn differing_definitions(&self) -> Option<Violation> {
+        let first = self.groups[0].observations.borrow();
+        self.groups.iter().find_map(|group| {
+            let other = group.observations.borrow();
+            shard::check_convergence(first.shard.as_ref()?, other.shard.as_ref()?)
+        })
     }
 
     /// Once the cluster is quiescent, probes whether each node serves requests. Nodes that are
@@ -448,7 +409,7 @@ impl World<'_> {
         });
         let damaged_nodes = damaged.map(|node| node.id).collect();
         let probe = ControllerRequest::Probe {
-            healthy: self.required_nodes().collect(),
+            healthy: self.groups.iter().flat_map(|group| self.required_nodes(group)).collect(),
             corrupted: damaged_nodes,
         };
         self.probed_at = self.calls.send(probe).is_ok().then_some(now);

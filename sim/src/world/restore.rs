@@ -60,7 +60,7 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
     let skew_ms = source.last_stamp().wall_ms() as i64 - EPOCH_MS as i64;
     target.header.clocks = vec![ClockPlan { skew_ms, drift_ppm: 0 }];
     target.header.latency_ms = 1;
-    let recorder = Recorder::default();
+    let recorder = Recorder::new(target.layout());
     let mut world = World::new(&target, &recorder, None, |id, plan| Config {
         persistence: Persistence::default().with_history(UNLIMITED_HISTORY),
         ..node_config(id, plan)
@@ -160,7 +160,7 @@ impl Operator {
     /// Returns the state of the node after a pause.
     async fn state(&self) -> StateMachine {
         sleep(PAUSE).await;
-        replay(&self.recorder.observations.borrow().log, |_, _| false)
+        replay(&self.recorder.observations[0].borrow().log, |_, _| false)
     }
 }
 

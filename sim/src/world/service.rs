@@ -1,6 +1,7 @@
 //! Runs applications and readiness probes, and takes the samples for `check/service.rs`.
 
 use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,17 +10,19 @@ use steadfast_server::http::HttpRequests;
 use tokio::time::sleep;
 
 use super::active_faults::FaultEffect;
+use super::group::{FinishedGroup, Group};
 use super::{LONG_DELAY, World};
 use crate::base::Violation;
 use crate::check::service::{self, NodeSample, SAMPLE_INTERVAL, Sample};
-use crate::check::stability::Leadership;
+use crate::check::shard::ShardObserver;
 use crate::check::{departures, disk_usage};
 use crate::client::{Client, Recorder};
 use crate::plan::Plan;
 use crate::workload::SharedClientState;
 use crate::workload::application::Application;
 
-/// The applications of a run and the samples so far. It is empty unless the plan asks for them.
+/// The applications of a Raft group and the samples so far. It is empty unless the plan asks for
+/// them.
 pub(super) struct ServiceMonitor {
     /// For each node, an application that uses only that node.
     on_one_node: Vec<Rc<Application>>,
@@ -29,10 +32,11 @@ pub(super) struct ServiceMonitor {
 }
 
 impl ServiceMonitor {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &Plan, ids: &RangeInclusive<u64>) -> Self {
         let nodes = if plan.header.checks_service { plan.nodes() } else { 0 };
         let applications = |count: u64| {
-            let ids = |first: u64| (first..first + count).map(|at| at % nodes + 1).collect();
+            let ids =
+                |first: u64| (first..first + count).map(|at| at % nodes + ids.start()).collect();
             (0..nodes).map(|first| Rc::new(Application::new(ids(first)))).collect()
         };
         Self { on_one_node: applications(1), on_any_node: applications(nodes), samples: Vec::new() }
@@ -42,18 +46,19 @@ impl ServiceMonitor {
         self.on_one_node.iter().chain(&self.on_any_node)
     }
 
-    /// Returns the tasks for the client host. Their clients are numbered from `first_client`.
+    /// Returns the tasks for the client host. Their clients are numbered from `next_client` on.
     pub(super) fn tasks(
         &self,
-        first_client: usize,
+        next_client: &mut usize,
         recorder: &Recorder,
         shared: &Rc<RefCell<SharedClientState>>,
     ) -> Vec<impl Future<Output = ()> + use<>> {
-        let task = |(number, application): (usize, &Rc<Application>)| {
-            let client = Client::new(format!("c{number}"), 1, recorder.clone());
+        let task = |application: &Rc<Application>| {
+            let client = Client::new(format!("c{next_client}"), 1, recorder.clone());
+            *next_client += 1;
             Rc::clone(application).run(client, Rc::clone(shared))
         };
-        (first_client..).zip(self.applications()).map(task).collect()
+        self.applications().map(task).collect()
     }
 
     pub(super) fn reset_connections_to(&self, node: u64) {
@@ -77,31 +82,33 @@ pub(super) fn readiness_probe(
     (requests, probe)
 }
 
-impl World<'_> {
-    /// Takes a sample if one is due.
-    pub(super) fn sample_service(&mut self, now: Duration) {
-        let is_due = self.service.samples.last().is_none_or(|it| now >= it.at + SAMPLE_INTERVAL);
-        if self.plan.header.checks_service && is_due {
-            let nodes = (0..self.nodes.len()).map(|index| self.sample_node(index)).collect();
-            let clients = self.service.on_any_node.iter().map(|it| it.sample()).collect();
-            self.service.samples.push(Sample { at: now, nodes, clients });
-        }
+/// Runs the checkers of what applications see, if the plan asks for them.
+pub(super) fn check(plan: &Plan, finished: &FinishedGroup) -> Vec<Violation> {
+    if !plan.header.checks_service {
+        return Vec::new();
     }
+    let FinishedGroup { group, log, leaders, .. } = finished;
+    let request_timeout = Duration::from_millis(plan.header.request_timeout_ms);
+    let mut violations = service::check(&group.service.samples, request_timeout);
+    violations.extend(departures::check(log, leaders, &group.observations.borrow().restarted_at));
+    violations
+}
 
-    /// Runs the checkers of what applications see, if the plan asks for them.
-    pub(super) fn check_service(&self, leaders: &[Leadership]) -> Vec<Violation> {
-        if !self.plan.header.checks_service {
-            return Vec::new();
+impl World<'_> {
+    /// Takes a sample of each group if one is due.
+    pub(super) fn sample_service(&mut self, now: Duration) {
+        let last = self.groups[0].service.samples.last();
+        if !self.plan.header.checks_service || last.is_some_and(|it| now < it.at + SAMPLE_INTERVAL)
+        {
+            return;
         }
-        let observations = self.recorder.observations.borrow();
-        let request_timeout = Duration::from_millis(self.plan.header.request_timeout_ms);
-        let mut violations = service::check(&self.service.samples, request_timeout);
-        violations.extend(departures::check(
-            &observations.log,
-            leaders,
-            &observations.restarted_at,
-        ));
-        violations
+        for number in 0..self.groups.len() {
+            let group = &self.groups[number];
+            let nodes = group.indexes().map(|index| self.sample_node(group, index)).collect();
+            let clients = group.service.on_any_node.iter().map(|it| it.sample()).collect();
+            let sample = Sample { at: now, id_offset: group.ids.start() - 1, nodes, clients };
+            self.groups[number].service.samples.push(sample);
+        }
     }
 
     fn is_logged_as_reachable(&self, id: u64) -> bool {
@@ -110,46 +117,55 @@ impl World<'_> {
             Op::Unreachable { node, is_unreachable, .. } if node == id => Some(!is_unreachable),
             _ => None,
         };
-        self.recorder.observations.borrow().log.values().rev().find_map(|record| {
+        self.recorder.observations_of(id).borrow().log.values().rev().find_map(|record| {
             entry::decode_entry(&record.payload).ok()?.1.flatten().filter_map(reachability).last()
         }) == Some(true)
     }
 
-    fn sample_node(&self, index: usize) -> NodeSample {
+    fn sample_node(&self, group: &Group, index: usize) -> NodeSample {
         use FaultEffect::{Delay, DiskFull, HungDisk, Paused, SlowDisk, SlowLookups, Throttled};
         let node = &self.nodes[index];
         let effects = || self.faults_of(index).map(|active| &active.effect);
+        let observations = group.observations.borrow();
+        let has_slots = observations.shard.as_ref().is_none_or(ShardObserver::is_assigned);
         let is_running = node.down_until.is_none()
             && node.is_ready.get().is_some()
             && !effects().any(|it| matches!(it, Paused(_)));
         let can_remove_files = is_running
             && !effects().any(|it| matches!(it, HungDisk(_) | SlowDisk(_) | DiskFull(..)));
         let files = can_remove_files.then(|| node.image.lock().files());
-        let slow_disks =
-            self.nodes.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
+        let peers = &self.nodes[group.indexes()];
+        let slow_disks = peers.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
         // A node cannot learn that a hung disk has space again. It serves reads, refuses writes and
         // reports the full disk.
-        let status = self.recorder.observations.borrow().statuses.get(&node.id).cloned();
+        let status = observations.statuses.get(&node.id).cloned();
         let is_hung_while_full = effects().any(|it| matches!(it, HungDisk(_)))
             && status.and_then(|it| it.upgrade()).is_some_and(|it| it.disk_full());
         NodeSample {
             is_ready: node.is_ready.get() == Some(true),
             is_exempt: !is_running
+                || !has_slots
                 || is_hung_while_full
-                || slow_disks.count() * 2 > self.nodes.len()
+                || slow_disks.count() * 2 > peers.len()
                 || effects().any(FaultEffect::affects_clients)
-                || self.active_faults.iter().any(|active| matches!(active.effect, DiskFull(..))),
+                || group
+                    .indexes()
+                    .flat_map(|at| self.faults_of(at))
+                    .any(|it| matches!(it.effect, DiskFull(..))),
             should_serve: is_running
+                && has_slots
                 && !self.damaged.contains_key(&node.id)
                 && effects().all(|it| {
                     matches!(it, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
                 }),
             is_hung_but_reachable: effects().any(|it| matches!(it, HungDisk(_)))
                 && self.is_logged_as_reachable(node.id),
-            last_write: self.service.on_one_node[index].sample().last_write,
+            last_write: group.service.on_one_node[index - group.indexes().start]
+                .sample()
+                .last_write,
             excess_files: files.and_then(|files| {
-                let log = &self.recorder.observations.borrow().log;
-                let extra_log_bytes = disk_usage::bytes_between_snapshots(&files, log);
+                let extra_log_bytes =
+                    disk_usage::bytes_between_snapshots(&files, &observations.log);
                 disk_usage::check(&self.plan.header, node.id, &files, extra_log_bytes)
             }),
         }

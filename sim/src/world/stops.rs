@@ -158,12 +158,13 @@ impl World<'_> {
         else {
             return;
         };
-        let observations = self.recorder.observations.borrow();
+        let group = &self.groups[self.recorder.layout.shard_of(node.id)];
+        let observations = group.observations.borrow();
         let applied = observations
             .applied
             .get(&node.id)
             .and_then(|(index, _)| observations.log.get(index).map(|record| (*index, record.term)));
-        let persistence = self.persistence.lock().expect("the mutex is not poisoned");
+        let persistence = group.persistence();
         self.violations
             .extend(persistence.check(node.id, &node.image, applied, &observations.log).err());
     }
@@ -189,7 +190,7 @@ impl World<'_> {
                 // An operation that never completed may have consumed the trigger.
                 node.armed = node.armed.filter(|_| node.image.lock().is_armed());
                 self.sim.bounce(node.name.as_str());
-                self.service.reset_connections_to(node.id);
+                self.groups.iter().for_each(|group| group.service.reset_connections_to(node.id));
             }
         }
     }

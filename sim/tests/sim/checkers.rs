@@ -135,7 +135,7 @@ impl TestLog {
                     entry::push_transaction(&mut batch, client, latest, &[], &calls);
                 }
                 Request::Discarded(_) => panic!("a discarded transaction is never logged"),
-                Request::Once(..) | Request::Settle(_) => panic!("this log has no sessions"),
+                Request::Once(..) | Request::Settle(..) => panic!("this log has no sessions"),
             }
         }
         self.sequence += 1;

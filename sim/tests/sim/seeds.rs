@@ -36,6 +36,17 @@ fn a_few_seeds_pass() {
     (1000..1004).for_each(|seed| assert_ne!(run_clean(seed), 0));
 }
 
+/// Seed 0 of `shard-loss` loses the configuration shard, and seed 5 of `shards` has full caches.
+#[test]
+fn sharded_seeds_pass() {
+    for (scenario, seed) in [("shard-loss", 0), ("shards", 5)] {
+        let report = run_scenario(scenario, seed, None);
+        assert_eq!(report.violations, [], "{scenario}");
+        let outcomes = || report.operations.iter().map(|operation| &operation.outcome);
+        assert!(outcomes().any(|outcome| outcome.moved_to().is_some()), "{scenario}");
+    }
+}
+
 #[test]
 fn failovers_are_fast_safe_and_necessary() {
     for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {
@@ -129,6 +140,7 @@ fn damage_before_joining_a_cluster_needs_no_operator() {
     ];
     let planned = |(number, (at, duration_ms, fault))| PlannedFault {
         number,
+        shard: 0,
         when: Trigger::At(at),
         duration_ms,
         fault,

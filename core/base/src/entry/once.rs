@@ -9,7 +9,7 @@ use crate::xxh3::xxh3_128_with_seed;
 pub(super) const ONCE_KIND: u8 = 5;
 
 /// The command that settles a request of a session: it returns the reply if the request has run,
-/// and cancels the request otherwise.
+/// and cancels the request otherwise. On a shard, its argument is a key in the request's slot.
 pub const SETTLE_ONCE: &[u8] = b"ONCE";
 
 /// Identifies a request across all of its attempts.
@@ -46,7 +46,7 @@ impl<'a> EntryReader<'a> {
 impl RequestBody<'_> {
     /// Returns whether the request is a [`SETTLE_ONCE`].
     pub fn is_settle(&self) -> bool {
-        matches!(self, Self::Command(call) if call.arguments().eq([SETTLE_ONCE]))
+        matches!(self, Self::Command(call) if call.arguments().next() == Some(SETTLE_ONCE))
     }
 
     /// Returns a hash of the request's commands. Watched keys are left out, because a client that

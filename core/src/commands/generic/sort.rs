@@ -10,8 +10,10 @@ use core::cmp::Ordering;
 use crate::base::budget::REPLY_BYTES;
 use crate::base::cost::{self, FREE_PASSES, SEARCH};
 use crate::base::error::{ReplyError, Result};
+use crate::base::key_hash::slot_of;
 use crate::base::number::{parse_double, parse_int};
 use crate::base::reply::Reply;
+use crate::shard::is_pattern_in_slot;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, sort_target,
@@ -149,9 +151,30 @@ impl<'q> SortQuery<'q> {
         Ok(query)
     }
 
+    /// Checks that the patterns can only name keys in the slot of the sorted key. The errors are
+    /// those of Redis Cluster.
+    fn check_slots(&self) -> Result<()> {
+        let leaves_slot = |pattern: &[u8]| {
+            star_position(pattern).is_some()
+                && !is_pattern_in_slot(pattern, b"*", slot_of(self.key))
+        };
+        let option = match () {
+            () if self.by.is_some_and(leaves_slot) => "BY",
+            () if self.get.iter().copied().any(leaves_slot) => "GET",
+            () => return Ok(()),
+        };
+        Err(ReplyError::new(alloc::format!(
+            "ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may \
+             be in different slots."
+        )))
+    }
+
     /// Returns the sorted elements. If there are GET patterns, returns their results for each
     /// element instead.
     fn run<'a>(&self, view: &View<'a>) -> Result<Vec<Option<Cow<'a, [u8]>>>> {
+        if view.shard().is_some() {
+            self.check_slots()?;
+        }
         let elements = self.elements(view)?;
         if self.get.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());

@@ -5,8 +5,10 @@ use alloc::format;
 use alloc::vec;
 
 use crate::base::error::{ReplyError, Result};
+use crate::base::key_hash::slot_of;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::{check_name, check_pattern, fields, non_negative};
+use crate::shard::is_pattern_in_slot;
 use crate::spec::args::{Args, keyword};
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -17,6 +19,11 @@ use crate::txn::{Handler, Txn, View};
 /// The maximum number of rules. Every blocking pop is matched against all of them.
 const RULES_MAX: usize = 64;
 const DEFAULT_RETRIES: u64 = 3;
+
+const DEAD_LETTER_IN_OTHER_SLOT: ReplyError = ReplyError::from_static(
+    "CROSSSLOT with shards, the DEADLETTER key must be in the slot of its queues; the rule was not \
+     changed. Start the pattern and the key with the same hash tag, or leave out DEADLETTER",
+);
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::List,
@@ -37,7 +44,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "QUEUE|DEL",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: flags!(ADMIN | NO_SCRIPT),
+            flags: flags!(ADMIN | NO_SCRIPT | CHANGES_DEFINITIONS),
             categories: categories!(),
             handler: Handler::Write(del),
             summary: "Deletes the redelivery rule for a key pattern.",
@@ -73,7 +80,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "QUEUE|SET",
             arity: Arity::AtLeast(3),
             keys: Keys::None,
-            flags: flags!(ADMIN | NO_SCRIPT),
+            flags: flags!(ADMIN | NO_SCRIPT | CHANGES_DEFINITIONS),
             categories: categories!(),
             handler: Handler::Write(set),
             summary: "Redelivers the unacknowledged jobs of the lists that match a key pattern.",
@@ -139,6 +146,10 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             b"DEADLETTER" => rule.dead_letter = Some(check_name("DEADLETTER key", args.bytes()?)?),
             _ => return Err(ReplyError::SYNTAX),
         }
+    }
+    let is_in_queue_slot = |key| is_pattern_in_slot(pattern, b"*?[\\", slot_of(key));
+    if tx.view().shard().is_some() && !rule.dead_letter.is_none_or(is_in_queue_slot) {
+        return Err(DEAD_LETTER_IN_OTHER_SLOT);
     }
     let others = tx.view().queue_rules().filter(|it| (it.db, it.pattern) != (rule.db, pattern));
     if others.count() >= RULES_MAX {

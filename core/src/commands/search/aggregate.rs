@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::request::{Request, count, limit, named_fields, without_at};
 use super::results::{CursorOptions, Format, SearchResults};
+use super::scope::SearchScope;
 use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
@@ -15,8 +16,10 @@ use crate::search::aggregate::{
     Arrangement, Pipeline, PropertyKind, Reducer, Reduction, Step, Steps,
 };
 use crate::search::execute::Searcher;
-use crate::search::execute::score::Scoring;
+use crate::search::execute::score::{Scorer, Scoring};
 use crate::search::expression::MATCHED_TERMS;
+use crate::search::parts::MergedRows;
+use crate::search::query::Query;
 use crate::search::scalar::Scalar;
 use crate::search::schema::parse_count;
 use crate::spec::args::{Args, keyword};
@@ -31,6 +34,7 @@ pub(super) async fn run(
     searcher: &Searcher<'_>,
     mut args: Args<'_>,
     seed: u64,
+    scope: &SearchScope,
 ) -> Result<SearchResults> {
     let (mut request, mut steps, meter) =
         (Request::new(args.bytes()?, 1), Steps::default(), searcher.meter());
@@ -57,15 +61,55 @@ pub(super) async fn run(
     properties.push((MATCHED_TERMS, PropertyKind::Hidden));
     let mut pipeline =
         Pipeline::new(searcher, (&properties, &steps), request.returns_all_matches, seed)?;
-    let (matches, mut scoring) = (searcher.find(&query).await?, None);
+    let nearest = query.nearest.map(|(count, _)| count);
+    let total = if let SearchScope::Merge(parts) = scope {
+        pipeline.begin_merge(nearest.is_some());
+        let mut rows = MergedRows::new(searcher, parts, nearest).await?;
+        while let Some(row) = rows.next().await?
+            && pipeline.add_row(row).await?
+        {}
+        rows.total()
+    } else {
+        let is_part = matches!(scope, SearchScope::Part);
+        if is_part {
+            pipeline.begin_part(nearest.is_some());
+        }
+        let columns = Columns { count: properties.len(), adds_scores, is_part };
+        let total = add_matches(searcher, (&query, request.scorer), columns, &mut pipeline).await?;
+        if is_part {
+            return pipeline.finish_part(total).await.map(SearchResults::from_part);
+        }
+        total
+    };
+    let (total, rows) = pipeline.finish(total).await?;
+    Ok(SearchResults::new(total, rows, format))
+}
+
+/// The cells with which each match starts.
+#[derive(Clone, Copy)]
+struct Columns {
+    count: usize,
+    adds_scores: bool,
+    /// If set, the distance of `KNN` precedes them.
+    is_part: bool,
+}
+
+/// Adds the matches of a query to a pipeline, and returns their number.
+async fn add_matches(
+    searcher: &Searcher<'_>,
+    (query, scorer): (&Query<'_>, Scorer),
+    Columns { count, adds_scores, is_part }: Columns,
+    pipeline: &mut Pipeline<'_>,
+) -> Result<usize> {
+    let (matches, mut scoring, meter) = (searcher.find(query).await?, None, searcher.meter());
     if adds_scores || pipeline.uses_hidden_properties() {
-        scoring = Some(Scoring::new(searcher, &matches, request.scorer, true).await?);
+        scoring = Some(Scoring::new(searcher, &matches, scorer, true).await?);
     }
     let ids = match &matches.nearest {
         Some(nearest) => nearest.iter().map(|it| it.id).collect(),
         None => searcher.in_order(&matches.documents).await?,
     };
-    for &id in &ids {
+    for (position, &id) in ids.iter().enumerate() {
         let mut cells = Vec::new();
         for (_, vector) in query.distances() {
             cells
@@ -78,13 +122,15 @@ pub(super) async fn run(
             let words = meter.temporarily(|| scoring.matched_words(id))?.into_keys();
             cells.push(Scalar::List(words.map(|word| Scalar::Text(word.into())).collect()));
         }
-        cells.resize(properties.len(), Scalar::Missing);
+        cells.resize(count, Scalar::Missing);
+        if let Some(nearest) = matches.nearest.as_ref().filter(|_| is_part) {
+            cells.insert(0, Scalar::number(nearest[position].value));
+        }
         if !pipeline.add(id, cells).await? {
             break;
         }
     }
-    let (total, rows) = pipeline.finish(ids.len()).await?;
-    Ok(SearchResults::new(total, rows, format))
+    Ok(ids.len())
 }
 
 pub(super) fn positive(text: &[u8]) -> Result<usize> {

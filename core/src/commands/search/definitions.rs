@@ -18,6 +18,11 @@ const INDEXES_MAX: usize = 1024;
 const TOTAL_PREFIXES_MAX: usize = 2048;
 
 const INDEX_EXISTS: ReplyError = ReplyError::from_static("Index already exists");
+/// The other shards copy the definitions that result from a command, not the command itself.
+const DELETES_ON_SHARDS: ReplyError = ReplyError::from_static(
+    "ERR with shards, FT.DROPINDEX cannot delete the keys; nothing was changed. Delete the keys that \
+     FT.SEARCH finds, and then drop the index without DD",
+);
 
 /// Checks that the user may read all keys that an index covers. A JSON path can test a document,
 /// and the cost of the backfill would reveal the result.
@@ -75,6 +80,9 @@ pub(super) fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'
     }
     let ((name, index), mut documents) = (find_index(&view, name)?, Vec::new());
     if deletes_keys {
+        if view.shard().is_some() {
+            return Err(DELETES_ON_SHARDS);
+        }
         view.await_index(index)?;
         documents = with_searcher(&view, args, (index, KeyAccess::WRITE), |searcher| {
             let count = searcher.visible().len() as usize;

@@ -1,7 +1,7 @@
 //! FT.SEARCH (<https://redis.io/docs/latest/commands/ft.search/>), and FT.EXPLAIN, which has the
 //! same options.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::vec;
@@ -11,6 +11,7 @@ use super::find_index;
 use super::highlight::Highlighting;
 use super::request::{Request, charge_options, limit, named_fields, without_at};
 use super::results::{Format, SearchResults};
+use super::scope::SearchScope;
 use crate::base::cost::{SEARCH, VISIT};
 use crate::base::error::Result;
 use crate::base::number::print_digits;
@@ -22,6 +23,7 @@ use crate::search::execute::score::Scoring;
 use crate::search::execute::select::Matches;
 use crate::search::execute::{Access, Searcher};
 use crate::search::index::DocumentId;
+use crate::search::parts::{INVALID_PART, MergedRows, PartWriter};
 use crate::search::query::{Query, QueryVector};
 use crate::search::rows::{ResultRow, ResultRows};
 use crate::search::scalar::{PRINT_WORK, Scalar};
@@ -54,15 +56,30 @@ struct Projection<'p> {
     loaders: Vec<FieldLoader<'p>>,
 }
 
-pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<SearchResults> {
-    let (search, meter) = (Search::parse(args)?, searcher.meter());
+pub(super) async fn run(
+    searcher: &Searcher<'_>,
+    args: Args<'_>,
+    scope: &SearchScope,
+) -> Result<SearchResults> {
+    let (mut search, meter) = (Search::parse(args)?, searcher.meter());
     let query = search.request.parse_query(searcher.schema(), meter)?;
     search.highlighting.check(searcher.schema())?;
+    let is_part = match scope {
+        SearchScope::Merge(parts) => return merge(searcher, &search, &query, parts).await,
+        SearchScope::Part => true,
+        SearchScope::Whole => false,
+    };
+    if is_part && search.limit > 0 {
+        // Any of the nearest documents may remain once those of other shards have displaced some.
+        let end = query.nearest.map_or_else(|| search.end(), |(count, _)| count);
+        (search.offset, search.limit) = (0, end);
+    }
     let (projection, matches) =
         (search.projection(searcher, &query)?, searcher.find(&query).await?);
-    let (total, end) =
-        (matches.documents.len() as usize, search.offset.saturating_add(search.limit));
-    if search.limit == 0 {
+    let (total, end) = (matches.documents.len() as usize, search.end());
+    if search.limit == 0 && is_part {
+        return Ok(SearchResults::from_part(PartWriter::default().finish(total)));
+    } else if search.limit == 0 {
         return Ok(SearchResults::new(total, ResultRows::default(), Format::Rows));
     }
     let mut scoring = None;
@@ -72,12 +89,13 @@ pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<Searc
     let first = match (search.sort, &scoring) {
         (Some(sort), _) => sorted(searcher, (&query, &matches), sort, end).await?,
         (None, Some(scoring)) => {
-            scoring.best(end).await?.iter().map(|it| (it.id, Scalar::Missing)).collect()
+            scoring.best(end).await?.iter().map(|it| (it.id, Scalar::number(it.value))).collect()
         }
         (None, None) => unreachable!("results without SORTBY are scored"),
     };
     let mut rows = ResultRows::default();
-    for (id, sort_value) in first.into_iter().skip(search.offset) {
+    for (id, rank) in first.iter().skip(search.offset) {
+        let (id, sort_value) = (*id, search.sort.map_or(Scalar::Missing, |_| rank.clone()));
         searcher.spend(2 * SEARCH).await?;
         let reserved = meter.reserved();
         let mut row = ResultRow {
@@ -98,9 +116,58 @@ pub(super) async fn run(searcher: &Searcher<'_>, args: Args<'_>) -> Result<Searc
             }
         }
         meter.release_to(reserved);
-        rows.push(row, false, meter)?;
+        rows.push(row, is_part, meter)?;
+    }
+    if is_part {
+        return to_part(searcher, &matches, first, &rows).await.map(SearchResults::from_part);
     }
     Ok(SearchResults::new(total, rows, Format::Rows))
+}
+
+/// Encodes the rows of one shard. `ranks` has the document of each, with its score or sort value.
+async fn to_part(
+    searcher: &Searcher<'_>,
+    matches: &Matches<'_>,
+    ranks: Vec<(DocumentId, Scalar)>,
+    rows: &ResultRows,
+) -> Result<Vec<u8>> {
+    let (meter, mut part) = (searcher.meter(), PartWriter::default());
+    let nearest = matches.nearest.iter().flatten();
+    meter.allocate(VISIT * matches.nearest.as_ref().map_or(0, Vec::len))?;
+    let distances: BTreeMap<_, _> = nearest.map(|it| (it.id, Scalar::number(it.value))).collect();
+    for ((id, rank), encoded) in ranks.into_iter().zip(rows.encoded()) {
+        searcher.spend(SEARCH).await?;
+        let cells = distances.get(&id).cloned().into_iter().chain([rank]).collect();
+        let fetched = vec![meter.temporarily(|| Scalar::text(encoded, meter))?];
+        part.push(&Row { document: None, cells, fetched }, meter)?;
+    }
+    Ok(part.finish(matches.documents.len() as usize))
+}
+
+/// Merges the results of [`to_part`]. Equal rows keep the order of their shards, so that the pages of
+/// a search neither overlap nor leave out a row.
+async fn merge(
+    searcher: &Searcher<'_>,
+    search: &Search<'_>,
+    query: &Query<'_>,
+    parts: &[Vec<u8>],
+) -> Result<SearchResults> {
+    let (meter, mut rows) = (searcher.meter(), ResultRows::default());
+    let mut merged = MergedRows::new(searcher, parts, query.nearest.map(|it| it.0)).await?;
+    let is_descending = search.sort.is_none_or(|(_, is_descending)| is_descending);
+    let mut sorter = Sorter::new(vec![(0, is_descending)], search.end());
+    while let Some(row) = merged.next().await? {
+        sorter.add(row, meter)?;
+    }
+    for position in 0.. {
+        let Some(row) = sorter.pop(meter) else { break };
+        searcher.spend(SEARCH).await?;
+        if position >= search.offset {
+            let encoded = row.fetched.first().and_then(Scalar::as_text).ok_or(INVALID_PART)?;
+            rows.push_encoded(encoded, false, meter)?;
+        }
+    }
+    Ok(SearchResults::new(merged.total(), rows, Format::Rows))
 }
 
 /// Returns the first `count` matches in the order of `SORTBY`, each with the value that it is sorted by.
@@ -122,9 +189,9 @@ async fn sorted(
                 let reserved = meter.reserved();
                 let cells = searcher.load(id, &loaders, Access::Examined).await?;
                 meter.release_to(reserved);
-                sorter.add(Row { document: Some(id), cells }, meter)?;
+                sorter.add(Row::new(Some(id), cells), meter)?;
             }
-            while let Some(Row { document, mut cells }) = sorter.pop(meter) {
+            while let Some(Row { document, mut cells, .. }) = sorter.pop(meter) {
                 searcher.spend(2 * VISIT).await?;
                 meter.allocate(Scalar::total_bytes(&cells))?;
                 first.extend(document.zip(cells.pop()));
@@ -158,6 +225,11 @@ fn sort_key(value: &Scalar, searcher: &Searcher<'_>) -> Result<Scalar> {
 }
 
 impl<'r> Search<'r> {
+    /// Returns the position after the last result to return.
+    const fn end(&self) -> usize {
+        self.offset.saturating_add(self.limit)
+    }
+
     /// Parses the arguments after the name of the index.
     fn parse(mut args: Args<'r>) -> Result<Self> {
         let request = Request::new(args.bytes()?, 1);

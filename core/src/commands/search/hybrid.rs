@@ -9,14 +9,17 @@ use alloc::vec::Vec;
 use super::aggregate::{SCORE, arrangement, parse_step, positive};
 use super::request::{Request, pairs};
 use super::results::{Format, SearchResults};
-use crate::base::cost::SEARCH;
+use super::scope::SearchScope;
+use crate::base::cost::{SEARCH, VISIT};
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::number::parse_double;
-use crate::search::aggregate::{Pipeline, PropertyKind, Step, Steps};
+use crate::search::aggregate::{Pipeline, PropertyKind, Row, Step, Steps};
 use crate::search::execute::Searcher;
 use crate::search::execute::ranking::{Order, Ranked, Ranking};
 use crate::search::execute::score::Scoring;
+use crate::search::index::DocumentId;
+use crate::search::parts::{INVALID_PART, MergedRows};
 use crate::search::query::{Query, QueryVector};
 use crate::search::scalar::Scalar;
 use crate::search::schema::parse_count;
@@ -70,6 +73,7 @@ pub(super) async fn run(
     searcher: &Searcher<'_>,
     args: Args<'_>,
     seed: u64,
+    scope: &SearchScope,
 ) -> Result<SearchResults> {
     let (hybrid, meter) = (Hybrid::parse(args, searcher.meter())?, searcher.meter());
     let has_load =
@@ -79,37 +83,120 @@ pub(super) async fn run(
         vec![(KEY, kind(!has_load)), (SCORE, kind(!has_load && hybrid.aliases[2].is_none()))];
     properties.extend(hybrid.aliases.iter().flatten().map(|name| (*name, PropertyKind::Explicit)));
     let mut pipeline = Pipeline::new(searcher, (&properties, &hybrid.steps), false, seed)?;
-    let rankings = [hybrid.best_texts(searcher).await?, hybrid.best_vectors(searcher).await?];
-    let mut fused: BTreeMap<_, [Option<f64>; 3]> = BTreeMap::new();
-    for (side, ranking) in rankings.iter().enumerate() {
-        meter.allocate(FUSED_BYTES * ranking.len())?;
-        for (rank, Ranked { id, value }) in ranking.iter().enumerate() {
-            searcher.spend(SEARCH).await?;
-            let scores = fused.entry(*id).or_default();
-            scores[side] = Some(*value);
-            *scores[2].get_or_insert(0.0) += match hybrid.fusion {
-                Fusion::ReciprocalRank(constant) => 1.0 / (constant + (rank + 1) as f64),
-                Fusion::Linear(weights) => weights[side] * value,
-            };
+    let total = if let SearchScope::Merge(parts) = scope {
+        hybrid.merge(searcher, parts, &mut pipeline).await?
+    } else {
+        let rankings = [hybrid.best_texts(searcher).await?, hybrid.best_vectors(searcher).await?];
+        let fused = hybrid.fuse(searcher, &rankings).await?;
+        let key = |id| meter.temporarily(|| Scalar::text(searcher.document(id).key(), meter));
+        if matches!(scope, SearchScope::Part) {
+            // The ranks on one shard mean nothing, so the gateway gets the scores of both searches.
+            pipeline.begin_part(true);
+            let documents = fused.keys().collect();
+            for id in searcher.in_order(&documents).await? {
+                let scores =
+                    fused[&id][..2].iter().map(|it| it.map_or(Scalar::Missing, Scalar::number));
+                pipeline.add(id, scores.chain([key(id)?]).collect()).await?;
+            }
+            return pipeline.finish_part(fused.len()).await.map(SearchResults::from_part);
         }
-    }
-    let mut ranking = Ranking::new(searcher, Order::BestScore, usize::MAX, fused.len() as u64)?;
-    for (&id, scores) in &fused {
-        ranking.add(Ranked { id, value: scores[2].unwrap_or(0.0) }, 0).await?;
-    }
-    for Ranked { id, value } in ranking.finish().await? {
-        let key = meter.temporarily(|| Scalar::text(searcher.document(id).key(), meter))?;
-        let named = fused[&id].into_iter().zip(hybrid.aliases).filter(|(_, alias)| alias.is_some());
-        let scores = named.map(|(score, _)| score.map_or(Scalar::Missing, Scalar::number));
-        if !pipeline
-            .add(id, [key, Scalar::number(value)].into_iter().chain(scores).collect())
-            .await?
-        {
-            break;
+        let mut ranking = Ranking::new(searcher, Order::BestScore, usize::MAX, fused.len() as u64)?;
+        for (&id, scores) in &fused {
+            ranking.add(Ranked { id, value: scores[2].unwrap_or(0.0) }, 0).await?;
         }
-    }
-    let (total, rows) = pipeline.finish(fused.len()).await?;
+        for Ranked { id, .. } in ranking.finish().await? {
+            if !pipeline.add(id, hybrid.cells(key(id)?, fused[&id])).await? {
+                break;
+            }
+        }
+        fused.len()
+    };
+    let (total, rows) = pipeline.finish(total).await?;
     Ok(SearchResults::new(total, rows, Format::Hybrid))
+}
+
+/// The text score, the similarity and the fused score of a document.
+type Scores = [Option<f64>; 3];
+
+impl Hybrid<'_> {
+    /// Returns the scores of the documents in the results of the text search and the vector search.
+    async fn fuse(
+        &self,
+        searcher: &Searcher<'_>,
+        rankings: &[Vec<Ranked>; 2],
+    ) -> Result<BTreeMap<DocumentId, Scores>> {
+        let mut fused: BTreeMap<_, Scores> = BTreeMap::new();
+        for (side, ranking) in rankings.iter().enumerate() {
+            searcher.meter().allocate(FUSED_BYTES * ranking.len())?;
+            for (rank, Ranked { id, value }) in ranking.iter().enumerate() {
+                searcher.spend(SEARCH).await?;
+                let scores = fused.entry(*id).or_default();
+                scores[side] = Some(*value);
+                *scores[2].get_or_insert(0.0) += match self.fusion {
+                    Fusion::ReciprocalRank(constant) => 1.0 / (constant + (rank + 1) as f64),
+                    Fusion::Linear(weights) => weights[side] * value,
+                };
+            }
+        }
+        Ok(fused)
+    }
+
+    /// Returns the cells with which a document enters the pipeline.
+    fn cells(&self, key: Scalar, scores: Scores) -> Vec<Scalar> {
+        let named = scores.into_iter().zip(self.aliases).filter(|(_, alias)| alias.is_some());
+        let named = named.map(|(score, _)| score.map_or(Scalar::Missing, Scalar::number));
+        [key, Scalar::number(scores[2].unwrap_or(0.0))].into_iter().chain(named).collect()
+    }
+
+    /// Ranks and fuses the rows of all shards, and adds them to the pipeline. Returns their number.
+    async fn merge(
+        &self,
+        searcher: &Searcher<'_>,
+        parts: &[Vec<u8>],
+        pipeline: &mut Pipeline<'_>,
+    ) -> Result<usize> {
+        let (mut merged, mut rows) = (MergedRows::new(searcher, parts, None).await?, Vec::new());
+        while let Some(row) = merged.next().await? {
+            searcher.meter().allocate(FUSED_BYTES + row.used_bytes())?;
+            rows.push(row);
+        }
+        // The position of a row takes the place of a document's id.
+        let mut rankings = [Vec::new(), Vec::new()];
+        for (side, count) in [self.window, self.vector_count()].into_iter().enumerate() {
+            let score = |(id, row): (_, &Row)| {
+                Some(Ranked { id, value: row.cells.get(side)?.to_number()? })
+            };
+            rankings[side] =
+                best_first(searcher, (0..).zip(&rows).filter_map(score).collect()).await?;
+            rankings[side].truncate(count);
+        }
+        let fused = self.fuse(searcher, &rankings).await?;
+        let all = fused.iter().map(|(&id, scores)| Ranked { id, value: scores[2].unwrap_or(0.0) });
+        for Ranked { id, .. } in best_first(searcher, all.collect()).await? {
+            let mut row = core::mem::replace(&mut rows[id as usize], Row::new(None, Vec::new()));
+            row.cells = self.cells(row.cells.pop().ok_or(INVALID_PART)?, fused[&id]);
+            if !pipeline.add_row(row).await? {
+                break;
+            }
+        }
+        Ok(fused.len())
+    }
+
+    /// Returns how many of the nearest documents are fused at most.
+    fn vector_count(&self) -> usize {
+        match self.neighbors {
+            Neighbors::Nearest(count) => count.min(self.window),
+            Neighbors::Within(_) => self.window,
+        }
+    }
+}
+
+/// Sorts by descending value, and then by id.
+async fn best_first(searcher: &Searcher<'_>, mut ranked: Vec<Ranked>) -> Result<Vec<Ranked>> {
+    let order = |one: &Ranked, other: &Ranked| {
+        other.value.total_cmp(&one.value).then(one.id.cmp(&other.id))
+    };
+    searcher.sort(&mut ranked, VISIT, order).await.map(|()| ranked)
 }
 
 impl<'r> Hybrid<'r> {
@@ -244,8 +331,8 @@ impl<'r> Hybrid<'r> {
         vector.candidates = self.candidates.unwrap_or(vector.candidates);
         let (space, query) = (vector.field.space, self.query(self.vector_filter, searcher)?);
         let (count, radius) = match self.neighbors {
-            Neighbors::Nearest(count) => (count.min(self.window), f64::INFINITY),
-            Neighbors::Within(radius) => (self.window, space.round_distance(radius)),
+            Neighbors::Nearest(_) => (self.vector_count(), f64::INFINITY),
+            Neighbors::Within(radius) => (self.vector_count(), space.round_distance(radius)),
         };
         let mut nearest =
             searcher.nearest(&vector, count, &searcher.find(&query).await?.documents).await?;

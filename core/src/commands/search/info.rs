@@ -4,12 +4,16 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::results::SearchResults;
+use super::scope::SearchScope;
 use super::{find_index, with_searcher};
 use crate::base::error::Result;
 use crate::base::key_hash::SLOTS;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::fields;
-use crate::search::scalar::print_number;
+use crate::search::aggregate::Row;
+use crate::search::parts::{INVALID_PART, Part, PartWriter};
+use crate::search::scalar::{Scalar, print_number};
 use crate::search::schema::{Field, FieldKind, Schema, VectorField};
 use crate::search::text::{Language, StopWords};
 use crate::search::vector::{Element, Metric};
@@ -20,25 +24,64 @@ use crate::txn::View;
 /// The memory of one attribute in the reply, in bytes.
 const ATTRIBUTE_BYTES: usize = 2048;
 
-pub(super) fn run<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+/// The documents, the bytes of memory, the failures, the running backfills, the indexed share of the
+/// keys and the number of shards. Each is a sum over those shards.
+type Counts = [f64; 6];
+
+pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
+    describe(view, args, |counts| counts)
+}
+
+/// Returns the counts of this shard as a part, or the reply for the counts of all parts.
+pub(super) fn run_in_scope(
+    view: &View<'_>,
+    args: Args<'_>,
+    scope: &SearchScope,
+) -> Result<SearchResults> {
+    let (meter, mut counts) = (&view.meter(), Counts::default());
+    let SearchScope::Merge(parts) = scope else {
+        describe(view, args, |own| core::mem::replace(&mut counts, own))?;
+        let mut part = PartWriter::default();
+        part.push(&Row::new(None, counts.map(Scalar::number).into()), meter)?;
+        return Ok(SearchResults::from_part(part.finish(0)));
+    };
+    for part in parts.iter() {
+        let cells = Part::new(part)?.next_row(meter)?.ok_or(INVALID_PART)?.cells;
+        counts.iter_mut().zip(cells).for_each(|(sum, it)| *sum += it.to_number().unwrap_or(0.0));
+    }
+    Ok(SearchResults::from_reply(describe(view, args, |_| counts)?.into_owned()))
+}
+
+/// Builds the reply. `replace` gets the counts of this node, and returns those to report.
+fn describe<'a>(
+    view: &View<'a>,
+    mut args: Args<'_>,
+    replace: impl FnOnce(Counts) -> Counts,
+) -> Result<Reply<'a>> {
     let (name, index) = find_index(view, args.bytes()?)?;
     with_searcher(view, args, (index, KeyAccess::READ), |searcher| {
         let (schema, totals) = (index.schema(), searcher.totals());
         searcher.meter().allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
         let indexed = index.backfill().map_or(1.0, |it| f64::from(it.slot) / SLOTS as f64);
+        let is_indexing = u8::from(index.backfill().is_some());
+        let [documents, bytes, failures, backfills, indexed, shards] = replace([
+            totals.documents as f64,
+            totals.used_bytes as f64,
+            totals.failures as f64,
+            is_indexing.into(),
+            indexed,
+            1.0,
+        ]);
         let mut info = vec![
             ("index_name", Reply::bulk_owned(name)),
             ("index_options", Reply::Array(Vec::new())),
             ("index_definition", definition(schema)),
             ("attributes", Reply::Array(schema.fields.iter().map(attribute).collect())),
-            ("num_docs", Reply::Int(totals.documents as i64)),
-            (
-                "total_index_memory_sz_mb",
-                Reply::Double(totals.used_bytes as f64 / f64::from(1 << 20)),
-            ),
-            ("hash_indexing_failures", Reply::Int(totals.failures as i64)),
-            ("indexing", Reply::flag(index.backfill().is_some())),
-            ("percent_indexed", Reply::Double(indexed)),
+            ("num_docs", Reply::Int(documents as i64)),
+            ("total_index_memory_sz_mb", Reply::Double(bytes / f64::from(1 << 20))),
+            ("hash_indexing_failures", Reply::Int(failures as i64)),
+            ("indexing", Reply::flag(backfills > 0.0)),
+            ("percent_indexed", Reply::Double(indexed / shards)),
         ];
         if let StopWords::Custom(words) = &schema.stop_words {
             let words = view.budget().collect(words.iter().map(|word| Reply::bulk(word)));

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::base::reply::Reply;
 use crate::commands::options::definition::fields;
+use crate::search::parts::Coverage;
 use crate::search::rows::ResultRows;
 
 /// The options of `WITHCURSOR`.
@@ -31,11 +32,29 @@ pub struct SearchResults {
     total: usize,
     rows: ResultRows,
     format: Format,
+    /// A reply that has no rows: the part of one shard, or the merged FT.INFO.
+    plain: Option<Reply<'static>>,
 }
 
 impl SearchResults {
     pub(super) const fn new(total: usize, rows: ResultRows, format: Format) -> Self {
-        Self { total, rows, format }
+        Self { total, rows, format, plain: None }
+    }
+
+    pub(super) fn from_reply(reply: Reply<'static>) -> Self {
+        Self { plain: Some(reply), ..Self::new(0, ResultRows::default(), Format::Rows) }
+    }
+
+    /// Wraps the bytes of `PartWriter::finish`.
+    pub(super) fn from_part(part: Vec<u8>) -> Self {
+        Self::from_reply(Reply::bulk_owned(part))
+    }
+
+    /// Completes the part of one shard.
+    pub(super) fn set_coverage(&mut self, coverage: &Coverage) {
+        if let Some(Reply::Bulk(part)) = &mut self.plain {
+            coverage.append_to(part.to_mut());
+        }
     }
 
     /// Returns the options of `WITHCURSOR`, if the command had it.
@@ -66,6 +85,11 @@ impl SearchResults {
 
     /// Returns the reply with the first `count` rows. With `WITHCURSOR`, it also has the id `cursor`.
     pub fn reply(&self, is_resp3: bool, count: usize, cursor: u64) -> Reply<'_> {
+        match &self.plain {
+            Some(Reply::Bulk(part)) => return Reply::bulk(part),
+            Some(reply) => return reply.clone(),
+            None => {}
+        }
         let (total, rows) = (Reply::Int(self.total as i64), || self.rows.replies().take(count));
         let empty = || Reply::Array(Vec::new());
         let flat = rows().flatten().map(|(_, part)| part);

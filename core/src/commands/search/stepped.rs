@@ -9,13 +9,16 @@ use core::task::Poll;
 
 use super::request::charge_options;
 use super::results::SearchResults;
-use super::{aggregate, find, find_index, hybrid, permissions};
+use super::scope::{SearchScope, coverage};
+use super::{aggregate, find, find_index, hybrid, info, permissions};
 use crate::base::budget::Budget;
 use crate::base::cost::{EXCESS_MAX, Work};
 use crate::base::error::Result;
 use crate::base::meter::Meter;
 use crate::base::reply::Reply;
 use crate::search::execute::{SearchContext, Searcher};
+use crate::search::index::Index;
+use crate::search::parts::check_coverage;
 use crate::search::schema::Schema;
 use crate::spec::KeyAccess;
 use crate::spec::args::{Args, keyword};
@@ -61,6 +64,7 @@ pub struct StepLimits {
 pub struct SteppedSearch {
     running: Option<Running>,
     restarts: u32,
+    scope: SearchScope,
 }
 
 struct Running {
@@ -71,6 +75,16 @@ struct Running {
 }
 
 impl SteppedSearch {
+    /// Creates a search that has not begun.
+    pub const fn new(scope: SearchScope) -> Self {
+        Self { running: None, restarts: 0, scope }
+    }
+
+    /// Frees the search's memory. Its next step starts again.
+    pub fn reset(&mut self) {
+        (self.running, self.restarts) = (None, 0);
+    }
+
     /// Returns the memory that the search holds between two steps, in bytes.
     pub fn used_bytes(&self) -> u64 {
         self.running
@@ -91,14 +105,33 @@ impl SteppedSearch {
         argv: &[&[u8]],
         limits: StepLimits,
     ) -> Result<Option<(SearchResults, SearchOrigin)>> {
+        let mut outcome = if argv[0].eq_ignore_ascii_case(b"FT.INFO") {
+            let origin = origin(view, argv, &self.scope)?.1;
+            Some((info::run_in_scope(view, Args::new(argv), &self.scope)?, origin))
+        } else {
+            self.step_query(view, argv, limits)?
+        };
+        if let (SearchScope::Part, Some((results, _))) = (&self.scope, &mut outcome) {
+            results.set_coverage(&coverage(view, argv[1])?);
+        }
+        Ok(outcome)
+    }
+
+    fn step_query(
+        &mut self,
+        view: &View<'_>,
+        argv: &[&[u8]],
+        limits: StepLimits,
+    ) -> Result<Option<(SearchResults, SearchOrigin)>> {
         let is_stale = |it: &mut Running| {
             it.retained_bytes().is_none() || !it.origin.is_current(view, argv[1])
         };
         self.restarts += u32::from(self.running.take_if(is_stale).is_some());
         if self.restarts >= RESTARTS_MAX {
-            return run_at_once(view, argv).map(Some);
+            return run_at_once(view, argv, &self.scope).map(Some);
         }
-        let mut running = self.running.take().map_or_else(|| Running::new(view, argv), Ok)?;
+        let mut running =
+            self.running.take().map_or_else(|| Running::new(view, argv, &self.scope), Ok)?;
         let retained = running.retained_bytes().unwrap_or(0);
         running.budget.set_limit(limits.bytes.saturating_sub(retained));
         running.context.pause_after(limits.work);
@@ -108,7 +141,7 @@ impl SteppedSearch {
             // A search that does not pause may also use the memory for applying entries.
             _ if running.budget.reserve(0).is_err() => {
                 drop(running);
-                run_at_once(view, argv).map(Some)
+                run_at_once(view, argv, &self.scope).map(Some)
             }
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
@@ -122,8 +155,8 @@ impl SteppedSearch {
 }
 
 impl Running {
-    fn new(view: &View<'_>, argv: &[&[u8]]) -> Result<Self> {
-        let (origin, context) = begin(view, argv)?;
+    fn new(view: &View<'_>, argv: &[&[u8]], scope: &SearchScope) -> Result<Self> {
+        let ((origin, context), scope) = (begin(view, argv, scope)?, scope.clone());
         let (context, budget) = (Rc::new(context), Rc::new(Budget::default()));
         let bytes = temporary_bytes(argv) + argv.iter().map(|arg| arg.len()).sum::<usize>();
         view.meter().temporarily(|| view.budget().reserve(bytes))?;
@@ -137,7 +170,7 @@ impl Running {
                 let (argv, work) =
                     (arguments.iter().map(Vec::as_slice).collect::<Vec<_>>(), Work::default());
                 let meter = Meter::with_limit(&budget, &work, STEPPED_WORK_MAX);
-                search(&context, &user, (&argv, seed), &meter).await
+                search(&context, &user, (&argv, seed, &scope), &meter).await
             }
         });
         Ok(Self { origin, context, budget, future })
@@ -148,35 +181,59 @@ impl Running {
     }
 }
 
-fn begin(view: &View<'_>, argv: &[&[u8]]) -> Result<(SearchOrigin, SearchContext)> {
-    charge_options(argv, &view.meter())?;
+/// Finds the index, and checks that the parts to merge come from the same one.
+fn origin<'a>(
+    view: &View<'a>,
+    argv: &[&[u8]],
+    scope: &SearchScope,
+) -> Result<(&'a Index, SearchOrigin)> {
     let (_, index) = find_index(view, argv[1])?;
-    view.await_index(index)?;
-    let origin = SearchOrigin { schema: Rc::downgrade(index.schema()), user: view.search_user() };
+    if let SearchScope::Merge(parts) = scope {
+        check_coverage(parts, coverage(view, argv[1])?.definition)?;
+    }
+    Ok((index, SearchOrigin { schema: Rc::downgrade(index.schema()), user: view.search_user() }))
+}
+
+fn begin(
+    view: &View<'_>,
+    argv: &[&[u8]],
+    scope: &SearchScope,
+) -> Result<(SearchOrigin, SearchContext)> {
+    charge_options(argv, &view.meter())?;
+    let (index, origin) = origin(view, argv, scope)?;
+    if !matches!(scope, SearchScope::Merge(_)) {
+        view.await_index(index)?;
+    }
     Ok((origin, view.begin_search(index)))
 }
 
 async fn search(
     context: &SearchContext,
     user: &SearchUser,
-    (argv, seed): (&[&[u8]], u64),
+    (argv, seed, scope): (&[&[u8]], u64, &SearchScope),
     meter: &Meter<'_>,
 ) -> Result<SearchResults> {
     let permissions = permissions(user, argv, KeyAccess::READ, context.reader().schema(), meter)?;
+    // A merge reads no document, and each shard has applied the permissions.
+    let permissions = permissions.filter(|_| !matches!(scope, SearchScope::Merge(_)));
     let searcher = &Searcher::new(context, permissions.as_ref(), meter).await?;
     let args = Args::new(&argv[1..]);
     match keyword(argv[0]).as_slice() {
-        b"FT.SEARCH" => Box::pin(find::run(searcher, args)).await,
-        b"FT.HYBRID" => Box::pin(hybrid::run(searcher, args, seed)).await,
-        _ => Box::pin(aggregate::run(searcher, args, seed)).await,
+        b"FT.SEARCH" => Box::pin(find::run(searcher, args, scope)).await,
+        b"FT.HYBRID" => Box::pin(hybrid::run(searcher, args, seed, scope)).await,
+        _ => Box::pin(aggregate::run(searcher, args, seed, scope)).await,
     }
 }
 
-fn run_at_once(view: &View<'_>, argv: &[&[u8]]) -> Result<(SearchResults, SearchOrigin)> {
-    let (origin, context) = begin(view, argv)?;
+fn run_at_once(
+    view: &View<'_>,
+    argv: &[&[u8]],
+    scope: &SearchScope,
+) -> Result<(SearchResults, SearchOrigin)> {
+    let (origin, context) = begin(view, argv, scope)?;
     let results = view.finish_search(
         &context,
-        search(&context, &origin.user, (argv, view.seed()), &view.meter()),
+        search(&context, &origin.user, (argv, view.seed(), scope), &view.meter()),
     );
     Ok((results?, origin))
 }
@@ -185,7 +242,7 @@ fn run_at_once(view: &View<'_>, argv: &[&[u8]]) -> Result<(SearchResults, Search
 /// reply has all rows.
 pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
     let meter = view.meter();
-    let (results, _) = meter.temporarily(|| run_at_once(view, args.argv()))?;
+    let (results, _) = meter.temporarily(|| run_at_once(view, args.argv(), &SearchScope::Whole))?;
     meter.allocate(results.used_bytes(usize::MAX))?;
     let [resp2, resp3] = [false, true].map(|is_resp3| {
         let reply = results.reply(is_resp3, usize::MAX, 0);

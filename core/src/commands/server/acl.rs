@@ -4,11 +4,12 @@
 
 use alloc::sync::Arc;
 
-use crate::acl::{AclPart, DEFAULT, KEEP_PASSWORDS, User, Users};
+use crate::acl::{AclPart, BYTES_MAX, DEFAULT, KEEP_PASSWORDS, User, Users};
 use crate::base::cost::check_excess;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::TABLE;
+use crate::shard;
 use crate::spec::args::Args;
 use crate::spec::{CommandSpec, local_commands};
 use crate::txn::{Handler, Txn};
@@ -16,6 +17,10 @@ use crate::txn::{Handler, Txn};
 /// Every node keeps all users in memory, so their total size is limited.
 const ACL_MEMORY_EXCEEDED: ReplyError = ReplyError::from_static(
     "ERR ACL users would exceed their total size limit of 16 MiB; the command was not applied",
+);
+const TOO_LARGE_FOR_SHARDS: ReplyError = ReplyError::from_static(
+    "ERR ACL users would exceed their total size limit of 1 MiB with shards; the command was not \
+     applied. Delete users or rules first",
 );
 
 static DELUSER: CommandSpec<Handler> =
@@ -50,12 +55,11 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let work = user.work_to_set(rules);
     check_excess(1, work, "it has too many rules")?;
     tx.view().work().add_bytes(work);
+    let commands = TABLE.at_level(tx.view().level());
     for rule in rules {
-        user.set(rule, all_channels, &TABLE).map_err(|reason| reason.to_reply(rule))?;
+        user.set(rule, all_channels, &commands).map_err(|reason| reason.to_reply(rule))?;
     }
-    if !tx.users().can_fit(name, &user) {
-        return Err(ACL_MEMORY_EXCEEDED);
-    }
+    check_size(tx, tx.users().encoded_bytes_with(name, &user))?;
     tx.put_user(name, Some(Arc::new(user)));
     Ok(Reply::Ok)
 }
@@ -79,15 +83,23 @@ fn delete(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 /// Replaces all users with those in the argument, which is encoded by [`Users::write`].
 fn load(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     args.bytes()?; // LOAD
-    let mut new = Users::read(args.bytes()?, &TABLE).ok_or(ReplyError::SYNTAX)?;
+    let mut new =
+        Users::read(args.bytes()?, &TABLE.at_level(tx.view().level())).ok_or(ReplyError::SYNTAX)?;
     if args.rest() == [KEEP_PASSWORDS] {
         new = new.with(AclPart::DefaultPasswords, tx.users());
     }
-    if !new.is_within_limit() {
-        return Err(ACL_MEMORY_EXCEEDED);
-    }
+    check_size(tx, new.encoded_bytes())?;
     replace_users(tx, &new);
     Ok(Reply::Ok)
+}
+
+/// Checks the encoded size of all users.
+fn check_size(tx: &Txn<'_>, bytes: usize) -> Result<()> {
+    match tx.view().shard() {
+        Some(_) if bytes > shard::USERS_BYTES_MAX => Err(TOO_LARGE_FOR_SHARDS),
+        None if bytes > BYTES_MAX => Err(ACL_MEMORY_EXCEEDED),
+        _ => Ok(()),
+    }
 }
 
 /// Replaces all users.

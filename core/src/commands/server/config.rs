@@ -32,6 +32,15 @@ pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
     is_set.then_some(&SET)
 }
 
+/// Returns whether the internal CONFIG SET in `argv` changes more than its own gateway's record.
+pub(crate) fn changes_settings(argv: &[&[u8]]) -> bool {
+    argv.iter().skip(2).step_by(2).any(|name| is_setting(name))
+}
+
+fn is_setting(name: &[u8]) -> bool {
+    name != ADDRESS_PARAMETER && name != CAPACITY_PARAMETER
+}
+
 /// Applies all settings or none. The value of `requirepass` is encoded by [`Users::from_password`],
 /// so the log holds only a hash.
 fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -42,11 +51,11 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let mut settings = tx.settings().clone();
     let mut passwords = None;
-    for [name, value] in
-        pairs.iter().filter(|[name, _]| *name != ADDRESS_PARAMETER && *name != CAPACITY_PARAMETER)
-    {
+    for [name, value] in pairs.iter().filter(|[name, _]| is_setting(name)) {
         if AclPart::from_name(name) == Some(AclPart::DefaultPasswords) {
-            passwords = Some(Users::read(value, &TABLE).ok_or(ReplyError::SYNTAX)?);
+            passwords = Some(
+                Users::read(value, &TABLE.at_level(tx.view().level())).ok_or(ReplyError::SYNTAX)?,
+            );
             continue;
         }
         let set = settings.set(name, value);

@@ -26,6 +26,10 @@ const FLAGS: Flags = flags!(ADMIN | NO_SCRIPT | NO_MULTI | NO_EVICT);
 const INVALID_RECORDS: ReplyError = ReplyError::from_static(
     "ERR the records are malformed; nothing was stored. Use the tool of the node's release",
 );
+const KEY_OF_OTHER_SHARD: ReplyError = ReplyError::from_static(
+    "ERR a key is in a slot that this shard does not own; no key of this batch was stored. Load \
+     into a shard only the keys of its own slots",
+);
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Server,
@@ -58,7 +62,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "LOAD|CONFIG",
             arity: Arity::AtLeast(4),
             keys: Keys::None,
-            flags: FLAGS,
+            flags: FLAGS.union(Flags::CHANGES_DEFINITIONS),
             categories: categories!(),
             handler: Handler::Write(configure),
             summary: "Applies the replicated settings of a backup.",
@@ -209,6 +213,9 @@ fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (options, budget) = (options(&mut args)?, tx.budget());
     let mut loader = RunningLoad::of(tx)?.keys(options);
     let records = decode_records(args.bytes()?, &budget).ok_or(INVALID_RECORDS)?;
+    if !records.iter().all(|(header, _)| loader.owns(header.key)) {
+        return Err(KEY_OF_OTHER_SHARD);
+    }
     let mut outcomes = Vec::with_capacity(records.len());
     for next in records.chunks(PREFETCHED_KEYS_MAX) {
         loader.prefetch(next.iter().map(|(header, _)| header.key));
@@ -229,11 +236,15 @@ fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut loader = RunningLoad::of(tx)?.keys(options);
     let records = decode_records(args.bytes()?, &budget);
     let Some([(header, bytes)]) = records.as_deref() else { return Err(INVALID_RECORDS) };
+    if !loader.owns(header.key) {
+        return Err(KEY_OF_OTHER_SHARD);
+    }
     Ok(Reply::bulk_owned([loader.store_part(header, (number, kind), bytes) as u8]))
 }
 
 /// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
-/// `indexes` has a line with the quoted arguments of FT.CREATE for each search index.
+/// `indexes` has a line with the quoted arguments of FT.CREATE for each search index. Only a shard
+/// has the fields `shard` and `slots`.
 fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
     let state = load::for_administrator(view)?;
     let phase = match state.load_phase() {
@@ -260,7 +271,12 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
         ("limit", size(state.memory_limit())),
         ("capacity", size(state.gateways.min_capacity())),
     ];
-    let all = own.into_iter().chain(state.settings().all());
+    let shard = state.shard().into_iter().flat_map(|layout| {
+        let slots = Some(layout.owned_slots()).filter(|slots| !slots.is_empty());
+        let slots = slots.map_or_else(String::new, |it| format!("{}-{}", it.start, it.end - 1));
+        [("shard", layout.name().to_string()), ("slots", slots)]
+    });
+    let all = own.into_iter().chain(shard).chain(state.settings().all());
     let all = all.map(|(name, value)| (name, Reply::bulk_owned(value)));
     Ok(fields(all.chain([("indexes", Reply::bulk_owned(indexes.join(&b'\n')))]).collect()))
 }

@@ -59,7 +59,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "SWAPDB",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: flags!(FAST),
+            flags: flags!(FAST | NO_SHARDS),
             categories: categories!(WRITE | KEYSPACE | DANGEROUS),
             handler: Handler::Write(swapdb),
             summary: "Exchanges the contents of two databases.",

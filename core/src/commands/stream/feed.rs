@@ -9,6 +9,7 @@ use alloc::vec;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::options::definition::{check_name, check_pattern, fields};
+use crate::shard;
 use crate::spec::args::{Args, keyword};
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -31,6 +32,10 @@ const INVALID_CLASSES: ReplyError = ReplyError::from_static(
 const NO_SOURCE: ReplyError = ReplyError::from_static(
     "ERR a feed needs either CHANNELS pattern or EVENTS classes [MATCH pattern]; the feed was not \
      changed",
+);
+const NOT_LOCAL: ReplyError = ReplyError::from_static(
+    "ERR a feed records only its own shard; the feed was not changed. Add LOCAL to accept that, or \
+     use `steadfast shard feed` to create a feed on each shard",
 );
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
@@ -68,7 +73,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             categories: categories!(),
             handler: Handler::Write(set),
             summary: "Appends the matching messages or keyspace events to a stream from now on.",
-            syntax: "key [MAXLEN count] <CHANNELS pattern | EVENTS classes [MATCH pattern]>",
+            syntax: "key [MAXLEN count] <CHANNELS pattern | EVENTS classes [MATCH pattern]> [LOCAL]",
             since: "0.1.0",
             complexity: "O(N) for N feeds",
         },
@@ -99,6 +104,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (_subcommand, key) = (args.bytes()?, check_name("key", args.bytes()?)?);
     let (mut length_max, mut channels, mut classes, mut keys) =
         (DEFAULT_LENGTH_MAX, None, None, None);
+    let mut is_local = false;
     while let Some(option) = args.next_arg() {
         match keyword(option).as_slice() {
             b"MAXLEN" => {
@@ -108,6 +114,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             b"CHANNELS" => channels = Some(check_pattern(args.bytes()?)?),
             b"EVENTS" => classes = Some(parse_classes(args.bytes()?)?),
             b"MATCH" => keys = Some(check_pattern(args.bytes()?)?),
+            b"LOCAL" if tx.view().level() >= shard::LEVEL => is_local = true,
             _ => return Err(ReplyError::SYNTAX),
         }
     }
@@ -116,6 +123,9 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         (None, Some(_), pattern) => pattern.unwrap_or(b"*"),
         _ => return Err(NO_SOURCE),
     };
+    if tx.view().shard().is_some() && !is_local {
+        return Err(NOT_LOCAL);
+    }
     tx.get::<Stream>(key)?;
     let db = tx.db();
     if tx.view().feeds().filter(|feed| (feed.db, feed.key) != (db, key)).count() >= FEEDS_MAX {

@@ -241,6 +241,6 @@ impl Groups {
         let (mut cells, states) = self.states.pop_first()?;
         meter.release(self.bytes_of(&cells) + states.iter().map(|it| it.bytes).sum::<usize>());
         cells.extend(states.into_iter().zip(&self.reducers).map(|(state, it)| state.finish(it.0)));
-        Some(Row { document: None, cells })
+        Some(Row::new(None, cells))
     }
 }

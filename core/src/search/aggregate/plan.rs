@@ -93,6 +93,8 @@ impl<'p> Pipeline<'p> {
             has_all_matches,
             removed,
             results,
+            first_stage: 0,
+            part: None,
         };
         for (name, kind) in properties {
             pipeline.add_column(name, *kind)?;

@@ -38,7 +38,7 @@ impl Sorter {
     }
 
     fn bytes_of(&self, row: &Row) -> usize {
-        ROW_BYTES + KEY_BYTES * self.columns.len() + Scalar::total_bytes(&row.cells)
+        ROW_BYTES + KEY_BYTES * self.columns.len() + row.used_bytes()
     }
 
     /// Adds a row, and reserves its memory for as long as it is kept. As in RediSearch, equal keys

@@ -274,7 +274,7 @@ impl<'s> Searcher<'s> {
     }
 
     /// A merge sort that can pause. `work` is the work of one comparison.
-    async fn sort<T: Copy>(
+    pub(crate) async fn sort<T: Copy>(
         &self,
         items: &mut Vec<T>,
         work: usize,

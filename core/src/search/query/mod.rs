@@ -55,7 +55,7 @@ pub(crate) struct Query<'s> {
     /// The vectors of `KNN` and of each `VECTOR_RANGE`.
     pub(super) vectors: Vec<QueryVector<'s>>,
     /// For `KNN`, the number of results and the position in `vectors`.
-    pub(super) nearest: Option<(usize, usize)>,
+    pub(crate) nearest: Option<(usize, usize)>,
 }
 
 /// A vector to which the distances of documents are measured.

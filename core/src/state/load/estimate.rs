@@ -13,6 +13,7 @@ use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::slot::GROUP_SLOTS;
 use crate::keyspace::{is_charged, slot_table_bytes};
 use crate::rdb::{RdbDecoder, ValuePart};
+use crate::search::index::backfill::BACKFILL_INSTRUCTIONS;
 use crate::search::schema::Schema;
 use crate::spec::Categories;
 use crate::state::State;
@@ -44,7 +45,7 @@ impl SizeEstimator {
         if let Ok(schema) = schema
             && state.indexes.get(definition[0]).is_none()
         {
-            create_index(state, definition, schema);
+            create_index(state, definition, schema, BACKFILL_INSTRUCTIONS);
         }
         state.commit();
     }

@@ -8,6 +8,7 @@ use super::{KeyHeader, LoadMode, LoadOutcome, PartKind, merge};
 use crate::base::budget::{EDIT_BYTES, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
+use crate::base::key_hash::slot_of;
 use crate::base::stamp::NEVER;
 use crate::keyspace::prefetch::PrefetchIntent;
 use crate::keyspace::{Location, STAGING_DB};
@@ -60,6 +61,11 @@ impl<'a> KeyLoader<'a> {
             put_load(state, &load);
         }
         Self { state, load, db, mode, excess }
+    }
+
+    /// Returns whether `key` may be stored here, and not on another shard.
+    pub(crate) fn owns(&self, key: &[u8]) -> bool {
+        self.state.shard().is_none_or(|layout| layout.owns(slot_of(key)))
     }
 
     /// Hints that these keys are stored next.

@@ -63,8 +63,8 @@ impl<'a> Feed<'a> {
         })
     }
 
-    /// Returns the command that defines the feed in its database.
-    pub(crate) fn command(&self) -> Vec<Vec<u8>> {
+    /// Returns the command that defines the feed in its database. A shard needs `is_local`.
+    pub(crate) fn command(&self, is_local: bool) -> Vec<Vec<u8>> {
         let length_max = int_bytes(self.length_max as i64);
         let classes = self.classes.map(EventClasses::show_all);
         let mut args = vec![&b"FEED"[..], b"SET", self.key, b"MAXLEN", &length_max];
@@ -72,6 +72,7 @@ impl<'a> Feed<'a> {
             Some(classes) => args.extend([b"EVENTS", classes.as_bytes(), b"MATCH", self.pattern]),
             None => args.extend([b"CHANNELS", self.pattern]),
         }
+        args.extend(is_local.then_some(&b"LOCAL"[..]));
         args.into_iter().map(<[u8]>::to_vec).collect()
     }
 }

@@ -20,7 +20,7 @@ use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
 use crate::search::index::Index;
-use crate::search::index::backfill::{BACKFILL_INSTRUCTIONS, Backfill, MemoryConditions};
+use crate::search::index::backfill::{Backfill, MemoryConditions};
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
 use crate::state::{Replicated, State};
@@ -232,9 +232,9 @@ pub(crate) fn index_restored_keys(state: &mut Replicated, budget: &Budget) {
 }
 
 /// Creates or replaces an index, and starts its backfill. `definition` holds the arguments of FT.CREATE,
-/// starting with the name, and `schema` is parsed from it.
-pub(crate) fn create_index(state: &mut State, definition: &[&[u8]], schema: Schema) {
-    let (name, mut left) = (definition[0], BACKFILL_INSTRUCTIONS);
+/// starting with the name, and `schema` is parsed from it. The backfill runs for `left` instructions now.
+pub(crate) fn create_index(state: &mut State, definition: &[&[u8]], schema: Schema, mut left: u64) {
+    let name = definition[0];
     reset_index(state, name, Some(Rc::new(schema)));
     while state.seek_backfill(name, &mut left) {
         let start = state.work().mark();
@@ -259,7 +259,7 @@ pub(crate) fn drop_index(state: &mut State, name: &[u8]) {
     }
 }
 
-fn index_names(state: &State) -> Vec<Arc<[u8]>> {
+pub(super) fn index_names(state: &State) -> Vec<Arc<[u8]>> {
     state.tables.get(TableId::Indexes).keys().cloned().collect()
 }
 
@@ -268,7 +268,8 @@ pub(in crate::state) fn drop_indexes(state: &mut State) {
     index_names(state).iter().for_each(|name| drop_index(state, name));
 }
 
-/// Empties all indexes and restarts their backfills. Call this before their database is swapped.
+/// Empties all indexes and restarts their backfills. Call this before their database is swapped
+/// or flushed.
 pub(in crate::state) fn restart_indexes(state: &mut State) {
     for name in index_names(state) {
         let before = state.held_bytes();

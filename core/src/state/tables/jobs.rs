@@ -196,8 +196,10 @@ pub(crate) fn return_job(state: &mut State, row_key: &[u8]) -> Option<JobDestina
     let job = PendingJob::decode(&row)?;
     state.charge_due_item(bytes_to_return(&row));
     let rule = queue_rule(state, job.db, job.key);
-    let dead_letter =
-        rule.map_or_else(|| default_dead_letter_key(job.key), |it| it.dead_letter_key(job.key));
+    let dead_letter = rule.map_or_else(
+        || default_dead_letter_key(state, job.key),
+        |it| it.dead_letter_key(state, job.key),
+    );
     let has_retries = rule.is_none_or(|rule| job.deliveries <= rule.retries);
     let has_dead_letter_list = can_hold::<List>(state, job.db, &dead_letter);
     if can_hold::<List>(state, job.db, job.key) && (has_retries || !has_dead_letter_list) {

@@ -1,6 +1,6 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
 //! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, the connections
-//! whose scripts are suspended, and the running load.
+//! whose scripts are suspended, the running load, and the layout of the shards.
 //!
 //! A row is a key, a value and an optional deadline. This module gives all tables their digest,
 //! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
@@ -13,8 +13,10 @@ pub(crate) mod jobs;
 pub(crate) mod load;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
+pub(crate) mod shards;
 pub(crate) mod suspended_clients;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,6 +27,7 @@ use super::ready::signal;
 use crate::base::budget::reserved_in_advance;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_128, xxh3_128_with_seed};
+use crate::shard::Layout;
 use crate::types::collection::Collection;
 
 /// The estimated overhead of a row in both indexes of its table, in bytes.
@@ -53,10 +56,12 @@ pub(crate) enum TableId {
     IndexAliases,
     /// The centers of the quantized vector fields of each search index.
     IndexCenters,
+    /// The layout of the shards, as the only row. The table is empty unless the group is a shard.
+    Shards,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -68,6 +73,7 @@ impl TableId {
         Self::Load,
         Self::IndexAliases,
         Self::IndexCenters,
+        Self::Shards,
     ];
 }
 
@@ -100,7 +106,8 @@ fn row_bytes(table: TableId, key: &[u8], row: &Row) -> usize {
         return 1; // so that an undo can fill the memory exactly as it was
     }
     let copied = if table == TableId::PendingJobs { jobs::bytes_to_return(row) } else { 0 };
-    ROW_BYTES + key.len() + row.value.len() + reserved_in_advance(copied)
+    let decoded = if table == TableId::Shards { shards::decoded_bytes(&row.value) } else { 0 };
+    ROW_BYTES + key.len() + row.value.len() + reserved_in_advance(copied) + decoded
 }
 
 fn digest_term(table: TableId, key: &[u8], row: &Row) -> u128 {
@@ -152,6 +159,8 @@ impl Table {
 #[derive(Debug, Default)]
 pub(crate) struct SystemTables {
     tables: [Table; TableId::ALL.len()],
+    /// The decoded row of [`TableId::Shards`].
+    layout: Option<Box<Layout>>,
     digest: u128,
     bytes: usize,
     /// The bytes of all rows that this process has replaced or deleted. It is not replicated.
@@ -162,6 +171,11 @@ impl SystemTables {
     #[inline]
     pub(crate) const fn get(&self, table: TableId) -> &Table {
         &self.tables[table as usize]
+    }
+
+    #[inline]
+    pub(crate) fn layout(&self) -> Option<&Layout> {
+        self.layout.as_deref()
     }
 
     /// Returns the contribution to the state digest: the sum of one term per row.
@@ -193,6 +207,10 @@ impl SystemTables {
 
     /// Adds or replaces a row, or deletes it if `row` is `None`. Returns the previous row.
     pub(crate) fn put(&mut self, id: TableId, key: Arc<[u8]>, row: Option<Row>) -> Option<Row> {
+        if id == TableId::Shards {
+            let layout = row.as_ref().and_then(|row| shards::decode_layout(&row.value));
+            self.layout = layout.map(Box::new);
+        }
         let table = &mut self.tables[id as usize];
         self.bytes -= table.bytes;
         let old = table.rows.remove(&key);

@@ -4,6 +4,8 @@ use alloc::vec::Vec;
 
 use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
 use super::{TableId, delete_row, put_row};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::key_hash::{hash_tag, slot_of, tag_for_slot};
 use crate::base::number::int_bytes;
 use crate::base::stamp::NEVER;
 use crate::state::{Replicated, State};
@@ -22,9 +24,19 @@ pub(crate) struct QueueRule<'a> {
     pub(crate) dead_letter: Option<&'a [u8]>,
 }
 
-/// Returns the key of a queue's dead-letter list if no rule names another one.
-pub(super) fn default_dead_letter_key(queue: &[u8]) -> Vec<u8> {
-    [queue, b":dead"].concat()
+/// Returns the key of a queue's dead-letter list if no rule names another one. On a shard, a hash
+/// tag keeps that key in the queue's slot.
+pub(super) fn default_dead_letter_key(state: &Replicated, queue: &[u8]) -> Vec<u8> {
+    if state.shard().is_none()
+        || hash_tag(queue).is_some()
+        || is_injected(Canary::DeadLetterInOtherSlot)
+    {
+        [queue, b":dead"].concat()
+    } else if queue.is_empty() || queue.contains(&b'}') {
+        [b"{", tag_for_slot(slot_of(queue)).as_bytes(), b"}", queue, b":dead"].concat()
+    } else {
+        [b"{", queue, b"}:dead"].concat()
+    }
 }
 
 impl<'a> QueueRule<'a> {
@@ -35,8 +47,8 @@ impl<'a> QueueRule<'a> {
     }
 
     /// Returns the key of the dead-letter list for the queue at `key`.
-    pub(crate) fn dead_letter_key(&self, key: &[u8]) -> Vec<u8> {
-        self.dead_letter.map_or_else(|| default_dead_letter_key(key), <[u8]>::to_vec)
+    pub(crate) fn dead_letter_key(&self, state: &Replicated, key: &[u8]) -> Vec<u8> {
+        self.dead_letter.map_or_else(|| default_dead_letter_key(state, key), <[u8]>::to_vec)
     }
 
     /// Returns the command that defines the rule.

@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::harness::{Client, TempDir, query, startup_error, steadfast, wait_for};
 
 /// Returns the first port of an unused block, and a UDP socket that reserves the block against
-/// other tests. The blocks lie above the ports of `free_port`.
+/// other tests. The blocks lie above the ports of `free_port`, and have room for two shards.
 fn reserve_ports() -> (u16, UdpSocket) {
     let reserve = |first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
-    (30_000..32_000).step_by(50).find_map(reserve).expect("a block of ports is free")
+    (30_000..32_000).step_by(80).find_map(reserve).expect("a block of ports is free")
 }
 
 /// A running `steadfast dev`.
@@ -23,13 +23,17 @@ struct Dev {
     port: u16,
     /// Holds the file `output`, and `tmp`, which is the process's temporary directory.
     files: TempDir,
-    _reservation: UdpSocket,
+    reservation: UdpSocket,
 }
 
 impl Dev {
     /// Starts the cluster and waits until it reports that it is ready.
     fn start(flags: &[&str]) -> Self {
-        let ((port, reservation), files) = (reserve_ports(), TempDir::new());
+        Self::start_on(reserve_ports(), flags)
+    }
+
+    fn start_on((port, reservation): (u16, UdpSocket), flags: &[&str]) -> Self {
+        let files = TempDir::new();
         let output = File::create(files.path().join("output")).expect("create file");
         fs::create_dir(files.path().join("tmp")).expect("create directory");
         let mut command = steadfast(&[&["dev", "--port", &port.to_string()], flags].concat());
@@ -39,7 +43,7 @@ impl Dev {
             .stdout(output.try_clone().expect("clone file"))
             .stderr(output);
         let child = command.spawn().expect("spawn steadfast");
-        let mut dev = Self { child, port, files, _reservation: reservation };
+        let mut dev = Self { child, port, files, reservation };
         wait_for("the cluster is ready", || {
             assert!(dev.child.try_wait().expect("poll process").is_none(), "{}", dev.output());
             dev.output().contains("The cluster is ready").then_some(())
@@ -276,4 +280,31 @@ fn the_demo_notices_lost_and_repeated_writes() {
     assert_eq!(dev.wait_for_progress().lost, lost);
     assert_eq!(dev.stop(Signal::INT), Some(1));
     assert!(dev.output().contains("demo:queue delivered job 1 instead of"), "{}", dev.output());
+}
+
+#[test]
+fn shards_run_the_demo_and_continue_from_their_directory() {
+    let dir = TempDir::new();
+    let dir = dir.path().display().to_string();
+    let mut first = Dev::start(&["--shards", "2", "--demo", "--dir", &dir]);
+    let b_port = first.port + 40;
+    // `foo` is in slot 12182.
+    assert!(query(&mut first.client(1), "SET foo kept").starts_with("-MOVED 12182 "));
+    assert_eq!(query(&mut first.client(41), "SET foo kept"), "OK");
+    assert!(first.output().contains(&format!("http://127.0.0.1:{} (shard b)", b_port + 30)));
+    first.wait_for_progress();
+    first.type_command("kill 1", "followed by a shard");
+    first.type_command("kill b leader", "of shard b is stopped");
+    first.wait_for_progress();
+    assert_eq!(first.stop(Signal::INT), Some(0), "{}", first.output());
+
+    let (port, _reservation) = reserve_ports();
+    let error = startup_error(&["dev", "--dir", &dir, "--port", &port.to_string()]);
+    assert!(error.contains("Pass --shards 2"), "{error}");
+    let error =
+        startup_error(&["dev", "--dir", &dir, "--port", &port.to_string(), "--shards", "2"]);
+    assert!(error.contains(&format!("Pass --port {}", first.port)), "{error}");
+    let ports = (first.port, first.reservation.try_clone().expect("clone socket"));
+    let second = Dev::start_on(ports, &["--shards", "2", "--dir", &dir]);
+    assert_eq!(query(&mut second.client(42), "GET foo"), "kept");
 }

@@ -8,6 +8,7 @@ use redis::sentinel::Sentinel;
 
 use crate::harness::{Client, Node, TempDir, format_reply, free_port, startup_error, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
+use crate::shards::Shards;
 use crate::three_nodes::Cluster;
 
 const ENABLED: &str = "--cluster-enabled yes";
@@ -307,6 +308,31 @@ fn redis_rs_finds_the_nodes() {
         let values: Vec<i64> = client.get_connection().ok()?.mget(&["{t}a", "{t}b"]).ok()?;
         (values == [6, 7]).then_some(())
     });
+}
+
+/// The Cluster client of redis-rs routes to three shards, and finds its writes after the leader of
+/// each has been killed.
+#[test]
+fn redis_rs_keeps_its_writes_on_shards() {
+    let mut shards = Shards::start(3, 3, &[]);
+    let urls = shards.nodes.iter().flatten().map(|node| format!("redis://127.0.0.1:{}", node.port));
+    let client = ClusterClient::new(urls).expect("the addresses are well formed");
+    let keys: Vec<String> = (0..3).map(|shard| shards.key(shard, "set")).collect();
+    let mut connection = client.get_connection().expect("connect to cluster");
+    for killed in 0..3 {
+        for key in &keys {
+            assert_eq!(connection.sadd(key, killed), Ok(1));
+        }
+        let leader = shards.leader(killed);
+        shards.nodes[killed][leader].kill();
+        // Only a new connection refreshes the topology, as in `redis_rs_finds_the_nodes`.
+        connection = wait_for("the cluster client recovers", || {
+            let mut connection = client.get_connection().ok()?;
+            let sizes: Result<Vec<usize>, _> = keys.iter().map(|it| connection.scard(it)).collect();
+            assert_eq!(sizes.ok()?, [killed + 1; 3]);
+            Some(connection)
+        });
+    }
 }
 
 #[test]

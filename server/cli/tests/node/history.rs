@@ -546,7 +546,8 @@ fn replay_that_gives_another_past_is_an_error() {
 #[test]
 fn unchecked_entries_are_stated_and_later_semantics_are_refused() {
     let dir = TempDir::new();
-    let operations = [entry::encode_tick(), entry::encode_level(2), entry::encode_tick()];
+    let level = entry::SEMANTICS_LEVEL + 1;
+    let operations = [entry::encode_tick(), entry::encode_level(level), entry::encode_tick()];
     let entries = (1..).zip(&operations).map(|(index, op)| {
         let payload = entry::encode_entry(Stamp::new(UnixMillis(index), 0), [&op[..]]).into();
         LogEntry { index, term: 1, kind: EntryKind::Normal, payload }
@@ -558,7 +559,7 @@ fn unchecked_entries_are_stated_and_later_semantics_are_refused() {
     }
     let export = |to| format!("export {0}/{to}.rdb --dir {0} --to {to}", text(dir.path()));
     assert!(run(&export(1)).1.contains("entries 1 to 1 are not checked"));
-    assert!(error_of(&export(2)).contains("semantics level 2"));
+    assert!(error_of(&export(2)).contains(&format!("semantics level {level}")));
 }
 
 #[test]

@@ -1,23 +1,28 @@
 //! The page of search indexes: their sizes and fields, and a box for queries.
 
+use std::time::Duration;
+
 use axum::Extension;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde::Deserialize;
+use tokio::time::timeout;
 
 use super::search::{key_link, pager};
-use crate::failure::Result;
-use crate::layout::{Page, empty, section, staleness, table};
+use crate::failure::{Failure, Result};
+use crate::layout::{INDEXES_TAB, Page, empty, section, staleness, table};
 use crate::page_request::{NodeConnection, PageRequest};
 use crate::resp::Value;
 use crate::text::{self, binary, count, escape, plural, shortened, unescape, url};
 
-const PAGE: Page = Page { tab: "/indexes", title: "Indexes", refresh: None };
+const PAGE: Page = Page { tab: INDEXES_TAB, title: "Indexes", refresh: None };
 const PAGE_RESULTS: u32 = 10;
 /// How many fields of each result are shown, and how much of each.
 const SHOWN_FIELDS_MAX: usize = 5;
 const SHOWN_BYTES_MAX: usize = 200;
+/// How long the page of a key waits for other shards, which it needs only for the types of vectors.
+const VECTOR_TYPES_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -38,14 +43,25 @@ pub(crate) async fn show(
 async fn read_indexes(node: &mut NodeConnection) -> Result<Vec<(Value, Result<Value>)>> {
     let mut indexes = Vec::new();
     for name in node.call(&[b"FT._LIST"]).await?.items() {
-        indexes.push((name.clone(), node.call(&[b"FT.INFO", name.bytes()]).await));
+        indexes.push((name.clone(), call_all_shards(node, &[b"FT.INFO", name.bytes()]).await));
     }
     Ok(indexes)
 }
 
-/// Returns the name and the element type of each vector that an index expects in a hash.
+/// Runs a command for which the node of a shard waits for the other shards.
+async fn call_all_shards(node: &mut NodeConnection, argv: &[&[u8]]) -> Result<Value> {
+    node.call(argv).await.map_err(|failure| match failure {
+        Failure::Timeout if node.is_shard => Failure::ShardTimeout,
+        other => other,
+    })
+}
+
+/// Returns the name and the element type of each vector that an index expects in a hash. This
+/// must be the last use of `node`, because it may leave a reply unread.
 pub(super) async fn vector_fields(node: &mut NodeConnection, key: &[u8]) -> Vec<(Value, String)> {
-    let indexes = read_indexes(node).await.unwrap_or_default();
+    let limit = if node.is_shard { VECTOR_TYPES_TIMEOUT } else { Duration::MAX };
+    let indexes = timeout(limit, read_indexes(node)).await.into_iter().flatten();
+    let indexes: Vec<_> = indexes.flatten().collect();
     let covers = |info: &&Value| {
         prefixes(info).is_empty() || prefixes(info).iter().any(|it| key.starts_with(it.bytes()))
     };
@@ -103,13 +119,13 @@ async fn content(request: &PageRequest, query: &IndexQuery) -> Result<Markup> {
 
 async fn search(node: &mut NodeConnection, query: &IndexQuery) -> Result<Markup> {
     let index = unescape(&query.index);
-    let info = node.call(&[b"FT.INFO", &index]).await?;
+    let info = call_all_shards(node, &[b"FT.INFO", &index]).await?;
     let shown = fields(&info).iter().filter(|it| !is_vector(it)).take(SHOWN_FIELDS_MAX);
     let shown: Vec<_> = shown.map(|field| field.field("attribute").text()).collect();
     let options = format!("DIALECT 2 LIMIT {} {PAGE_RESULTS} RETURN {}", query.offset, shown.len());
     let mut argv = vec![&b"FT.SEARCH"[..], &index, query.query.as_bytes()];
     argv.extend(options.split(' ').chain(shown.iter().map(|name| &**name)).map(str::as_bytes));
-    let reply = node.call(&argv).await?;
+    let reply = call_all_shards(node, &argv).await?;
     let total = reply.at(0).number().unwrap_or(0);
     if total == 0 {
         return Ok(empty("No documents match", "The query * matches all documents."));

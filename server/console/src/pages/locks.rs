@@ -45,33 +45,45 @@ pub(crate) async fn show(
 }
 
 /// The rules of `QUEUE SET` for one database. It has none if the user may not list them.
-pub(super) struct QueueRules(Vec<Value>);
+pub(super) struct QueueRules {
+    rules: Vec<Value>,
+    is_shard: bool,
+}
 
 impl QueueRules {
     pub(super) async fn read(node: &mut NodeConnection, db: u16) -> Self {
         let all = node.call(&[b"QUEUE", b"LIST"]).await.unwrap_or(Value::Nil);
-        Self(
-            all.items()
-                .iter()
-                .filter(|it| it.field("db").number() == Some(db.into()))
-                .cloned()
-                .collect(),
-        )
+        let rules = all.items().iter().filter(|it| it.field("db").number() == Some(db.into()));
+        Self { rules: rules.cloned().collect(), is_shard: node.is_shard }
     }
 
     /// If the list `key` holds dead jobs, returns the escaped name of their queue. The name is empty
-    /// if several queues share the list, because a job does not record where it came from.
-    pub(super) fn queue_of_dead_jobs(&self, key: &[u8]) -> Option<String> {
+    /// if several queues share the list, because a job does not record where it came from. It is
+    /// `fallback` if the name of the list fits two queues.
+    pub(super) fn queue_of_dead_jobs(&self, key: &[u8], fallback: &str) -> Option<String> {
         let rules = self
-            .0
+            .rules
             .iter()
             .filter(|it| matches!(it.field("deadletter"), Value::Text(list, _) if list == key));
         match rules.map(|rule| rule.field("pattern").bytes()).collect::<Vec<_>>()[..] {
-            [] => key.strip_suffix(b":dead").map(escape),
+            [] => key.strip_suffix(b":dead").map(|queue| {
+                if self.is_shard && may_have_added_tag(queue) {
+                    fallback.into()
+                } else {
+                    escape(queue)
+                }
+            }),
             [queue] if !has_wildcards(queue) => Some(escape(queue)),
             _ => Some(String::new()),
         }
     }
+}
+
+/// On a shard, `{jobs}:dead` is the dead-letter list of both `jobs` and `{jobs}`. A queue whose name
+/// has a `}` but no hash tag gets a tag in front of its name.
+fn may_have_added_tag(name: &[u8]) -> bool {
+    let mut parts = name.split(|byte| *byte == b'}');
+    name.starts_with(b"{") && (name.ends_with(b"}") || parts.nth(2).is_some())
 }
 
 /// The table rows of the page.
@@ -196,7 +208,7 @@ impl Rows {
             }
             // An empty queue without workers has no row.
             if usage.field("type").bytes() == b"list"
-                && rules.queue_of_dead_jobs(key.bytes()).is_some()
+                && rules.queue_of_dead_jobs(key.bytes(), "").is_some()
                 && let Ok(Value::Int(dead)) = node.call(&[b"LLEN", key.bytes()]).await
             {
                 rows.queues.push(html! { tr {

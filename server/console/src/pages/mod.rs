@@ -12,4 +12,5 @@ pub(crate) mod overview;
 pub(crate) mod prompt;
 mod resources;
 mod search;
+mod shards;
 pub(crate) mod value;

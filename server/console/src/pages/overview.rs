@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::diagram::{self, describe};
 use super::login::outdated_form;
-use super::resources;
+use super::{resources, shards};
 use crate::charts::Period;
 use crate::cluster_status::{ClusterStatus, Event, Health, Member};
 use crate::failure::{Failure, Result};
@@ -181,6 +181,7 @@ fn content(
             }
         }
         (resources::render(&cluster))
+        @if let Some((reporter, reply)) = cluster.shards() { (shards::render(reporter, reply)) }
         (section("Activity", &scope, cluster.charts(period).map(|charts| charts.render())))
         (section("Recent events", "", events))
     }

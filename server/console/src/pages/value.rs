@@ -179,7 +179,8 @@ async fn read_part(
     match summary.kind.as_str() {
         "list" => {
             let (list, next) = read_range(node, b"LRANGE", key, (offset, elements), length).await?;
-            let queue = QueueRules::read(node, query.db).await.queue_of_dead_jobs(key);
+            let queue =
+                QueueRules::read(node, query.db).await.queue_of_dead_jobs(key, &query.queue);
             let queue = queue.or_else(|| Some(query.queue.clone()).filter(|it| !it.is_empty()));
             Ok((list_table(query, &list, offset, queue.as_deref()), next))
         }

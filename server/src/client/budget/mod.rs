@@ -63,6 +63,7 @@ pub(crate) struct Budget {
     /// The parts of `used` that are not charged to a specific client.
     queue_bytes: Cell<usize>,
     tracking_bytes: Cell<usize>,
+    link_bytes: Cell<usize>,
     search_bytes: Cell<usize>,
     /// The fixed cost of all connections.
     connection_bytes: Cell<usize>,
@@ -249,6 +250,11 @@ impl Budget {
         self.recharge(Pool::Budget, &self.tracking_bytes, bytes);
     }
 
+    /// Sets the charge for the links to other shards.
+    pub(crate) fn set_link_bytes(&self, bytes: usize) {
+        self.recharge(Pool::Budget, &self.link_bytes, bytes);
+    }
+
     /// Sets the charge for paused searches and for cursors.
     pub(crate) fn set_search_bytes(&self, bytes: usize) {
         self.recharge(Pool::Budget, &self.search_bytes, bytes);
@@ -360,6 +366,7 @@ impl Budget {
             == self.sum_of(Account::charged)
                 + self.queue_bytes.get()
                 + self.tracking_bytes.get()
+                + self.link_bytes.get()
                 + self.search_bytes.get()
     }
 

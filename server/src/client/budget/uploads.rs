@@ -187,8 +187,9 @@ impl Budget {
         let buffers: usize = waiters.iter().map(|(client, _)| client.account.upload_bytes()).sum();
         let connections = self.connection_bytes.get().saturating_sub(self.unauthenticated_bytes());
         let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.upload_bytes());
-        (has_arrived && !need.is_deletion())
-            .then(|| buffers + connections + self.tracking_bytes.get() + need.extra())
+        (has_arrived && !need.is_deletion()).then(|| {
+            buffers + connections + self.tracking_bytes.get() + self.link_bytes.get() + need.extra()
+        })
     }
 }
 

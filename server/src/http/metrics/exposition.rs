@@ -26,7 +26,10 @@ pub(in crate::http) enum ExpositionFormat {
 
 /// Metrics by name. Both formats require all series of a metric to be adjacent.
 #[derive(Default)]
-pub(in crate::http) struct MetricFamilies(BTreeMap<&'static str, MetricFamily>);
+pub(in crate::http) struct MetricFamilies {
+    by_name: BTreeMap<&'static str, MetricFamily>,
+    shard: Option<String>,
+}
 
 struct MetricFamily {
     kind: MetricType,
@@ -36,6 +39,11 @@ struct MetricFamily {
 }
 
 impl MetricFamilies {
+    /// Creates an empty set. On a shard, every series gets its name as the label `shard`.
+    pub(in crate::http) const fn new(shard: Option<String>) -> Self {
+        Self { by_name: BTreeMap::new(), shard }
+    }
+
     /// Adds a series to a metric. `help` is used only for the metric's first series.
     pub(super) fn add(
         &mut self,
@@ -45,7 +53,7 @@ impl MetricFamilies {
         labels: &[(&str, &str)],
         value: f64,
     ) {
-        let line = format!("{} {}", format_labels(labels), format_value(value));
+        let line = format!("{} {}", self.format_labels(labels), format_value(value));
         self.family(name, kind, help).series.push(line);
     }
 
@@ -72,22 +80,30 @@ impl MetricFamilies {
         let mut series: Vec<String> = Vec::new();
         for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
             sum += count;
-            series.push(format!("_bucket{} {sum}", format_labels(&[("le", &bound)])));
+            series.push(format!("_bucket{} {sum}", self.format_labels(&[("le", &bound)])));
         }
-        series.push(format!("_count {sum}"));
-        series.push(format!("_sum {}", format_value(durations.sum().as_secs_f64())));
+        let labels = self.format_labels(&[]);
+        series.push(format!("_count{labels} {sum}"));
+        series.push(format!("_sum{labels} {}", format_value(durations.sum().as_secs_f64())));
         self.family(name, MetricType::Histogram, help).series = series;
     }
 
     fn family(&mut self, name: &'static str, kind: MetricType, help: &str) -> &mut MetricFamily {
         let new = || MetricFamily { kind, help: help.to_owned(), series: Vec::new() };
-        self.0.entry(name).or_insert_with(new)
+        self.by_name.entry(name).or_insert_with(new)
+    }
+
+    fn format_labels(&self, labels: &[(&str, &str)]) -> String {
+        let shard = self.shard.as_deref().map(|name| ("shard", name));
+        let format_label = |(name, value): &(&str, &str)| format!("{name}=\"{}\"", escape(value));
+        let all: Vec<String> = shard.iter().chain(labels).map(format_label).collect();
+        if all.is_empty() { String::new() } else { format!("{{{}}}", all.join(",")) }
     }
 
     /// Returns all metrics as text.
     pub(in crate::http) fn write(&self, format: ExpositionFormat) -> String {
         let mut out = String::new();
-        for (name, family) in &self.0 {
+        for (name, family) in &self.by_name {
             let (family_name, kind) = match (format, family.kind) {
                 (_, MetricType::Gauge) => (*name, "gauge"),
                 (_, MetricType::Histogram) => (*name, "histogram"),
@@ -111,12 +127,6 @@ impl MetricFamilies {
         }
         out
     }
-}
-
-fn format_labels(labels: &[(&str, &str)]) -> String {
-    let format_label = |(name, value): &(&str, &str)| format!("{name}=\"{}\"", escape(value));
-    let all: Vec<String> = labels.iter().map(format_label).collect();
-    if all.is_empty() { String::new() } else { format!("{{{}}}", all.join(",")) }
 }
 
 fn escape(text: &str) -> String {

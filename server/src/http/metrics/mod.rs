@@ -6,11 +6,12 @@
 //! block the scrape.
 //!
 //! `exposition` writes the text format, `redis` converts INFO fields to metrics, and `raft` defines
-//! the metrics that are specific to Steadfast.
+//! the metrics that are specific to Steadfast. `shard` adds those of a shard.
 
 pub(super) mod exposition;
 pub(super) mod raft;
 pub(super) mod redis;
+pub(super) mod shard;
 
 use std::sync::Arc;
 
@@ -45,6 +46,7 @@ pub(super) struct NodeReport {
     /// Number of proposals that have been submitted but not yet applied.
     proposals_in_flight: usize,
     pub(super) status: Arc<Status>,
+    pub(super) shard: Option<shard::ShardReport>,
 }
 
 impl NodeReport {
@@ -81,5 +83,6 @@ fn report(node: NodeView<'_>) -> NodeReport {
         waiting_bytes: node.replica.proposals().waiting_bytes(),
         proposals_in_flight: node.replica.proposals().proposals_inflight(),
         status: node.replica.shared_status(),
+        shard: shard::ShardReport::take(node),
     }
 }

@@ -6,7 +6,7 @@ use super::tls::TlsArgs;
 use super::uri::{DEFAULT_HOST, DEFAULT_PORT, ServerUri, UriError};
 
 /// The address of a running node, and the credentials to use.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(disable_help_flag = true)] // as in redis-cli, `-h` is the host
 pub(crate) struct NodeArgs {
     /// The node as a URI: `redis://user:password@host:port`, or `rediss://` for TLS.

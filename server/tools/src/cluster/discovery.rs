@@ -11,9 +11,8 @@ use steadfast_console::{HealthProblem, Info};
 use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
 
-use super::args::ClusterArgs;
 use super::error::ClusterError;
-use crate::client::args::password;
+use crate::client::args::{NodeArgs, password};
 use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error};
 
 /// The timeout for connecting to a node, and for each reply.
@@ -74,6 +73,8 @@ pub(super) struct NodeReport {
     pub(super) is_rejoining: bool,
     /// Whether the node has the setting `refuse-when-unavailable`.
     pub(super) refuses_when_unavailable: bool,
+    /// The name of the node's shard, in a sharded cluster.
+    pub(super) shard: Option<String>,
 }
 
 impl NodeReport {
@@ -113,7 +114,7 @@ impl Leader {
 }
 
 /// Returns all nodes that the seed lists, with their reports, ordered by ID.
-pub(super) fn probe_all(args: &ClusterArgs) -> Result<Vec<ProbedNode>, ClusterError> {
+pub(super) fn probe_all(args: &NodeArgs) -> Result<Vec<ProbedNode>, ClusterError> {
     let (mut connection, seed_report) = connect_to_seed(args)?;
     let nodes = nodes(args, &mut connection)?;
     let mut unused_seed_report = Some(seed_report);
@@ -130,7 +131,7 @@ pub(super) fn probe_all(args: &ClusterArgs) -> Result<Vec<ProbedNode>, ClusterEr
 ///
 /// # Errors
 /// Fails if the seed does not respond, there is no leader, or the leader is unreachable from here.
-pub(super) fn leader(args: &ClusterArgs) -> Result<Leader, ClusterError> {
+pub(super) fn leader(args: &NodeArgs) -> Result<Leader, ClusterError> {
     let (mut connection, report) = connect_to_seed(args)?;
     if report.is_leader() {
         return Ok(Leader { id: report.id, report, connection });
@@ -175,28 +176,33 @@ pub(super) fn leader_unreachable_error(node: &ListedNode, error: &io::Error) -> 
 
 /// Returns a copy of `args` that uses a node other than `leaving` as the seed, if one is reachable.
 /// This is needed because a node stops responding once it is removed.
-pub(super) fn avoid_node(args: &ClusterArgs, leaving: u64) -> ClusterArgs {
+pub(super) fn avoid_node(args: &NodeArgs, leaving: u64) -> NodeArgs {
     let others = connect_to_seed(args).and_then(|(mut connection, report)| {
         if report.id == leaving { nodes(args, &mut connection) } else { Ok(Vec::new()) }
     });
     let mut others = others.unwrap_or_default().into_iter().filter(|node| !node.is_seed);
     let staying = others.find(|node| probe(args, node).is_ok());
     let (host, port) =
-        staying.map_or_else(|| (args.node.host.clone(), args.node.port), |node| node.host_port);
-    ClusterArgs { node: args.node.with_address(host, port), ..args.clone() }
+        staying.map_or_else(|| (args.host.clone(), args.port), |node| node.host_port);
+    args.with_address(host, port)
+}
+
+/// Returns the name of the seed's shard, or `None` if it has none or does not respond.
+pub(super) fn shard_name(args: &NodeArgs) -> Option<String> {
+    connect_to_seed(args).ok()?.1.shard
 }
 
 /// Connects to the seed node and fetches its report.
-fn connect_to_seed(args: &ClusterArgs) -> Result<(Connection, NodeReport), ClusterError> {
-    let reply = connect(args, &args.node.host, args.node.port).and_then(|mut connection| {
+fn connect_to_seed(args: &NodeArgs) -> Result<(Connection, NodeReport), ClusterError> {
+    let reply = connect(args, &args.host, args.port).and_then(|mut connection| {
         let report = fetch_report(&mut connection)?;
         Ok((connection, report))
     });
     reply.map_err(|error| seed_error(args, error))
 }
 
-fn seed_error(args: &ClusterArgs, source: io::Error) -> ClusterError {
-    let address = address(&args.node.host, args.node.port);
+fn seed_error(args: &NodeArgs, source: io::Error) -> ClusterError {
+    let address = address(&args.host, args.port);
     match parse_loading_error(&source.to_string()) {
         Some(reason) => ClusterError::Loading { address, reason: reason.to_owned() },
         None => ClusterError::NoNodeList { address, source },
@@ -204,13 +210,13 @@ fn seed_error(args: &ClusterArgs, source: io::Error) -> ClusterError {
 }
 
 /// Returns the nodes that the seed lists, ordered by ID.
-fn nodes(args: &ClusterArgs, connection: &mut Connection) -> Result<Vec<ListedNode>, ClusterError> {
+fn nodes(args: &NodeArgs, connection: &mut Connection) -> Result<Vec<ListedNode>, ClusterError> {
     let text = query_text(connection, &["RAFT", "NODES"]);
     let text = text.map_err(|error| seed_error(args, error))?;
     let mut nodes: Vec<ListedNode> = text.lines().filter_map(parse_node_line).collect();
     // Keep using the seed's address from the command line, not the address that it announces.
     let seeds = nodes.iter_mut().filter(|node| node.is_seed);
-    seeds.for_each(|node| node.host_port = (args.node.host.clone(), args.node.port));
+    seeds.for_each(|node| node.host_port = (args.host.clone(), args.port));
     nodes.sort_by_key(|node| node.id);
     Ok(nodes)
 }
@@ -226,7 +232,7 @@ fn parse_node_line(line: &str) -> Option<ListedNode> {
 
 /// Connects to a node at its announced address and fetches its report. Also checks the node ID,
 /// because port mapping may route the address to a different node.
-fn probe(args: &ClusterArgs, node: &ListedNode) -> io::Result<(Connection, NodeReport)> {
+fn probe(args: &NodeArgs, node: &ListedNode) -> io::Result<(Connection, NodeReport)> {
     let mut connection = connect(args, &node.host_port.0, node.host_port.1)?;
     let report = fetch_report(&mut connection).map_err(|error| io::Error::new(NO_REPORT, error))?;
     if report.id != node.id {
@@ -269,6 +275,7 @@ fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
         problems: info.health_problems(),
         is_rejoining: info.text("raft_rejoining") == "1",
         refuses_when_unavailable: info.text("health_refuse_when_unavailable") == "1",
+        shard: info.get("shard_name").map(str::to_owned),
     })
 }
 
@@ -299,11 +306,12 @@ fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<Strin
     }
 }
 
-fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> {
-    let endpoint = Endpoint::tcp(host.to_owned(), port, args.node.tls.clone(), Some(NODE_TIMEOUT));
+/// Connects to a node and logs in, with the credentials and the TLS options of `args`.
+pub(crate) fn connect(args: &NodeArgs, host: &str, port: u16) -> io::Result<Connection> {
+    let endpoint = Endpoint::tcp(host.to_owned(), port, args.tls.clone(), Some(NODE_TIMEOUT));
     let mut connection = Connection::open(&endpoint)?;
-    if let Some(password) = password(args.node.password.as_ref()) {
-        let command = [Some("AUTH"), args.node.user.as_deref(), Some(&password)];
+    if let Some(password) = password(args.password.as_ref()) {
+        let command = [Some("AUTH"), args.user.as_deref(), Some(&password)];
         let argv: Vec<&str> = command.into_iter().flatten().collect();
         let reply = connection
             .call(&argv)
@@ -316,7 +324,7 @@ fn connect(args: &ClusterArgs, host: &str, port: u16) -> io::Result<Connection> 
                 query_text(&mut connection, &["INFO", "raft"]).is_ok()
             } else {
                 // A password from the environment may be meant for a different server.
-                args.node.password.is_none() && is_no_password_error(&text)
+                args.password.is_none() && is_no_password_error(&text)
             };
             if !can_continue {
                 return Err(with_loading_reason(&mut connection, io::Error::new(NO_REPORT, error)));

@@ -8,9 +8,9 @@ use steadfast_replication::membership::{ChangeError, Member};
 use steadfast_server::config::{address, parse_cluster};
 use steadfast_server::resp::Frame;
 
-use super::args::ClusterArgs;
 use super::discovery::{self, Leader, NodeReport};
 use super::error::ClusterError::{self, StillLearner, StillMember};
+use crate::client::args::NodeArgs;
 
 /// The time allowed for the leader to reach a new node or to complete a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -22,11 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLLS_MIN: u32 = 10;
 
 /// Adds a node as a learner. Unless `is_learner` is set, waits until it becomes a voter.
-pub(super) fn add(
-    args: &ClusterArgs,
-    node: &str,
-    is_learner: bool,
-) -> Result<String, ClusterError> {
+pub(super) fn add(args: &NodeArgs, node: &str, is_learner: bool) -> Result<String, ClusterError> {
     let new = new_member(node)?;
     add_learner(args, &new, if is_learner { &["LEARNER"] } else { &[] })?;
     if is_learner {
@@ -37,14 +33,14 @@ pub(super) fn add(
 }
 
 /// Promotes a learner to a voter.
-pub(super) fn promote(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
+pub(super) fn promote(args: &NodeArgs, id: u64) -> Result<String, ClusterError> {
     let command = ["RAFT", "PROMOTE", &id.to_string()];
     change_membership(args, &command, |report| is_voter(report, id), StillLearner(id))?;
     Ok(format!("node {id} is a voter\n"))
 }
 
 /// Replaces the member `old` with a new node.
-pub(super) fn replace(args: &ClusterArgs, old: u64, new: &str) -> Result<String, ClusterError> {
+pub(super) fn replace(args: &NodeArgs, old: u64, new: &str) -> Result<String, ClusterError> {
     let new = new_member(new)?;
     let args = &discovery::avoid_node(args, old);
     add_learner(args, &new, &["REPLACES", &old.to_string()])?;
@@ -54,7 +50,7 @@ pub(super) fn replace(args: &ClusterArgs, old: u64, new: &str) -> Result<String,
 }
 
 /// Removes a member.
-pub(super) fn remove(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
+pub(super) fn remove(args: &NodeArgs, id: u64) -> Result<String, ClusterError> {
     let command = ["RAFT", "REMOVE", &id.to_string()];
     let args = &discovery::avoid_node(args, id);
     change_membership(args, &command, |report| is_removed(report, id), StillMember(id))?;
@@ -62,7 +58,7 @@ pub(super) fn remove(args: &ClusterArgs, id: u64) -> Result<String, ClusterError
 }
 
 /// Raises the semantics level to the highest one that the nodes' release supports.
-pub(super) fn finalize_upgrade(args: &ClusterArgs) -> Result<String, ClusterError> {
+pub(super) fn finalize_upgrade(args: &NodeArgs) -> Result<String, ClusterError> {
     let not_started = |error: ClusterError| ClusterError::NotStarted(error.into());
     let leader = discovery::leader(args).map_err(not_started)?.report;
     let level = leader.supported_level;
@@ -92,7 +88,7 @@ fn new_member(text: &str) -> Result<Member, ClusterError> {
     }
 }
 
-fn add_learner(args: &ClusterArgs, new: &Member, options: &[&str]) -> Result<(), ClusterError> {
+fn add_learner(args: &NodeArgs, new: &Member, options: &[&str]) -> Result<(), ClusterError> {
     let (id, peer_address) = (new.id.to_string(), address(&new.host, new.port));
     let command = [&["RAFT", "ADD", &id, &peer_address], options].concat();
     let is_member = |report: &NodeReport| report.members.iter().any(|(id, _)| *id == new.id);
@@ -104,7 +100,7 @@ fn add_learner(args: &ClusterArgs, new: &Member, options: &[&str]) -> Result<(),
     )
 }
 
-fn wait_until_voter(args: &ClusterArgs, id: u64) -> Result<String, ClusterError> {
+fn wait_until_voter(args: &NodeArgs, id: u64) -> Result<String, ClusterError> {
     wait_until(args, CATCH_UP_TIMEOUT, |report| is_voter(report, id), StillLearner(id))?;
     Ok(format!("node {id} is a voter\n"))
 }
@@ -120,7 +116,7 @@ fn is_removed(report: &NodeReport, id: u64) -> bool {
 /// Sends `command` to the leader, and resends it after each leader change. Stops when `done`
 /// returns true, the change is rejected, or the timeout expires.
 fn change_membership(
-    args: &ClusterArgs,
+    args: &NodeArgs,
     command: &[&str],
     done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,
@@ -179,7 +175,7 @@ fn polls(timeout: Duration) -> impl Iterator<Item = ()> {
 
 /// Polls the current leader until its report satisfies `done`.
 fn wait_until(
-    args: &ClusterArgs,
+    args: &NodeArgs,
     timeout: Duration,
     done: impl Fn(&NodeReport) -> bool,
     on_timeout: ClusterError,

@@ -5,10 +5,10 @@
 #![allow(clippy::print_stdout)] // command-line tool
 
 pub(crate) mod args;
-mod discovery;
+pub(crate) mod discovery;
 mod error;
 mod members;
-mod status;
+pub(crate) mod status;
 
 use std::process::ExitCode;
 use std::thread::sleep;
@@ -21,6 +21,8 @@ use steadfast_server::resp::Frame;
 use args::{ClusterAction, ClusterArgs};
 use error::ClusterError;
 
+use crate::client::args::NodeArgs;
+
 /// The time allowed for a leadership transfer, which spans several election timeouts.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed once the leader has stepped down. An election needs several syncs.
@@ -28,8 +30,13 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs `steadfast cluster` and returns its exit code.
-pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
-    let result = match &args.action {
+pub(crate) fn run(ClusterArgs { node: args, action }: &ClusterArgs) -> ExitCode {
+    if !matches!(action, ClusterAction::Status { .. } | ClusterAction::Secret { .. })
+        && let Some(name) = discovery::shard_name(args)
+    {
+        eprintln!("note: this command changes only shard {name}");
+    }
+    let result = match action {
         ClusterAction::Status { json } => return status::run(args, *json),
         ClusterAction::Secret { dir } => stored_secret(dir),
         ClusterAction::Transfer { node } => transfer_leadership(args, Some(*node)),
@@ -63,7 +70,7 @@ fn stored_secret(dir: &str) -> Result<String, ClusterError> {
 }
 
 /// Transfers leadership to `to`, or to any other node, and waits until there is a new leader.
-fn transfer_leadership(args: &ClusterArgs, to: Option<u64>) -> Result<String, ClusterError> {
+fn transfer_leadership(args: &NodeArgs, to: Option<u64>) -> Result<String, ClusterError> {
     let mut leader =
         discovery::leader(args).map_err(|error| ClusterError::NotStarted(error.into()))?;
     if to == Some(leader.id) {

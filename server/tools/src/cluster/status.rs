@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use steadfast_console::HealthProblem;
 use steadfast_replication::membership::bootstrap::LOST_DISK_MESSAGE;
 
-use super::args::ClusterArgs;
 use super::discovery::{self, NO_REPORT, NodeReport, ProbedNode};
+use crate::client::args::NodeArgs;
 
 /// The health of a cluster. The values are exit codes that follow the monitoring plugin convention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Health {
+pub(crate) enum Health {
     Healthy = 0,
     /// The cluster is serving, but a member has a problem.
     Degraded = 1,
@@ -25,7 +25,17 @@ enum Health {
 }
 
 impl Health {
-    const fn name(self) -> &'static str {
+    /// Returns the health of a cluster that has parts with these two levels.
+    pub(crate) const fn worse(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Critical, _) | (_, Self::Critical) => Self::Critical,
+            (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
+            (Self::Degraded, _) | (_, Self::Degraded) => Self::Degraded,
+            (Self::Healthy, Self::Healthy) => Self::Healthy,
+        }
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
@@ -55,23 +65,92 @@ struct Assessment {
     note: Option<String>,
 }
 
+/// The nodes and the health of one Raft group: a cluster without shards, or one shard.
+#[derive(Debug)]
+pub(crate) struct GroupStatus {
+    nodes: Vec<ProbedNode>,
+    assessment: Assessment,
+}
+
+impl GroupStatus {
+    /// Probes all nodes of the group to which the node at `seed` belongs.
+    pub(crate) fn take(seed: &NodeArgs) -> Self {
+        match discovery::probe_all(seed) {
+            Ok(nodes) => Self { assessment: assess(&nodes), nodes },
+            Err(error) => {
+                let (health, problems) = (Health::Unknown, vec![error.to_string()]);
+                let assessment =
+                    Assessment { health, leader: None, states: Vec::new(), problems, note: None };
+                Self { nodes: Vec::new(), assessment }
+            }
+        }
+    }
+
+    pub(crate) const fn health(&self) -> Health {
+        self.assessment.health
+    }
+
+    pub(crate) const fn leader(&self) -> Option<u64> {
+        self.assessment.leader
+    }
+
+    pub(crate) fn problems(&self) -> &[String] {
+        &self.assessment.problems
+    }
+
+    /// Returns the ID, the host and the port of each node that has sent its report.
+    pub(crate) fn responding(&self) -> impl Iterator<Item = (u64, String, u16)> {
+        let responding = self.nodes.iter().filter(|(_, result)| result.is_ok());
+        responding.map(|(node, _)| (node.id, node.host_port.0.clone(), node.host_port.1))
+    }
+
+    /// Returns a JSON object for each node.
+    pub(crate) fn nodes_to_json(&self) -> Vec<Value> {
+        let describe = |((node, result), state): (&ProbedNode, &NodeState)| {
+            let report = result.as_ref().ok();
+            json!({
+                "id": node.id,
+                "address": node.address(),
+                "state": state.name,
+                "problem": state.problem,
+                "role": report.map(role),
+                "term": report.map(|report| report.term),
+                "applied": report.map(|report| report.applied),
+                "behind": report.map(|report| max_applied_index(&self.nodes) - report.applied),
+                "version": report.map(|report| &report.release),
+                "digest": report.map(|report| &report.digest),
+            })
+        };
+        self.nodes.iter().zip(&self.assessment.states).map(describe).collect()
+    }
+}
+
 /// Prints the status and returns the health as an exit code.
-pub(super) fn run(args: &ClusterArgs, as_json: bool) -> ExitCode {
-    let (nodes, assessment) = match discovery::probe_all(args) {
-        Ok(nodes) => {
-            let assessment = assess(&nodes);
-            (nodes, assessment)
-        }
-        Err(error) => {
-            let (health, states, problems) = (Health::Unknown, Vec::new(), vec![error.to_string()]);
-            (Vec::new(), Assessment { health, leader: None, states, problems, note: None })
-        }
-    };
+pub(super) fn run(args: &NodeArgs, as_json: bool) -> ExitCode {
+    let status = GroupStatus::take(args);
+    let GroupStatus { nodes, assessment } = &status;
+    let shard = reports(nodes).find_map(|report| report.shard.as_deref());
     if as_json {
-        println!("{}", to_json(&nodes, &assessment));
+        let mut object = json!({
+            "health": assessment.health.name(),
+            "leader": assessment.leader,
+            "problems": assessment.problems,
+            "nodes": status.nodes_to_json(),
+        });
+        if let Some(name) = shard {
+            object["shard"] = name.into();
+            object["shard_problems"] = shard_problems(nodes).collect();
+        }
+        println!("{object}");
     } else {
-        println!("{}health: {}", table(&nodes, &assessment.states), assessment.health.name());
+        println!("{}health: {}", table(nodes, &assessment.states), assessment.health.name());
         assessment.problems.iter().chain(&assessment.note).for_each(|line| println!("{line}"));
+        if let Some(name) = shard {
+            shard_problems(nodes).for_each(|line| println!("{line}"));
+            println!(
+                "this covers only shard {name}. For all shards, run `steadfast shard status`."
+            );
+        }
     }
     ExitCode::from(assessment.health as u8)
 }
@@ -100,30 +179,6 @@ fn table(nodes: &[ProbedNode], states: &[NodeState]) -> String {
             .expect("writing to a String cannot fail");
     }
     table
-}
-
-fn to_json(nodes: &[ProbedNode], assessment: &Assessment) -> Value {
-    let describe = |((node, result), state): (&ProbedNode, &NodeState)| {
-        let report = result.as_ref().ok();
-        json!({
-            "id": node.id,
-            "address": node.address(),
-            "state": state.name,
-            "problem": state.problem,
-            "role": report.map(role),
-            "term": report.map(|report| report.term),
-            "applied": report.map(|report| report.applied),
-            "behind": report.map(|report| max_applied_index(nodes) - report.applied),
-            "version": report.map(|report| &report.release),
-            "digest": report.map(|report| &report.digest),
-        })
-    };
-    json!({
-        "health": assessment.health.name(),
-        "leader": assessment.leader,
-        "problems": assessment.problems,
-        "nodes": nodes.iter().zip(&assessment.states).map(describe).collect::<Vec<_>>(),
-    })
 }
 
 fn reports(nodes: &[ProbedNode]) -> impl Iterator<Item = &NodeReport> {
@@ -177,9 +232,7 @@ fn assess(nodes: &[ProbedNode]) -> Assessment {
     if problems.is_empty() {
         // For example, a link between two followers is down, or an unchecked node has a problem.
         for report in reports(nodes) {
-            problems.extend(
-                report.problems.iter().map(|it| format!("node {}: {}", report.id, it.message)),
-            );
+            problems.extend(describe_problems(report, |it| !is_about_shards(it)));
         }
     }
     let health = match (is_critical, problems.is_empty()) {
@@ -203,6 +256,24 @@ fn upgrade_note(nodes: &[ProbedNode]) -> Option<String> {
 
 fn is_about_peer(problem: &HealthProblem) -> bool {
     problem.name.starts_with("peer-")
+}
+
+/// Such a problem does not affect the health, because a shard that is down must not block the
+/// maintenance of the others. `steadfast shard status` assesses the links between shards.
+fn is_about_shards(problem: &HealthProblem) -> bool {
+    problem.name.starts_with("shard-")
+}
+
+fn shard_problems(nodes: &[ProbedNode]) -> impl Iterator<Item = String> {
+    reports(nodes).flat_map(|report| describe_problems(report, is_about_shards))
+}
+
+fn describe_problems(
+    report: &NodeReport,
+    is_wanted: fn(&HealthProblem) -> bool,
+) -> impl Iterator<Item = String> {
+    let wanted = report.problems.iter().filter(move |it| is_wanted(it));
+    wanted.map(|it| format!("node {}: {}", report.id, it.message))
 }
 
 /// Returns whether any responding node is connected to this member.
@@ -241,7 +312,8 @@ fn state(
         }
     };
     let reason = report.not_serving();
-    let own_problems: Vec<_> = report.problems.iter().filter(|it| !is_about_peer(it)).collect();
+    let own_problems: Vec<_> =
+        report.problems.iter().filter(|it| !is_about_peer(it) && !is_about_shards(it)).collect();
     let has_no_link = leader_report.is_some_and(|it| it.links_down.contains(&node.id));
     if report.members.is_empty() {
         problem("not-joined", reason.unwrap_or("not a member of any cluster"))

@@ -47,6 +47,10 @@ impl Connector for LocalCluster {
         })
     }
 
+    fn shard(&self) -> Option<&str> {
+        self.supervisor.shard()
+    }
+
     fn supervisor(&self) -> Option<&dyn steadfast_console::Supervisor> {
         Some(self)
     }

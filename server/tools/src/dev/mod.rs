@@ -2,7 +2,7 @@
 //!
 //! `supervisor` owns the processes, `input` passes the user's commands to it, `console` serves the
 //! web console, and `demo` is a load that checks its own results. This file starts these parts and
-//! prints their state.
+//! prints their state. With shards, each shard has its own supervisor and console.
 
 mod console;
 mod demo;
@@ -23,21 +23,29 @@ use clap::{Args, value_parser};
 use steadfast_console::NodeState;
 use steadfast_server::os::fill_entropy;
 use steadfast_server::private_files::create_private_file;
+use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use demo::{Demo, DemoCounts};
-use ports::{FIRST_PORT_MAX, NODES_MAX, PortError, Ports};
-use supervisor::{NodeStatus, Supervisor, SupervisorError, data_directory, log_file, secret_file};
+use ports::{ClusterSize, FIRST_PORT_MAX, NODES_MAX, PortError, Ports, SHARDS_MAX};
+use supervisor::{
+    NodeStatus, ShardFlags, Supervisor, SupervisorError, data_directory, log_file, secret_file,
+};
 
+use crate::client::args::NodeArgs;
 use crate::paths::PathKind;
 use crate::progress::print_result;
+use crate::shard::ShardError;
+use crate::shard::create::{self, NewShard};
 use crate::signals::StopSignals;
 
 /// How often the state of the nodes is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the cluster may take to start before the user is pointed to the logs.
 const SLOW_START: Duration = Duration::from_secs(10);
+/// How long the shards may take to connect to each other.
+const LINK_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the demo's counts are printed. A terminal gets fewer lines, because the user types
 /// commands there.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,14 +54,13 @@ const TERMINAL_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Flags of `steadfast dev`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DevArgs {
-    /// The number of nodes.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
-    nodes: u16,
+    #[command(flatten)]
+    size: ClusterSize,
     /// Run a counter, a lock and a queue that check their own results.
     #[arg(long)]
     demo: bool,
-    /// The client port of node 1. The cluster also uses some of the next 40 ports. The default is
-    /// 6379, or a higher port if that one is taken.
+    /// The client port of node 1. The cluster also uses some of the next 40 ports, and 40 more for
+    /// each further shard. The default is 6379, or a higher port if that one is taken.
     #[arg(long, value_parser = value_parser!(u16).range(1..=i64::from(FIRST_PORT_MAX)))]
     port: Option<u16>,
     /// Keep the data and the logs in this directory, and continue from the data that it holds. The
@@ -74,9 +81,24 @@ enum DevError {
     )]
     NodeCount(usize),
     #[error(
-        "node {id} exited during startup, so all nodes were stopped. Its log ends with: {line}"
+        "the directory holds a cluster of {0} shards. No node was started. Pass --shards {0}, or \
+         choose another --dir"
     )]
-    NodeExited { id: u64, line: String },
+    ShardCount(usize),
+    #[error(
+        "the directory holds a cluster without shards. No node was started. Omit --shards, or \
+         choose another --dir"
+    )]
+    NoShards,
+    #[error(
+        "the shards in the directory know each other by their ports. No node was started. Pass \
+         --port {0}, or choose another --dir"
+    )]
+    OtherPort(u16),
+    #[error("cannot connect the shards, so all nodes were stopped: {0}")]
+    Shards(#[from] ShardError),
+    #[error("{node} exited during startup, so all nodes were stopped. Its log ends with: {line}")]
+    NodeExited { node: String, line: String },
     #[error(transparent)]
     Supervisor(#[from] SupervisorError),
     #[error("cannot start: {0}")]
@@ -106,7 +128,7 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
     let ports = choose_ports(args)?;
     let temporary;
     let dir = if let Some(dir) = &args.dir {
-        prepare_directory(dir, args.nodes)?;
+        check_directory(dir, args.size)?;
         dir.as_path()
     } else {
         let created = tempfile::Builder::new().prefix("steadfast-dev-").tempdir();
@@ -114,57 +136,136 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
             created.map_err(|source| DevError::Directory { dir: std::env::temp_dir(), source })?;
         temporary.path()
     };
-    create_secret(&secret_file(dir))?;
-    let settings = if args.demo { Demo::server_settings() } else { Vec::new() };
-    let supervisor = Arc::new(Supervisor::start(dir, ports, &settings)?);
+    let groups = start_groups(args, dir, ports)?;
     let mut demo = None;
     let serve = async {
-        wait_until_serving(&supervisor, dir).await?;
-        let nodes = supervisor.nodes();
-        if args.demo {
-            let addresses: Vec<_> = nodes.iter().map(|node| node.addresses.client).collect();
-            demo = Some(Demo::start(&addresses)?);
+        for group in &groups {
+            wait_until_serving(group).await?;
         }
-        console::start(ports.console(), Arc::clone(&supervisor), demo.clone()).await?;
-        print_cluster(&nodes, ports, dir, args.dir.is_none());
-        let controlled = Arc::clone(&supervisor);
+        if args.size.shards.is_some() {
+            fs::write(port_file(dir), groups[0].nodes()[0].addresses.client.port().to_string())?;
+            assign_slots(&groups).await?;
+        }
+        let nodes: Vec<_> = groups.iter().map(|group| group.nodes()).collect();
+        if args.demo {
+            let clients = |it: &Arc<Supervisor>| it.ports().nodes().map(|it| it.client).collect();
+            demo = Some(Demo::start(&groups.iter().map(clients).collect::<Vec<_>>())?);
+        }
+        for group in &groups {
+            console::start(group.ports().console(), Arc::clone(group), demo.clone()).await?;
+        }
+        print_cluster(&groups, dir, args.dir.is_none());
+        let controlled = groups.clone();
         thread::Builder::new().spawn(move || input::serve(&controlled))?;
-        print_changes(&supervisor, nodes, demo.as_ref()).await
+        print_changes(&groups, nodes, demo.as_ref()).await
     };
     let result = tokio::select! {
         biased; // a signal must not be reported as a failed start
         () = signals.recv() => Ok(()),
         result = serve => result,
     };
-    supervisor.shut_down();
+    groups.iter().for_each(|group| group.shut_down());
     result.map(|()| demo.as_ref().map(Demo::counts))
 }
 
-fn choose_ports(args: &DevArgs) -> Result<Ports, PortError> {
-    if let Some(first) = args.port {
-        return Ports::starting_at(first, args.nodes);
+fn choose_ports(args: &DevArgs) -> Result<Vec<Ports>, DevError> {
+    let file = args.dir.as_deref().filter(|_| args.size.shards.is_some()).map(port_file);
+    let stored = file.and_then(|file| fs::read_to_string(file).ok()?.parse().ok());
+    if let Some(first) = args.port.or(stored) {
+        return match stored {
+            Some(stored) if stored != first => Err(DevError::OtherPort(stored)),
+            _ => Ok(Ports::starting_at(first, args.size)?),
+        };
     }
-    let (ports, reason) = Ports::find_default(args.nodes)?;
+    let (ports, reason) = Ports::find_default(args.size)?;
     if let Some(error) = reason {
         eprintln!("steadfast: {error}. Using other ports instead.");
     }
     Ok(ports)
 }
 
-/// Creates the directory, or checks that it holds a cluster of the requested size.
-fn prepare_directory(dir: &Path, nodes: u16) -> Result<(), DevError> {
-    fs::create_dir_all(dir).map_err(|source| DevError::Directory { dir: dir.into(), source })?;
-    // A node whose data directory was deleted is still a member.
-    let has_data = (1..=NODES_MAX).any(|id| data_directory(dir, id.into()).exists());
-    let has_run = |id| data_directory(dir, id).exists() || has_data && log_file(dir, id).exists();
-    let highest_id = (1..=NODES_MAX).rfind(|id| has_run(u64::from(*id)));
-    match highest_id {
-        Some(existing) if existing != nodes => Err(DevError::NodeCount(existing.into())),
+/// Returns the file in which a cluster with shards keeps its first port for later runs.
+fn port_file(dir: &Path) -> PathBuf {
+    dir.join("port")
+}
+
+fn shard_names() -> impl Iterator<Item = String> {
+    ('a'..).take(SHARDS_MAX.into()).map(String::from)
+}
+
+/// Returns the directory of one shard. It has the same files as that of a cluster without shards.
+fn shard_directory(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("shard-{name}"))
+}
+
+/// Starts the nodes of each shard, or those of the only Raft group.
+fn start_groups(
+    args: &DevArgs,
+    dir: &Path,
+    ports: Vec<Ports>,
+) -> Result<Vec<Arc<Supervisor>>, DevError> {
+    let settings = if args.demo { Demo::server_settings() } else { Vec::new() };
+    let mut planned = Vec::new();
+    // All directories exist before a node starts, so that a later run can count the shards.
+    for (name, ports) in shard_names().zip(ports) {
+        let secret = dir.join("shard-secret");
+        let shard = args.size.shards.map(|_| ShardFlags { name, secret_file: secret });
+        let dir = shard.as_ref().map_or_else(|| dir.into(), |it| shard_directory(dir, &it.name));
+        create_directory(&dir)?;
+        create_secret(&secret_file(&dir))?;
+        shard.iter().try_for_each(|shard| create_secret(&shard.secret_file))?;
+        planned.push((dir, ports, shard));
+    }
+    let start = |(dir, ports, shard): (PathBuf, _, _)| {
+        Ok(Arc::new(Supervisor::start(&dir, ports, shard, &settings)?))
+    };
+    planned.into_iter().map(start).collect()
+}
+
+/// Gives the shards their slots, unless they have them, and waits until they are connected.
+async fn assign_slots(groups: &[Arc<Supervisor>]) -> Result<(), DevError> {
+    let first_node = |group: &Supervisor| group.nodes()[0].addresses.client;
+    if probe::needs_password(first_node(&groups[0])) {
+        return Ok(()); // a user has set it in an earlier run
+    }
+    let shards = shard_names().zip(groups).map(|(name, group)| {
+        let address = first_node(group);
+        NewShard { name, host: address.ip().to_string(), port: address.port() }
+    });
+    let (shards, (sender, result)) = (shards.collect::<Vec<_>>(), oneshot::channel());
+    // The runtime would wait for a blocking task after a signal, but does not wait for a thread.
+    thread::Builder::new()
+        .spawn(move || sender.send(create::run(&NodeArgs::default(), &shards, LINK_TIMEOUT)))?;
+    Ok(result.await.map_err(io::Error::other)?.map(drop)?)
+}
+
+fn create_directory(dir: &Path) -> Result<(), DevError> {
+    fs::create_dir_all(dir).map_err(|source| DevError::Directory { dir: dir.into(), source })
+}
+
+/// Checks that the directory holds either no cluster, or one of the requested size.
+fn check_directory(dir: &Path, size: ClusterSize) -> Result<(), DevError> {
+    let shards = shard_names().take_while(|name| shard_directory(dir, name).exists()).count();
+    let nodes = stored_nodes(&if shards > 0 { shard_directory(dir, "a") } else { dir.into() });
+    match nodes {
+        Some(_) if shards == 0 && size.shards.is_some() => Err(DevError::NoShards),
+        Some(_) if shards != size.shards.map_or(0, usize::from) => {
+            Err(DevError::ShardCount(shards))
+        }
+        Some(nodes) if nodes != size.nodes => Err(DevError::NodeCount(nodes.into())),
         _ => Ok(()),
     }
 }
 
-/// Stores a cluster secret outside the data directories, so that a node can rejoin after its
+/// Returns the number of nodes of the Raft group in `dir`, if there is one.
+fn stored_nodes(dir: &Path) -> Option<u16> {
+    // A node whose data directory was deleted is still a member.
+    let has_data = (1..=NODES_MAX).any(|id| data_directory(dir, id.into()).exists());
+    let has_run = |id| data_directory(dir, id).exists() || has_data && log_file(dir, id).exists();
+    (1..=NODES_MAX).rfind(|id| has_run(u64::from(*id)))
+}
+
+/// Stores a secret outside the data directories, so that a node can rejoin after its
 /// directory was deleted.
 fn create_secret(file: &Path) -> io::Result<()> {
     if fs::metadata(file).is_ok_and(|existing| existing.len() > 0) {
@@ -175,22 +276,22 @@ fn create_secret(file: &Path) -> io::Result<()> {
     writeln!(create_private_file(file)?, "{:032x}", u128::from_le_bytes(random))
 }
 
-async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), DevError> {
+async fn wait_until_serving(supervisor: &Supervisor) -> Result<(), DevError> {
     let mut hint_time = Some(Instant::now() + SLOW_START);
     loop {
         let nodes = supervisor.nodes();
         if let Some(node) = nodes.iter().find(|node| node.state == NodeState::Stopped) {
             let line = supervisor.last_log_line(node.id).unwrap_or_default();
-            return Err(DevError::NodeExited { id: node.id, line });
+            return Err(DevError::NodeExited { node: supervisor.node_name(node.id), line });
         }
         let Some(late) = nodes.iter().find(|node| !probe::is_serving(node.addresses.client)) else {
             return Ok(());
         };
         if hint_time.take_if(|time| *time <= Instant::now()).is_some() {
             eprintln!(
-                "steadfast: still waiting for node {}. Its log in {} ends with: {}",
-                late.id,
-                dir.display(),
+                "steadfast: still waiting for {}. Its log in {} ends with: {}",
+                supervisor.node_name(late.id),
+                supervisor.dir().display(),
                 supervisor.last_log_line(late.id).unwrap_or_default()
             );
         }
@@ -198,26 +299,40 @@ async fn wait_until_serving(supervisor: &Supervisor, dir: &Path) -> Result<(), D
     }
 }
 
-fn print_cluster(nodes: &[NodeStatus], ports: Ports, dir: &Path, is_temporary: bool) {
-    print_result(format_args!("{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
-    for NodeStatus { id, addresses, pid, .. } in nodes {
-        let (client, http) = (addresses.client, format!("http://{}", addresses.http));
-        print_result(format_args!("{id:<6}{client:<18}{http:<24}{}", pid.unwrap_or_default()));
+fn print_cluster(groups: &[Arc<Supervisor>], dir: &Path, is_temporary: bool) {
+    let column = |shard: Option<&str>| shard.map(|text| format!("{text:<7}")).unwrap_or_default();
+    let shard = column(groups[0].shard().map(|_| "shard"));
+    print_result(format_args!("{shard}{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
+    for group in groups {
+        for NodeStatus { id, addresses, pid, .. } in group.nodes() {
+            let (client, http) = (addresses.client, format!("http://{}", addresses.http));
+            let (shard, pid) = (column(group.shard()), pid.unwrap_or_default());
+            print_result(format_args!("{shard}{id:<6}{client:<18}{http:<24}{pid}"));
+        }
     }
     let lifetime = if is_temporary { " (removed at exit)" } else { "" };
     print_result(format_args!("\nData and logs: {}{lifetime}", dir.display()));
-    print_result(format_args!(
-        "Connect with:  steadfast cli -p {}",
-        nodes[0].addresses.client.port()
-    ));
-    print_result(format_args!("Web console:   http://{}", ports.console()));
-    print_result(format_args!("\n{}\nThe cluster is ready. Press Ctrl-C to stop it.", input::HELP));
+    let port = groups[0].nodes()[0].addresses.client.port();
+    if groups[0].shard().is_some() {
+        print_result(format_args!(
+            "Connect with:  steadfast cli -c -p {port}, or a cluster client"
+        ));
+        print_result(format_args!("Status:        steadfast shard status -p {port}"));
+    } else {
+        print_result(format_args!("Connect with:  steadfast cli -p {port}"));
+    }
+    for group in groups {
+        let shard = group.shard().map(|name| format!(" (shard {name})")).unwrap_or_default();
+        print_result(format_args!("Web console:   http://{}{shard}", group.ports().console()));
+    }
+    let help = input::help(groups);
+    print_result(format_args!("\n{help}\nThe cluster is ready. Press Ctrl-C to stop it."));
 }
 
 /// Prints each change to the state of a node, and the counts of the demo. Never returns.
 async fn print_changes<T>(
-    supervisor: &Supervisor,
-    mut known: Vec<NodeStatus>,
+    groups: &[Arc<Supervisor>],
+    mut known: Vec<Vec<NodeStatus>>,
     demo: Option<&Demo>,
 ) -> T {
     let is_terminal = io::stdout().is_terminal();
@@ -225,12 +340,14 @@ async fn print_changes<T>(
     let mut next_report = Instant::now() + REPORT_INTERVAL;
     loop {
         sleep(POLL_INTERVAL).await;
-        let nodes = supervisor.nodes();
-        for (node, _) in nodes.iter().zip(&known).filter(|(node, before)| node != before) {
-            let pid = node.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
-            print_result(format_args!("node {} is {}{pid}", node.id, node.state));
+        for (group, known) in groups.iter().zip(&mut known) {
+            let nodes = group.nodes();
+            for (node, _) in nodes.iter().zip(&*known).filter(|(node, before)| node != before) {
+                let pid = node.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
+                print_result(format_args!("{} is {}{pid}", group.node_name(node.id), node.state));
+            }
+            *known = nodes;
         }
-        known = nodes;
         if let Some(demo) = demo.filter(|_| next_report <= Instant::now()) {
             print_counts(&demo.counts());
             next_report = Instant::now() + interval;

@@ -28,6 +28,12 @@ pub(super) fn is_serving(address: SocketAddr) -> bool {
     }
 }
 
+/// Returns whether the node asks for a password.
+pub(super) fn needs_password(address: SocketAddr) -> bool {
+    let reply = connect(address).and_then(|mut node| node.call(&["PING"]));
+    matches!(reply, Ok(Frame::Error(text)) if text.starts_with(b"NOAUTH"))
+}
+
 /// Returns whether the node reports that it is the leader.
 pub(super) fn is_leader(address: SocketAddr) -> bool {
     let info = connect(address).and_then(|mut node| node.call(&["INFO", "raft"]));

@@ -15,12 +15,14 @@ use super::ports::{NodeAddresses, Ports};
 use super::process_group::ProcessGroup;
 
 /// Environment variables that are meant for another server. The nodes do not inherit them.
-const SERVER_VARIABLES: [&str; 5] = [
+const SERVER_VARIABLES: [&str; 7] = [
     "NOTIFY_SOCKET",
     "REDIS_PASSWORD",
     "STEADFAST_CLUSTER_SECRET",
     "STEADFAST_CLUSTER_SECRET_OLD",
     "STEADFAST_SETTINGS",
+    "STEADFAST_SHARD_SECRET",
+    "STEADFAST_SHARD_SECRET_OLD",
 ];
 
 /// A description of one node at one moment.
@@ -53,10 +55,20 @@ pub(super) enum SupervisorError {
     Group(#[source] io::Error),
 }
 
-/// The processes of a local cluster. Any thread may call its methods.
+/// The flags that make the nodes a shard.
+#[derive(Clone, Debug)]
+pub(super) struct ShardFlags {
+    pub(super) name: String,
+    /// The file with the secret that all shards share.
+    pub(super) secret_file: PathBuf,
+}
+
+/// The processes of a local cluster, or of one of its shards. Any thread may call its methods.
 #[derive(Debug)]
 pub(super) struct Supervisor {
     dir: PathBuf,
+    ports: Ports,
+    shard: Option<ShardFlags>,
     processes: Mutex<Processes>,
 }
 
@@ -73,6 +85,7 @@ impl Supervisor {
     pub(super) fn start(
         dir: &Path,
         ports: Ports,
+        shard: Option<ShardFlags>,
         settings: &[String],
     ) -> Result<Self, SupervisorError> {
         let group = ProcessGroup::new().map_err(SupervisorError::Group)?;
@@ -81,13 +94,37 @@ impl Supervisor {
         let mut nodes = Vec::new();
         for (id, addresses) in (1..).zip(ports.nodes()) {
             let command = node_command(dir, id, addresses, &members, settings);
-            let command = command.map_err(|error| SupervisorError::Spawn(id, error))?;
+            let mut command = command.map_err(|error| SupervisorError::Spawn(id, error))?;
+            if let Some(ShardFlags { name, secret_file }) = &shard {
+                command.args(["--shard", name, "--shard-secret-file"]).arg(secret_file);
+                command.args(["--cluster-port", &addresses.links.port().to_string()]);
+            }
             let mut node = NodeProcess { id, addresses, command, child: None, is_paused: false };
             node.restart(&group)?;
             nodes.push(node);
         }
         let processes = Mutex::new(Processes { nodes, group: Some(group) });
-        Ok(Self { dir: dir.to_owned(), processes })
+        Ok(Self { dir: dir.to_owned(), ports, shard, processes })
+    }
+
+    /// Returns the directory with the data and the logs of the nodes.
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub(super) const fn ports(&self) -> Ports {
+        self.ports
+    }
+
+    /// Returns the name of the shard, or `None` in a cluster without shards.
+    pub(super) fn shard(&self) -> Option<&str> {
+        self.shard.as_ref().map(|shard| &*shard.name)
+    }
+
+    /// Names a node for the user, such as `node 2` or `node 2 of shard a`.
+    pub(super) fn node_name(&self, id: u64) -> String {
+        let shard = self.shard().map(|name| format!(" of shard {name}")).unwrap_or_default();
+        format!("node {id}{shard}")
     }
 
     /// Returns the current status of all nodes, in the order of their IDs.

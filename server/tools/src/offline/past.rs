@@ -264,7 +264,15 @@ pub(crate) fn load_with<T>(
         ));
     }
     print_notice(state.describe());
+    note_shard(&state.machine);
     Ok((state, result))
+}
+
+/// If `machine` is the state of a shard, tells the operator that it has only a part of the keys.
+pub(super) fn note_shard(machine: &StateMachine) {
+    if let Some(layout) = machine.shard() {
+        print_notice(format!("note: this covers only shard {}", layout.name()));
+    }
 }
 
 /// Gives up the memory of the tool's last state. A state that is mostly in the temporary file is

@@ -29,6 +29,7 @@ use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
 
+use steadfast_console::Info;
 use steadfast_core::commands::REDIS_VERSION;
 
 pub(crate) use options::cli_options;
@@ -70,6 +71,9 @@ fn start(mut options: Options) -> Result<(), CliError> {
     }
     let mut session = Session::new(options);
     session.connect()?;
+    if matches!(mode, Mode::Dump | Mode::BigKeys | Mode::MemKeys | Mode::HotKeys | Mode::Scan) {
+        note_shard(&mut session)?;
+    }
     match mode {
         Mode::Latency => latency::run(&mut session),
         Mode::LatencyDist => latency::spectrum(&mut session),
@@ -83,6 +87,15 @@ fn start(mut options: Options) -> Result<(), CliError> {
         Mode::LruTest => lru_test::run(&mut session),
         Mode::IntrinsicLatency => Ok(()),
     }
+}
+
+/// If the server is a node of a shard, says on standard error that it has only a part of the keys.
+fn note_shard(session: &mut Session) -> Result<(), CliError> {
+    let info = Info::parse(&session.call(&["INFO", "server"])?.lossy_text());
+    if let Some(name) = info.get("shard_name") {
+        print::print_error(&format!("note: this covers only shard {name}"));
+    }
+    Ok(())
 }
 
 /// Returns the version string, with both the emulated Redis version and the Steadfast version.

@@ -107,7 +107,7 @@ fn set_json_format(options: &mut Options, format: OutputFormat) {
 pub(super) const NO_CLUSTER: CheckedSetter = |_, _| {
     Err(CliError::failed(
         "Redis Cluster management is not supported. Use `steadfast cluster` to show the cluster's \
-         status or change its members.",
+         status or change its members, and `steadfast shard` to create or check shards.",
     ))
 };
 const NO_REPLICA: CheckedSetter = |_, _| {

@@ -275,8 +275,10 @@ impl Session {
             remaining -= i64::from(remaining > 0);
             self.send(args)?;
             if traits.name == "monitor" || traits.is_subscribe() {
-                self.listen(&traits)?;
-                continue;
+                match self.listen(&traits)? {
+                    CommandOutcome::Done => continue,
+                    redirect @ CommandOutcome::Redirected { .. } => return Ok(redirect),
+                }
             }
             let reply = match self.receive() {
                 // A successful SHUTDOWN closes the connection without a reply.
@@ -302,8 +304,8 @@ impl Session {
         Ok(CommandOutcome::Done)
     }
 
-    /// Prints incoming messages until an error or an interrupt occurs.
-    fn listen(&mut self, traits: &CommandTraits) -> Result<(), CliError> {
+    /// Prints incoming messages until an error, a redirect or an interrupt occurs.
+    fn listen(&mut self, traits: &CommandTraits) -> Result<CommandOutcome, CliError> {
         if traits.is_subscribe() && self.options.printer.format != OutputFormat::Raw {
             write_stdout("Reading messages... (press Ctrl-C to quit)\n")?;
         }
@@ -314,9 +316,12 @@ impl Session {
         let result = loop {
             match self.receive_any() {
                 Ok(reply) => {
+                    if let Some(redirect) = self.parse_redirect(&reply) {
+                        break Ok(redirect);
+                    }
                     write_stdout(self.options.printer.render(&reply, false))?;
                     if matches!(reply, Frame::Error(_)) {
-                        break Ok(());
+                        break Ok(CommandOutcome::Done);
                     }
                 }
                 Err(error) => break Err(error),
@@ -324,7 +329,11 @@ impl Session {
         };
         let Some(interrupts) = self.interrupts.clone() else { return result };
         interrupts.set_socket_to_close(None);
-        if interrupts.check_and_clear() { self.connect() } else { result }
+        if interrupts.check_and_clear() {
+            self.connect().map(|()| CommandOutcome::Done)
+        } else {
+            result
+        }
     }
 
     /// If `-c` is set and the reply is a `MOVED` or `ASK` redirect, points the session at the

@@ -21,6 +21,7 @@ use super::{connect, existing_data_policy, import_result};
 use crate::bucket::BucketPath;
 use crate::client::args::NodeArgs;
 use crate::progress::{Progress, Unit, print_notice};
+use crate::shard::report::ShardNode;
 use crate::signals::StopSignals;
 
 /// The path that stands for standard input.
@@ -103,7 +104,8 @@ pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<Stri
 }
 
 /// Loads all of `files`. Changes nothing if they are damaged or too large, or if `needs_all` is set
-/// and they have unsupported keys. A pipe is checked first only if the target's data is deleted.
+/// and they have unsupported keys. A pipe is checked first only if the target's data is deleted, or
+/// if the target is a shard.
 async fn load(
     target: &NodeArgs,
     mut files: OpenFiles,
@@ -118,8 +120,13 @@ async fn load(
         options.users = Some(users.keeping_passwords(copier.has_default_password().await?));
     }
     copier.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
-    let kept = Some(copier.status().await?).filter(|_| existing != ExistingData::Flush);
-    if existing == ExistingData::Flush && files.bytes(None).is_none() {
+    let status = copier.status().await?;
+    if let Some(name) = status.shard() {
+        check_shard_target(target, name, &options)?;
+    }
+    let kept = Some(status).filter(|_| existing != ExistingData::Flush);
+    if (existing == ExistingData::Flush || status.shard().is_some()) && files.bytes(None).is_none()
+    {
         with_progress("receiving", None, |on_read| files.store_pipes(on_read))
             .map_err(TransferError::Preparation)?;
     }
@@ -128,6 +135,10 @@ async fn load(
     if let Some(plan) = &plan {
         let status = copier.status().await?.clone();
         let status = if options.applies_settings { plan.apply_settings(status) } else { status };
+        if existing != ExistingData::Keep {
+            check_same_shard(plan.source_shard(), &status)?;
+        }
+        plan.check_shard(&status).map_err(unchanged)?;
         plan.check_memory(&status, existing == ExistingData::Keep).map_err(unchanged)?;
         if needs_all {
             plan.check_databases(&status).map_err(unchanged)?;
@@ -141,6 +152,33 @@ async fn load(
         .await
         .map_err(|error| error.with_progress(&copier.stats, existing))?;
     Ok(copier.stats)
+}
+
+/// Fails if the load into the shard `name` is known to stop midway.
+fn check_shard_target(
+    target: &NodeArgs,
+    name: &str,
+    options: &CopyOptions,
+) -> Result<(), TransferError> {
+    if options.has_commands {
+        return Err(TransferError::CommandsToShard(name.to_owned()));
+    }
+    // A user who may not run INSPECT learns of a missing shard from the load's own error.
+    let Ok(node) = ShardNode::connect(target) else { return Ok(()) };
+    node.unavailable_shard().map_or(Ok(()), |it| Err(TransferError::ShardUnavailable(it.into())))
+}
+
+/// Fails if the source and the target are shards with different names.
+pub(super) fn check_same_shard(
+    source: Option<&str>,
+    target: &TargetStatus,
+) -> Result<(), TransferError> {
+    match source.zip(target.shard()) {
+        Some((source, target)) if source != target => {
+            Err(TransferError::OtherShard { source_shard: source.into(), target: target.into() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Runs `work`, which reports the number of bytes of each read.

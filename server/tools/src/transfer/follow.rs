@@ -95,6 +95,9 @@ async fn prepare(
     let shards = discovered.await.map_err(|_| TransferError::ReaderEnded)?;
     let shards = shards.map_err(|error| TransferError::NothingWritten(Box::new(error.into())))?;
     let mut copier = connect(&args.target).await?;
+    if let Some(name) = copier.status().await?.shard() {
+        return Err(TransferError::CommandsToShard(name.to_owned()));
+    }
     let (existing, has_commands) = (existing_data_policy(args), shards.refusal().is_none());
     copier.begin(CopyOptions { existing, has_commands, ..CopyOptions::default() }).await?;
     Ok((Arc::new(shards), copier))

@@ -61,12 +61,14 @@ pub(super) struct MergedFeed<'a> {
     selected: Vec<u8>,
     /// The code of the function libraries so far, by name.
     libraries: BTreeMap<String, Vec<u8>>,
+    /// The number of snapshots so far that come from a shard of Steadfast.
+    steadfast_shards: usize,
 }
 
 impl<'a> MergedFeed<'a> {
     pub(super) fn new(feed: &'a mut Feed) -> Self {
-        let selected = b"0".to_vec();
-        Self { feed, number: 0, databases: Vec::new(), selected, libraries: BTreeMap::new() }
+        let (selected, libraries) = (b"0".to_vec(), BTreeMap::new());
+        Self { feed, number: 0, databases: Vec::new(), selected, libraries, steadfast_shards: 0 }
     }
 
     /// Adds a shard whose commands will be followed. The next items belong to that shard.
@@ -76,6 +78,16 @@ impl<'a> MergedFeed<'a> {
 
     /// Adds an item of a shard's data. A library that an earlier shard also has is left out.
     pub(super) fn push_item(&mut self, item: RdbItem) -> Result<(), SourceError> {
+        match item {
+            RdbItem::Shard(_) => {
+                self.steadfast_shards += 1;
+                return Ok(());
+            }
+            // The limit of one shard says nothing about the size of all of them.
+            RdbItem::DataLimit(_) if self.steadfast_shards > 0 => return Ok(()),
+            RdbItem::User(_) if self.steadfast_shards > 1 => return Ok(()), // all have the same
+            _ => {}
+        }
         if let (RdbItem::StreamDatabase(db), Some(selected)) = (&item, self.databases.last_mut()) {
             selected.clone_from(db);
         }

@@ -27,6 +27,22 @@ pub(super) enum TransferError {
          on an empty node. Nothing was changed"
     )]
     KeepWithCommands,
+    #[error(
+        "the target node belongs to shard {0}, and a shard can load only an RDB file with keys of \
+         its own slots. Nothing was changed. Import into a cluster without shards, or copy the keys \
+         with a cluster client"
+    )]
+    CommandsToShard(String),
+    #[error(
+        "the data comes from shard {source_shard}, but the target node belongs to shard {target}. \
+         Nothing was changed. Check -h and -p"
+    )]
+    OtherShard { source_shard: String, target: String },
+    #[error(
+        "shard {0} is not available, but all shards must confirm the users and queue rules of a \
+         backup. Nothing was changed. Check `steadfast shard status`"
+    )]
+    ShardUnavailable(String),
     #[error("cannot reach the target node {address}: {}. Nothing was changed", io_error_message(.source))]
     Connect { address: String, source: io::Error },
     #[error(transparent)]
@@ -134,8 +150,8 @@ pub(super) fn summary(stats: &ImportStats) -> String {
     }
 }
 
-/// Returns notes about evicted keys and skipped metadata. Each note starts with a period, so that
-/// it can be appended to a sentence.
+/// Returns notes about evicted keys, shards and skipped metadata. Each note starts with a period,
+/// so that it can be appended to a sentence.
 pub(super) fn notes(stats: &ImportStats) -> String {
     let mut notes = String::new();
     if stats.evicted > 0 {
@@ -151,6 +167,14 @@ pub(super) fn notes(stats: &ImportStats) -> String {
         let text = "users in the file were not imported; use `steadfast restore` to load \
              them too";
         notes = format!("{notes}. {} {text}", stats.ignored_users);
+    }
+    match (&stats.target_shard, &stats.source_shard) {
+        (Some(name), _) => {
+            let text = "but all shards share their users, queue rules and settings";
+            notes = format!("{notes}. This covers only the keys of shard {name}, {text}");
+        }
+        (None, Some(name)) => notes = format!("{notes}. The file covers only shard {name}"),
+        (None, None) => {}
     }
     if !stats.skipped.is_empty() {
         let skipped: Vec<&str> = stats.skipped.iter().map(String::as_str).collect();

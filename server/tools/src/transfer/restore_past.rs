@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use steadfast_core::machine::StateMachine;
+use steadfast_core::shard::Layout;
 use steadfast_core::state::load::LoadMode;
 use steadfast_replication::ports::Clock;
 use steadfast_server::history::Point;
@@ -40,6 +41,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         LoadMode::Merge => LaterWrites::read(history, past),
         LoadMode::Replace | LoadMode::Keep => LaterWrites::default(),
     })?;
+    files::check_same_shard(past.machine.shard().map(Layout::name), &target)?;
     // After a flush, the wrong target may be empty too.
     let is_foreign = past.machine.cluster_id() != target.cluster_id();
     if is_foreign && !args.other_cluster && (is_undo || target.keys() > 0) {
@@ -73,6 +75,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let selection =
         PastSelection::new(filter.clone(), later, &target, (past_ms, SystemClock.wall_ms()));
     let plan = files::plan(&file, Box::new(selection), Some(&target))?;
+    plan.check_shard(&target).map_err(files::unchanged)?;
     plan.check_databases(&target).map_err(files::unchanged)?;
     let mut copier = connect(&args.target).await?;
     let options = CopyOptions {

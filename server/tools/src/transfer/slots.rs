@@ -1,4 +1,4 @@
-//! The primaries of a Redis Cluster, and the hash slots that they own.
+//! The primaries of a Redis Cluster or of Steadfast's shards, and the hash slots that they own.
 //!
 //! The shards are read independently, so a key that moves between two of them could be lost. An
 //! import therefore fails if the owner of any slot changes.
@@ -21,7 +21,7 @@ impl SlotMap {
     /// Asks a server for its slot map. Returns `None` if that server holds all the data.
     pub(super) fn discover(client: &mut SourceClient) -> Result<Option<Self>, SourceError> {
         let server = client.info("server")?.unwrap_or_default();
-        if server.get("steadfast_version").is_some() {
+        if server.get("steadfast_version").is_some() && server.get("shard_name").is_none() {
             return Ok(None);
         }
         match Self::query(client) {

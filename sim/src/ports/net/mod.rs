@@ -36,6 +36,8 @@ use window::SendWindow;
 
 /// The port for peer connections.
 pub const PEER_PORT: u16 = 7000;
+/// The port for links between shards.
+pub const SHARD_PORT: u16 = 16379;
 /// The port for client connections.
 pub const CLIENT_PORT: u16 = 6379;
 /// See [`NodeEnvironment::reads_late`].
@@ -89,11 +91,12 @@ impl TurmoilNet {
         Self { environment, ..self }
     }
 
-    fn stream(&self, stream: TcpStream, is_peer: bool) -> FaultyStream<TcpStream> {
+    /// `port` is that of the listening side. Faults treat links between shards as peer streams.
+    fn stream(&self, stream: TcpStream, port: u16) -> FaultyStream<TcpStream> {
         let NodeEnvironment { seed, node, start, conditions, gate, .. } = &self.environment;
         let number = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
         let rng = SimRng::new(*seed, format!("stream {number} of n{node} start {start}"));
-        FaultyStream::new(stream, is_peer, conditions.clone(), gate.clone(), rng)
+        FaultyStream::new(stream, is_for_nodes(port), conditions.clone(), gate.clone(), rng)
     }
 
     /// Polls `future` only while the process is alive. It stays pending forever once the gate is
@@ -109,6 +112,10 @@ impl TurmoilNet {
     }
 }
 
+fn is_for_nodes(port: u16) -> bool {
+    [PEER_PORT, SHARD_PORT].contains(&port)
+}
+
 /// Clients connect only by TCP.
 impl Listeners for TurmoilNet {
     type Stream = WatchedStream;
@@ -119,14 +126,15 @@ impl Listeners for TurmoilNet {
     }
 
     async fn accept(&self, listener: &mut TcpListener) -> io::Result<(WatchedStream, SocketAddr)> {
-        let is_peer = listener.local_addr()?.port() == PEER_PORT;
+        let port = listener.local_addr()?.port();
+        let (is_peer, is_client) = (port == PEER_PORT, !is_for_nodes(port));
         let (stream, address) = self.while_alive(listener.accept()).await?;
         let NodeEnvironment { node, tap, .. } = &self.environment;
         let monitor = is_peer.then(|| StreamMonitor::accepted(*node, tap.clone())).flatten();
-        let inner = self.stream(stream, is_peer);
-        let window = (!is_peer).then(|| SendWindow::open(address));
+        let inner = self.stream(stream, port);
+        let window = is_client.then(|| SendWindow::open(address));
         let reads_until_panic = self.reads_until_panic;
-        let pause = (self.environment.reads_late && !is_peer).then(|| Box::pin(sleep(READ_PAUSE)));
+        let pause = (self.environment.reads_late && is_client).then(|| Box::pin(sleep(READ_PAUSE)));
         Ok((WatchedStream { inner, monitor, window, pause, reads_until_panic }, address))
     }
 
@@ -184,7 +192,7 @@ impl Net for TurmoilNet {
             let monitor = is_peer.then(|| {
                 StreamMonitor::dialled(*node, host, Arc::clone(&self.persistence), tap.clone())
             });
-            let inner = self.stream(stream, is_peer);
+            let inner = self.stream(stream, address.port());
             let stream = WatchedStream {
                 inner,
                 monitor,

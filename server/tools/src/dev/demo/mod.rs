@@ -25,14 +25,15 @@ impl Demo {
         vec!["--once-window".to_owned(), workloads::OUTAGE_MAX.as_secs().to_string()]
     }
 
-    /// Starts a thread for each workload. `nodes` holds the client addresses of all nodes.
-    pub(super) fn start(nodes: &[SocketAddr]) -> io::Result<Self> {
+    /// Starts a thread for each workload. `groups` holds the client addresses of the nodes of each
+    /// Raft group.
+    pub(super) fn start(groups: &[Vec<SocketAddr>]) -> io::Result<Self> {
         let recorder = Recorder::default();
         for workload in workloads::ALL {
-            let (nodes, recorder) = (nodes.to_vec(), recorder.clone());
+            let (groups, recorder) = (groups.to_vec(), recorder.clone());
             thread::Builder::new().name("steadfast-demo".to_owned()).spawn(move || {
                 loop {
-                    let Err(problem) = workload(&nodes, &recorder);
+                    let Err(problem) = workload(&groups, &recorder);
                     recorder.report_unexpected(problem);
                     thread::sleep(RESTART_DELAY);
                 }

@@ -16,11 +16,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The codes of the errors after which a write is repeated (docs/errors.md).
 const TEMPORARY_ERRORS: [&str; 4] = ["BUSY ", "LOADING ", "TRYAGAIN ", "UNKNOWN "];
 
-/// A `ONCE` session with a connection to one node at a time.
+/// A `ONCE` session with a connection to one node at a time. All of its writes must have the same
+/// key, because each shard has its own table of sessions.
 #[derive(Debug)]
 pub(super) struct Session {
-    nodes: Vec<SocketAddr>,
-    /// The position in `nodes` of the node in use.
+    /// The nodes of each Raft group. There is one group, unless the cluster has shards.
+    groups: Vec<Vec<SocketAddr>>,
+    /// The position in `groups` of the group in use.
+    group: usize,
+    /// The position in its group of the node in use, modulo the number of nodes.
     current: usize,
     connection: Option<Connection>,
     name: String,
@@ -30,10 +34,11 @@ pub(super) struct Session {
 impl Session {
     /// Creates a session that begins with the node at the position `first`, modulo the number of
     /// nodes.
-    pub(super) fn new(nodes: &[SocketAddr], first: usize) -> Self {
+    pub(super) fn new(groups: &[Vec<SocketAddr>], first: usize) -> Self {
         Self {
-            nodes: nodes.to_vec(),
-            current: first % nodes.len(),
+            groups: groups.to_vec(),
+            group: 0,
+            current: first,
             connection: None,
             name: format!("demo-{:016x}", random_seed()),
             last_number: 0,
@@ -49,18 +54,32 @@ impl Session {
             if let Some(reply) = self.attempt(&request) {
                 return reply;
             }
-            self.current = (self.current + 1) % self.nodes.len();
+            self.current += 1;
             thread::sleep(RETRY_DELAY);
         }
     }
 
     /// Sends the request to the current node. Keeps the connection only if the reply is final.
     fn attempt(&mut self, request: &[&str]) -> Option<Frame> {
-        let open = || connect(self.nodes[self.current]).ok();
+        let nodes = &self.groups[self.group];
+        let open = || connect(nodes[self.current % nodes.len()]).ok();
         let mut connection = self.connection.take().or_else(open)?;
         let reply = connection.call(request).ok().filter(|reply| !is_temporary_error(reply))?;
+        if let Some(owner) = self.redirected_group(&reply) {
+            self.group = owner;
+            return None;
+        }
         self.connection = Some(connection);
         Some(reply)
+    }
+
+    /// Returns the group to which a `MOVED` error points. Every node of that group serves the key.
+    fn redirected_group(&self, reply: &Frame) -> Option<usize> {
+        let Frame::Error(text) = reply else { return None };
+        let (_slot, address) =
+            str::from_utf8(text).ok()?.strip_prefix("MOVED ")?.split_once(' ')?;
+        let address = address.parse().ok()?;
+        self.groups.iter().position(|nodes| nodes.contains(&address))
     }
 }
 

@@ -30,16 +30,16 @@ const QUEUE_DEPTH: i64 = 20;
 /// `once-window`.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A workload. It takes the client addresses of all nodes, and runs until it gets a wrong reply
-/// that no lost write explains. The error describes that reply.
-pub(super) type Workload = fn(&[SocketAddr], &Recorder) -> Result<Infallible, String>;
+/// A workload. It takes the client addresses of each Raft group, and runs until it gets a wrong
+/// reply that no lost write explains. The error describes that reply.
+pub(super) type Workload = fn(&[Vec<SocketAddr>], &Recorder) -> Result<Infallible, String>;
 
 /// All workloads of the demo.
 pub(super) const ALL: [Workload; 3] = [counter, lock, queue];
 
 /// Increments a counter. Each reply must be the previous reply plus one.
-fn counter(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, String> {
-    let mut session = Session::new(nodes, 0);
+fn counter(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<Infallible, String> {
+    let mut session = Session::new(groups, 0);
     number(&mut session, &["DEL", COUNTER])?;
     let mut expected = 1;
     loop {
@@ -58,8 +58,8 @@ fn counter(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, Stri
 
 /// Passes a lock between two clients on different nodes. While one client holds the lock, the other
 /// must time out. Each holder must get a higher fencing token.
-fn lock(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, String> {
-    let (mut holder, mut waiter) = (Session::new(nodes, 1), Session::new(nodes, 2));
+fn lock(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<Infallible, String> {
+    let (mut holder, mut waiter) = (Session::new(groups, 1), Session::new(groups, 2));
     let ttl = OUTAGE_MAX.as_millis().to_string();
     let acquire = |session: &mut Session, owner: &str| {
         optional_number(session, &["BSETNX", LOCK, owner, &ttl, LOCK_WAIT_SECONDS])
@@ -95,8 +95,8 @@ fn lock(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, String>
 
 /// Pushes numbered jobs through one node and pops them through another. Every job must arrive once,
 /// and in order.
-fn queue(nodes: &[SocketAddr], recorder: &Recorder) -> Result<Infallible, String> {
-    let (mut producer, mut consumer) = (Session::new(nodes, 2), Session::new(nodes, 0));
+fn queue(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<Infallible, String> {
+    let (mut producer, mut consumer) = (Session::new(groups, 2), Session::new(groups, 0));
     number(&mut producer, &["DEL", QUEUE])?;
     let (mut last_pushed, mut expected) = (0, 1);
     loop {

@@ -15,7 +15,7 @@ use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{CheckReport, check_directory};
 use steadfast_server::os::FileDisk;
 
-pub(crate) use rdb::verify_rdb;
+pub(crate) use rdb::{RdbSummary, verify_rdb};
 
 use crate::bucket::{BucketPath, archives};
 use crate::offline::exit_code;
@@ -93,7 +93,7 @@ fn check_rdb(name: impl Display, file: &mut dyn Read, size: Option<u64>) -> bool
     let result = verify_rdb(file, &|_, bytes| progress.set_done(bytes));
     drop(progress);
     print_result(match &result {
-        Ok(keys) => format!("{name}: an intact RDB file with {keys} keys"),
+        Ok(it) => format!("{name}: an intact RDB file with {} keys{}", it.keys, it.shard_note()),
         Err(error) => format!("{name}: NOT USABLE: {error}"),
     });
     result.is_ok()

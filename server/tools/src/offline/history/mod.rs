@@ -13,6 +13,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::shard::Layout;
 use steadfast_server::history::{History, Point};
 
 use changes::{Change, ChangeRecorder, Subject};
@@ -95,7 +97,7 @@ fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Erro
         print(&format!("recoverable: {range}"))?;
     }
     let (mut last_entry, mut flushed_in_entry) = (None, BTreeSet::new());
-    for_each_change(
+    let layout = for_each_change(
         history,
         history.parts_with_flushes(None),
         Subject::Flushes,
@@ -117,6 +119,9 @@ fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Erro
             })
         },
     )?;
+    if let Some(layout) = layout {
+        display.suspend(|| print_notice(format!("note: this covers only shard {}", layout.name())));
+    }
     if last_entry.is_none() {
         print("no flush")?;
     }
@@ -132,10 +137,21 @@ fn key(history: &History<'_>, display: &StepDisplay, args: &KeyArgs) -> Result<(
         parts.push(since.max(range.first) + 1..=range.last);
     }
     let subject = Subject::Key { db, key: args.key.as_bytes() };
-    for_each_change(history, parts, subject, !args.no_values, |change| {
+    let layout = for_each_change(history, parts, subject, !args.no_values, |change| {
         let line = if args.json { serde_json::to_string(change)? } else { change.to_string() };
         display.suspend(|| print(&line))
     })?;
+    if let Some(layout) = layout
+        && let Some(owner) = layout.owner_of(slot_of(args.key.as_bytes()))
+        && Some(owner) != layout.local_index()
+    {
+        let (name, owner) = (layout.name(), &layout.shards()[owner].name);
+        return Err(format!(
+            "this is the history of shard {name}, but the key belongs to shard {owner}. Pass the \
+             directory of a node of that shard"
+        )
+        .into());
+    }
     check_complete(history.is_damaged())
 }
 
@@ -145,14 +161,16 @@ fn check_complete(is_damaged: bool) -> Result<(), Box<dyn Error>> {
     if is_damaged { Err(text.into()) } else { Ok(()) }
 }
 
-/// Replays the entries in `parts`, and reports each change to `subject`.
+/// Replays the entries in `parts`, and reports each change to `subject`. Returns the last layout
+/// if the entries are those of a shard.
 fn for_each_change(
     history: &History<'_>,
     parts: Vec<RangeInclusive<u64>>,
     subject: Subject<'_>,
     shows_values: bool,
     mut report: impl FnMut(&Change) -> io::Result<()>,
-) -> Result<(), Box<dyn Error>> {
+) -> Result<Option<Layout>, Box<dyn Error>> {
+    let mut layout = None;
     for part in parts.into_iter().filter(|part| !part.is_empty()) {
         let mut replay = history.replay_from(part.start() - 1)?;
         replay.expect_end(*part.end());
@@ -163,6 +181,7 @@ fn for_each_change(
             let changes = recorder.finish_entry(replay.machine());
             changes.iter().filter(|it| part.contains(&it.entry)).try_for_each(&mut report)?;
         }
+        layout = replay.machine().shard().cloned();
     }
-    Ok(())
+    Ok(layout)
 }

@@ -60,9 +60,13 @@ pub(super) fn run(args: &PurgeArgs) -> Result<String, Box<dyn Error>> {
         "0" => String::new(),
         count => format!(" {count} pending job(s) remain until they are acknowledged."),
     };
+    let shard = info.get("shard_name").map(|name| {
+        format!(" This is a node of shard {name}, so purge the nodes of the other shards too.")
+    });
+    let shard = shard.unwrap_or_default();
     Ok(format!(
         "purged {node}: it now has one snapshot of the current data, and the log after it. Its slow \
-         log and the recorded ONCE replies were erased.{jobs} {OTHER_COPIES}."
+         log and the recorded ONCE replies were erased.{jobs}{shard} {OTHER_COPIES}."
     ))
 }
 

@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::shard::Layout;
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::Point;
 use steadfast_server::os::logging::format_date;
@@ -168,10 +169,17 @@ fn finish(
     machine.move_to_new_cluster(random_id()?, newest_stamp, &mut ());
     let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
     output::write(&args.output, random_id()?, &mut machine, &signals)?;
-    println!(
-        "Wrote {0}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {0}`.",
-        args.output.display()
-    );
+    let dir = args.output.display();
+    match machine.shard().map(Layout::name) {
+        None => println!(
+            "Wrote {dir}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {dir}`."
+        ),
+        Some(name) => println!(
+            "Wrote {dir}: the new node 1 of shard {name}. This covers only shard {name}, which keeps its slots. Keep the shard's \
+             old nodes stopped, and start it with the shard secret and `steadfast server --dir {dir} --shard {name} --node-id 1 \
+             --cluster 1=HOST:PORT`."
+        ),
+    }
     drop(machine); // takes a while, and a signal must no longer report a failure
     Ok(())
 }

@@ -19,7 +19,7 @@ use folder::Folder;
 
 use crate::bucket::{BucketPath, IfExists};
 use crate::client::args::NodeArgs;
-use crate::offline::check::verify_rdb;
+use crate::offline::check::{RdbSummary, verify_rdb};
 use crate::paths::{PathKind, split_bucket_url};
 use crate::progress::{Progress, Unit, print_notice, print_result};
 use crate::redis_cli::{CliError, Download, is_stream, save};
@@ -123,11 +123,13 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
         signal.exit();
     })?;
     let mut download = Download::connect(node)?;
-    let (total, mut keys) = (download.count_keys(node)?, 0);
+    let (total, mut summary) = (download.count_keys(node)?, RdbSummary::default());
     let mut write = |out: &mut dyn Write| {
         let progress = Progress::start("backing up", Unit::Items("keys"), total);
         let copied = copy_verified(out, &progress, |out| download.copy_to(out, file));
-        copied.inspect(|counts| keys = counts.0).map(|(_, bytes)| bytes)
+        let bytes;
+        (summary, bytes) = copied?;
+        Ok(bytes)
     };
     let bytes = if let Some(object) = object {
         // A slow upload must not make the node keep its snapshot and the connection.
@@ -141,7 +143,8 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
     };
     let name = if file.as_os_str() == "-" { Path::new("standard output") } else { file };
     let print = if is_stream(file) { print_notice } else { print_result };
-    print(format!("wrote {} to {}, {bytes} bytes", counted(keys, "key"), name.display()));
+    let (keys, note) = (counted(summary.keys, "key"), summary.shard_note());
+    print(format!("wrote {keys} to {}, {bytes} bytes{note}", name.display()));
     let _ = Download::report_stored(node); // the backup is good even if the node has stopped
     Ok(())
 }
@@ -170,13 +173,13 @@ impl Write for Tee<'_> {
     }
 }
 
-/// Verifies the RDB file that `copy` writes, and passes it on to `out`. Returns the numbers of keys
-/// and bytes.
+/// Verifies the RDB file that `copy` writes, and passes it on to `out`. Returns its summary and
+/// its size in bytes.
 fn copy_verified(
     out: &mut dyn Write,
     progress: &Progress,
     copy: impl FnOnce(&mut dyn Write) -> Result<u64, CliError>,
-) -> Result<(u64, u64), CliError> {
+) -> Result<(RdbSummary, u64), CliError> {
     let failed =
         |error: io::Error| CliError::failed(format!("cannot complete the backup: {error}"));
     let (input, verifier) = io::pipe().map_err(failed)?;
@@ -187,14 +190,14 @@ fn copy_verified(
         let bytes = copy(&mut tee)?;
         drop(tee.verifier);
         let verified = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let keys = verified.map_err(|error| {
+        let summary = verified.map_err(|error| {
             CliError::failed(format!(
                 "the data from the node failed verification: {error}. No backup was made. Check the \
                  node's log, or back up another node"
             ))
         })?;
         tee.out.write_all(&tee.held).and_then(|()| tee.out.flush()).map_err(failed)?;
-        Ok((keys, bytes))
+        Ok((summary, bytes))
     })
 }
 
@@ -213,7 +216,8 @@ mod tests {
                 file.chunks(5).for_each(|chunk| out.write_all(chunk).expect("a Vec has room"));
                 Ok(0)
             });
-            assert_eq!(result.ok(), (stored == checksum).then_some((1, 0)));
+            let counts = result.ok().map(|(summary, bytes)| (summary.keys, bytes));
+            assert_eq!(counts, (stored == checksum).then_some((1, 0)));
             assert_eq!(out, file[..file.len() - if stored == checksum { 0 } else { END_BYTES }]);
         }
     }

@@ -1,0 +1,32 @@
+//! The two halves of a search across shards. Each shard searches its own keys and returns a part
+//! (`search/parts.rs`). The gateway then runs the same command again, on the parts.
+
+use alloc::rc::Rc;
+use alloc::vec::Vec;
+
+use super::find_index;
+use crate::base::error::Result;
+use crate::base::xxh3::xxh3_128_with_seed;
+use crate::search::parts::Coverage;
+use crate::shard::Layout;
+use crate::txn::View;
+
+/// What a search reads, and what it returns.
+#[derive(Clone, Debug, Default)]
+pub enum SearchScope {
+    /// The search reads all keys, and returns the reply.
+    #[default]
+    Whole,
+    /// The search reads the keys of this shard, and returns its part as a bulk string.
+    Part,
+    /// The search reads the parts of all shards, in the order of their slots, and returns the reply.
+    Merge(Rc<[Vec<u8>]>),
+}
+
+/// Returns the slots of this shard, and a hash of the index with this name or alias.
+pub(super) fn coverage(view: &View<'_>, index: &[u8]) -> Result<Coverage> {
+    let definition =
+        view.meter().temporarily(|| view.index_definition(find_index(view, index)?.0))?;
+    let definition = definition.iter().fold(0, |hash, it| xxh3_128_with_seed(it, hash) as u64);
+    Ok(Coverage { slots: view.shard().map_or(0..0, Layout::owned_slots), definition })
+}

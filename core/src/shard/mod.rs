@@ -1,0 +1,29 @@
+//! Sharding by hash slot, as in the [Redis Cluster specification]. A shard is one Raft group that
+//! owns some of the slots. This module has the [`Layout`] of the shards, and the rules that keep a
+//! request within one slot. `state/tables/shards.rs` stores the layout, and `machine/shard.rs`
+//! enforces it.
+//!
+//! [Redis Cluster specification]: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/
+
+mod layout;
+mod slots;
+
+pub use crate::base::key_hash::tag_for_slot;
+pub use layout::{CONFIGURATION_SHARD, Layout, SHARDS_MAX, Shard, is_valid_name};
+pub use slots::{CROSS_SLOT, NO_SLOTS, slot_of_command};
+pub(crate) use slots::{is_pattern_in_slot, merge_slots};
+
+/// The semantics level that introduced shards.
+pub const LEVEL: u32 = 2;
+
+/// The limit on the encoded size of the ACL users of a shard, in bytes. Every change sends a copy
+/// of all users to each shard.
+pub const USERS_BYTES_MAX: usize = 1 << 20;
+
+/// The limit on the channel and the message of a `PUBLISH` on a shard, in bytes. The message waits
+/// in memory until it has been sent to every node of the other shards.
+pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The limit on the arguments that define the search indexes and aliases of a shard, in bytes. They
+/// are copied together with the users.
+pub(crate) const INDEXES_BYTES_MAX: usize = 256 << 10;

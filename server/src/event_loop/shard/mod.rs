@@ -1,0 +1,643 @@
+//! Runs a node as part of a shard: redirects the commands for other shards, keeps the users,
+//! settings, queue rules and indexes equal on all shards, and searches all shards (`search.rs`).
+//! `crate::shard` has the links that this uses.
+//!
+//! A change to those definitions takes three steps. The gateway sends it to the configuration
+//! shard, whose log gives it a version. The leader of each other shard sees that version in a
+//! status, fetches a copy and logs it. The gateway replies once every shard reports the version.
+
+pub(super) mod search;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::Principal;
+use steadfast_core::machine::shard::SHARD;
+use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS};
+use steadfast_core::spec::Flags;
+use steadfast_replication::types::Role;
+use tokio::io::DuplexStream;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::dispatch::{CallState, send_reply};
+use super::{EventLoop, SharedEventLoop};
+use crate::client::packed::PackedCommands;
+use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo};
+use crate::commands::{ResolvedCommand, find};
+use crate::frontend::Frontend;
+use crate::info::topology;
+use crate::lifecycle::FatalError;
+use crate::replica::AppliedTransaction;
+use crate::shard::{
+    Command, FRAME_BYTES_MAX, Links, Receiver, Request, RequestError, Response, encode_nodes,
+};
+
+/// The configuration shard logs a change only within this time after it has accepted the
+/// connection. A change whose outcome is unknown can then not overtake the client's next one.
+const CHANGE_WINDOW: Duration = Duration::from_secs(5);
+/// Added to [`CHANGE_WINDOW`] by the sender, for the error of the receiver's estimate of log time.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pause before a leader tries again to log the change of another shard.
+const UPDATE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often a starting node logs that it waits for the configuration shard.
+const STARTUP_WARNING_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after its start a node of the configuration shard waits to hear from another shard.
+const FIRST_LINK_WAIT: Duration = Duration::from_secs(10);
+/// How many changes a node sends to the configuration shard at once.
+const FORWARDED_MAX: usize = 4;
+/// How often the members' addresses and health are checked for changes.
+const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+
+const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
+    "ERR with shards, users, settings, queue rules and indexes cannot be changed in a transaction or with \
+     ONCE; the command was not applied. Send it on its own, and repeat it if the outcome is unknown",
+);
+const ADDRESS_WITH_SETTINGS: ReplyError = ReplyError::from_static(
+    "ERR with shards, one CONFIG SET cannot change both this node's address and shared settings; \
+     nothing was changed. Send two commands",
+);
+const CHANGE_TOO_LARGE: ReplyError = ReplyError::from_static(
+    "ERR with shards, a change to users, settings, queue rules or indexes may have at most 1 MiB; it \
+     was not applied. Split it into several commands",
+);
+const CONFIGURATION_SHARD_UNAVAILABLE: ReplyError = ReplyError::from_static(
+    "TRYAGAIN the configuration shard is not available; the command was not applied. See `steadfast \
+     shard status`",
+);
+const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
+    "UNKNOWN the configuration shard did not answer; the command may have been applied. Repeat it",
+);
+const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
+    "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
+     if the request has no key; nothing was changed",
+);
+
+/// What to do with a command that involves other shards.
+enum Job {
+    /// Change the definitions for a client.
+    Change(ReplyTo),
+    /// Change the definitions for the flags and config files of this node.
+    Startup,
+    /// Search all shards. `read_index` was taken from the client's read.
+    Search { to: ReplyTo, read_index: Option<u64> },
+}
+
+/// Bytes of commands or search results that are charged to the memory for clients, until it is dropped.
+pub(super) struct Charge {
+    total: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Charge {
+    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Self {
+        total.update(|total| total + bytes);
+        Self { total: Rc::clone(total), bytes }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.update(|total| total - self.bytes);
+    }
+}
+
+/// The sums of all [`Charge`]s, in bytes.
+#[derive(Clone, Default)]
+struct Charged {
+    commands: Rc<Cell<usize>>,
+    parts: Rc<Cell<usize>>,
+}
+
+impl Charged {
+    /// Charges these bytes and those of the links to the memory for clients.
+    fn update(&self, front: &Frontend, links: &Links) {
+        let bytes = links.memory_bytes() + self.commands.get() + self.parts.get();
+        front.clients.budget().set_link_bytes(bytes);
+    }
+}
+
+/// The event loop's own state as part of a shard.
+pub(super) struct Sharding {
+    /// A connection has at most one job.
+    jobs: mpsc::UnboundedSender<(Command, Job, Charge)>,
+    charged: Charged,
+    /// The leader, the term, the number of shards and the version in the last status.
+    announced: (u64, u64, usize, u64),
+    next_status_at: Duration,
+}
+
+// ---- routing ----
+
+/// Checks that this shard may run or queue a command.
+#[inline(never)]
+pub(super) fn admit(
+    node: &EventLoop,
+    call: &CallState<'_>,
+    found: ResolvedCommand,
+    argv: &[&[u8]],
+) -> Result<(), ReplyError> {
+    if found.flags().contains(Flags::CHANGES_DEFINITIONS) {
+        let is_allowed = !call.in_multi && !node.is_recorded(call, found, argv);
+        return if is_allowed { Ok(()) } else { Err(DEFINITION_NOT_ALLOWED) };
+    }
+    if found.flags().contains(Flags::ALL_SHARDS) && !call.in_multi && node.sharding.is_some() {
+        return if has_slots(node) { Ok(()) } else { Err(NO_SLOTS) };
+    }
+    match (found.slot(argv)?, call.once) {
+        (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read(found) => Ok(()),
+        (Some(slot), _) => check_owner(node, call, slot),
+        // The slot of a transaction is known only in `admit_exec`.
+        (None, Some(once)) if !call.in_multi && node.is_recorded(call, found, argv) => {
+            check_owner(node, call, slot_of(once.session))
+        }
+        (None, _) => Ok(()),
+    }
+}
+
+const fn is_read(found: ResolvedCommand) -> bool {
+    matches!(found, ResolvedCommand::Core(spec) if !spec.handler.is_write())
+}
+
+/// Redirects a `ONCE` transaction that has no key and watches none to the shard of its session.
+pub(super) fn admit_exec(
+    node: &EventLoop,
+    call: &CallState<'_>,
+    calls: &PackedCommands,
+) -> Result<(), ReplyError> {
+    let has_key = |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(&argv)) != Ok(None);
+    match call.once.filter(|_| node.machine().shard().is_some()) {
+        Some(once) if !calls.commands().any(has_key) => {
+            check_owner(node, call, slot_of(once.session))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a `ONCE` without a command has reached the shard that would have run the request.
+/// Any other shard would report a request that has run as cancelled.
+pub(super) fn admit_settle(
+    node: &EventLoop,
+    call: &CallState<'_>,
+    key: Option<&[u8]>,
+) -> Result<(), ReplyError> {
+    if node.machine().shard().is_none() || is_injected(Canary::OnceSettledAnywhere) {
+        return Ok(());
+    }
+    check_owner(node, call, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
+}
+
+#[inline]
+fn check_owner(node: &EventLoop, call: &CallState<'_>, slot: u16) -> Result<(), ReplyError> {
+    match node.machine().shard() {
+        Some(layout) if !layout.owns(slot) => Err(redirect(node, call, layout, slot)),
+        _ => Ok(()),
+    }
+}
+
+#[cold]
+fn redirect(node: &EventLoop, call: &CallState<'_>, layout: &Layout, slot: u16) -> ReplyError {
+    let client = node.front.clients.get(call.client_id);
+    let uses_tls = client.is_some_and(|client| client.session.borrow().endpoints.is_tls);
+    let owner = layout.owner_of(slot).map(|it| topology::other_shard(node.view(), it, uses_tls));
+    let Some(leader) = owner.as_ref().and_then(|owner| owner.nodes.first()) else {
+        return NO_SLOTS;
+    };
+    ReplyError::new(format!("MOVED {slot} {}:{}", leader.host, leader.port))
+}
+
+// ---- changes to the definitions ----
+
+/// Returns whether changes to the definitions go to the configuration shard.
+pub(super) fn shares_definitions(node: &EventLoop) -> bool {
+    has_slots(node) && node.sharding.is_some() && !is_injected(Canary::DefinitionsChangedLocally)
+}
+
+fn has_slots(node: &EventLoop) -> bool {
+    node.machine().shard().is_some_and(|layout| !layout.shards().is_empty())
+}
+
+/// Returns whether the replicated part of a node-local command is a change for all shards.
+///
+/// # Errors
+/// It also changes this node's address, which only this shard records.
+pub(super) fn is_shared_setting(node: &EventLoop, logged: &[Vec<u8>]) -> Result<bool, ReplyError> {
+    if !shares_definitions(node) || !logged[0].eq_ignore_ascii_case(b"CONFIG") {
+        return Ok(false);
+    }
+    match logged.iter().skip(2).step_by(2).any(|name| name == b"announced") {
+        true if logged.len() > 4 => Err(ADDRESS_WITH_SETTINGS),
+        has_address => Ok(!has_address),
+    }
+}
+
+/// Sends a client's command to the configuration shard. `exec` runs on this node once all shards
+/// have the change.
+pub(super) fn forward(
+    node: &mut EventLoop,
+    client: &Rc<Client>,
+    call: &CallState<'_>,
+    logged: &[impl AsRef<[u8]>],
+    exec: Option<Box<ExecPlan>>,
+) {
+    let login = client.session.borrow().login.clone();
+    let password = login.provisional(node.machine().last_stamp().time);
+    let change = Command {
+        user: login.name().to_vec(),
+        password: password.map(|hash| hash.to_vec()).unwrap_or_default(),
+        db: call.db as u32,
+        argv: logged.iter().map(|argument| Bytes::copy_from_slice(argument.as_ref())).collect(),
+    };
+    if change.argument_bytes() > FRAME_BYTES_MAX / 2 {
+        return send_reply(client, call, &Reply::Error(CHANGE_TOO_LARGE));
+    }
+    if exec.is_some() {
+        node.front.stats.activity.leave_untimed(); // the command is timed when its plan runs
+    }
+    let mut replies = client.replies.borrow_mut();
+    let ticket = replies.reserve(ReplySlot::Pending { protocol: call.protocol, exec });
+    replies.stall(); // later commands must see this change
+    submit(node, change, Job::Change(ReplyTo::new(client, ticket)));
+}
+
+fn submit(node: &EventLoop, command: Command, job: Job) {
+    let sharding = node.sharding.as_ref().expect("only a shard involves other shards");
+    let charge = Charge::new(&sharding.charged.commands, command.argument_bytes());
+    drop(sharding.jobs.send((command, job, charge))); // fails only while the node stops
+}
+
+/// Passes the applied layout and this node's status to the links. Most calls change nothing.
+#[inline(never)]
+pub(super) fn update_links(node: &mut EventLoop, now: Duration) {
+    if let Some(argv) = node.startup.take_shared_changes() {
+        let (user, argv) = (Principal::INTERNAL.user.to_vec(), argv.into_iter().map(Bytes::from));
+        let change = Command { user, argv: argv.collect(), ..Command::default() };
+        submit(node, change, Job::Startup);
+    }
+    let EventLoop { sharding: Some(sharding), front, replica, .. } = node else { return };
+    let Some(links) = &front.links else { return };
+    sharding.charged.update(front, links);
+    // Until the node has registered, the log can still cancel requests that it has applied.
+    let Some(layout) = replica.machine().shard().filter(|_| replica.is_registered()) else {
+        return;
+    };
+    let status = replica.status();
+    let summary = (status.leader_id(), status.term(), layout.shards().len(), layout.version());
+    if std::mem::replace(&mut sharding.announced, summary) != summary
+        || now >= sharding.next_status_at
+    {
+        sharding.next_status_at = now + STATUS_INTERVAL;
+        let (view, layout) = (node.view(), node.machine().shard());
+        if let Some((links, layout)) = view.front.links.as_ref().zip(layout) {
+            links.update(layout, topology::shard_status(view));
+        }
+    }
+}
+
+/// Makes the node part of a shard, and starts the tasks that this needs.
+pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links: Links) {
+    let (links, (jobs, pending)) = (Rc::new(links), mpsc::unbounded_channel());
+    let (announced, next_status_at, charged): (_, _, Charged) = Default::default();
+    event_loop.borrow_mut().sharding =
+        Some(Sharding { jobs, charged: charged.clone(), announced, next_status_at });
+    event_loop.borrow_mut().front.links = Some(Rc::clone(&links));
+    let node = ShardNode {
+        event_loop: Rc::clone(event_loop),
+        links: Rc::clone(&links),
+        charged,
+        changes: Rc::new(Semaphore::new(FORWARDED_MAX)),
+        searches: Rc::new(Semaphore::new(search::SEARCHES_MAX as usize)),
+    };
+    tasks.spawn_local(links.dial_all(node.clone()));
+    tasks.spawn_local(node.clone().listen());
+    tasks.spawn_local(node.clone().follow_other_shards());
+    tasks.spawn_local(node.run_jobs(pending));
+}
+
+/// The handle of the tasks that serve a shard.
+#[derive(Clone)]
+struct ShardNode {
+    event_loop: SharedEventLoop,
+    links: Rc<Links>,
+    charged: Charged,
+    /// The permits to send a change, and to collect the parts of a search.
+    changes: Rc<Semaphore>,
+    searches: Rc<Semaphore>,
+}
+
+/// What a leader must add to its log, because another shard has changed.
+enum Update {
+    /// A copy of the definitions from the shard at this position.
+    Definitions(usize),
+    /// The addresses of the nodes of the shard with this name.
+    Nodes(String, String),
+}
+
+impl ShardNode {
+    async fn listen(self) {
+        let (host, port) = {
+            let event_loop = self.event_loop.borrow();
+            (event_loop.config().peer_bind_host(), event_loop.config().shard.port)
+        };
+        match self.links.bind(&host, port).await {
+            Ok(listener) => Rc::clone(&self.links).accept_all(listener, self).await,
+            Err(source) => {
+                self.event_loop.borrow_mut().stop(Err(FatalError::ShardPort {
+                    host,
+                    port,
+                    source,
+                }));
+            }
+        }
+    }
+
+    /// Runs each job in a task of its own, because all of them may wait for the same shard.
+    async fn run_jobs(self, mut pending: mpsc::UnboundedReceiver<(Command, Job, Charge)>) {
+        let mut tasks = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased; // a panic must stop the node
+                Some(ended) = tasks.join_next() => ended.expect("a job does not panic"),
+                Some(job) = pending.recv() => drop(tasks.spawn_local(self.clone().run_job(job))),
+            }
+        }
+    }
+
+    async fn run_job(self, (command, job, _charge): (Command, Job, Charge)) {
+        match job {
+            Job::Change(to) => self.change_for_client(&command, to).await,
+            Job::Startup => self.change_for_startup(&command).await,
+            Job::Search { to, read_index } => self.search_all_shards(command, to, read_index).await,
+        }
+    }
+
+    /// Adds `bytes` to a charge, unless the memory for clients has no room for them.
+    fn grow_charge(&self, charge: &mut Charge, bytes: usize) -> bool {
+        let node = self.event_loop.borrow();
+        self.charged.update(&node.front, &self.links);
+        let fits = bytes <= node.budget().available();
+        if fits {
+            *charge = Charge::new(&charge.total, charge.bytes + bytes);
+            self.charged.update(&node.front, &self.links);
+        }
+        fits
+    }
+
+    async fn change_for_client(&self, change: &Command, to: ReplyTo) {
+        // The change must not overtake the earlier commands of its connection.
+        while !to.client.replies.borrow().is_head(to.ticket) {
+            if to.client.is_closed() {
+                return;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let request_timeout = self.event_loop.borrow().config().request_timeout();
+        let result = async {
+            let response = self.commit(change, Instant::now() + request_timeout).await?;
+            let is_done = || self.shards_without(response.version).is_empty().then_some(());
+            let confirmed = timeout(request_timeout, self.links.wait_for(is_done)).await;
+            // An error also waits, because "Index already exists" must hold on all shards.
+            let reply = response.to_reply();
+            match confirmed {
+                Ok(()) => reply,
+                Err(_) => Err(unconfirmed(reply.err(), &self.shards_without(response.version))),
+            }
+        };
+        let reply = result.await.unwrap_or_else(Reply::Error);
+        let mut node = self.event_loop.borrow_mut();
+        if let Reply::Error(error) = &reply {
+            node.front.stats.activity.commands.record_error(error);
+        }
+        let plan = to.client.replies.borrow_mut().take_plan(to.ticket);
+        match plan {
+            Some(plan) => {
+                let index = node.machine().applied_index();
+                node.finish_exec(AppliedTransaction { to, plan, replies: vec![reply], index });
+            }
+            None => to.send(&node.front.clients, &reply),
+        }
+    }
+
+    /// Applies this node's changed flags and config files. The node serves once its own shard has
+    /// them, so that it does not depend on any shard but the configuration shard.
+    async fn change_for_startup(&self, change: &Command) {
+        let version = loop {
+            let outcome = self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await;
+            match outcome.map(|response| response.to_reply().map(|_| response.version)) {
+                Ok(Ok(version)) => break version,
+                Ok(Err(error)) => {
+                    let error = error.text().escape_ascii();
+                    tracing::error!(
+                        "the configuration shard has rejected the changed flags: {error}"
+                    );
+                    return self
+                        .event_loop
+                        .borrow_mut()
+                        .stop(Err(FatalError::StartConfigNotApplied));
+                }
+                Err(_) => tracing::warn!(
+                    "this node's flags or config files change users or settings of all shards, but \
+                     the configuration shard is not available. The node serves once it is"
+                ),
+            }
+        };
+        self.links.wait_for(|| (self.version() >= version).then_some(())).await;
+        self.event_loop.borrow_mut().startup.finish_shared_changes();
+    }
+
+    /// Commits a change in the configuration shard. Starts no attempt after `deadline`.
+    async fn commit(&self, change: &Command, deadline: Instant) -> Result<Response, ReplyError> {
+        let _permit = timeout_at(deadline, self.changes.acquire()).await;
+        while Instant::now() < deadline {
+            let request = Request { change: Some(change.clone()), search: None };
+            let outcome = if self.with_layout(Layout::local_index) == Some(CONFIGURATION_SHARD) {
+                let unanswered = RequestError::Unanswered(Instant::now());
+                self.respond(request, self.log_time()).await.ok_or(unanswered)
+            } else {
+                self.links.request(CONFIGURATION_SHARD, request).await
+            };
+            match outcome {
+                Ok(response) if !response.to_reply().is_err_and(|it| is_temporary(&it)) => {
+                    return Ok(response);
+                }
+                Ok(_) | Err(RequestError::NotSent) => {}
+                Err(RequestError::Unanswered(sent_at)) => {
+                    sleep_until(sent_at + CHANGE_WINDOW + CLOCK_MARGIN).await;
+                    return Err(CHANGE_UNANSWERED);
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Err(CONFIGURATION_SHARD_UNAVAILABLE)
+    }
+
+    /// Returns the names of the shards that are not known to have this version of the definitions.
+    fn shards_without(&self, version: u64) -> Vec<String> {
+        self.with_layout(|layout| {
+            let has_version = |at| match at {
+                _ if Some(at) == layout.local_index() => layout.version() >= version,
+                CONFIGURATION_SHARD => true,
+                _ if is_injected(Canary::DefinitionsConfirmedEarly) => true,
+                _ => self.links.version_of(at) >= Some(version),
+            };
+            let shards = layout.shards().iter().enumerate();
+            Some(
+                shards.filter(|(at, _)| !has_version(*at)).map(|(_, it)| it.name.clone()).collect(),
+            )
+        })
+        .unwrap_or_else(|| vec![self.event_loop.borrow().config().shard.name.clone()])
+    }
+
+    /// Returns whether no other shard has newer definitions, as far as this node can tell. That is
+    /// false after a recovery from an old state, when a change would bring back the old definitions.
+    fn has_newest_definitions(&self) -> bool {
+        let shards = self.shard_count();
+        match (CONFIGURATION_SHARD + 1..shards).filter_map(|at| self.links.version_of(at)).max() {
+            Some(newest) => newest <= self.version(),
+            None => shards == 1 || self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT,
+        }
+    }
+
+    /// While this node leads, logs the newer definitions and addresses that other shards report.
+    async fn follow_other_shards(self) {
+        loop {
+            let argv: Vec<Bytes> = match self.links.wait_for(|| self.next_update()).await {
+                Update::Nodes(name, nodes) => {
+                    vec![SHARD.into(), "NODES".into(), name.into(), nodes.into()]
+                }
+                Update::Definitions(shard) => {
+                    match self.links.request(shard, Request::default()).await {
+                        Ok(copy) if copy.version > self.version() => {
+                            let version = copy.version.to_string().into();
+                            vec![SHARD.into(), "DEFINITIONS".into(), version, copy.bytes]
+                        }
+                        _ => {
+                            sleep(RETRY_PAUSE).await;
+                            continue;
+                        }
+                    }
+                }
+            };
+            let change =
+                Command { user: Principal::INTERNAL.user.to_vec(), argv, ..Command::default() };
+            if let Some(Reply::Error(error)) = self.propose(&change, UnixMillis(u64::MAX)).await {
+                if !is_temporary(&error) {
+                    let error = error.text().escape_ascii();
+                    tracing::warn!("cannot log a change of another shard: {error}. Retrying");
+                }
+                sleep(UPDATE_RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    fn next_update(&self) -> Option<Update> {
+        if self.event_loop.borrow().replica.status().role() != Role::Leader {
+            return None;
+        }
+        self.with_layout(|layout| {
+            let mut others =
+                layout.shards().iter().enumerate().filter(|(_, it)| it.name != layout.name());
+            // Any shard can supply a copy. For equal versions, the configuration shard is preferred.
+            let newest = others.clone().rev().max_by_key(|(at, _)| self.links.version_of(*at))?.0;
+            if self.links.version_of(newest) > Some(layout.version()) {
+                return Some(Update::Definitions(newest));
+            }
+            others.find_map(|(at, shard)| {
+                let status =
+                    Some(self.links.view(at, shard).status).filter(|it| it.is_available)?;
+                let nodes =
+                    Some(encode_nodes(&status.nodes)).filter(|nodes| *nodes != shard.nodes)?;
+                Some(Update::Nodes(shard.name.clone(), nodes))
+            })
+        })
+    }
+
+    /// Logs a command in this shard, unless log time has passed `latest`. Returns its reply, or
+    /// `None` if the outcome is unknown.
+    async fn propose(&self, change: &Command, latest: UnixMillis) -> Option<Reply<'static>> {
+        let (reply, request_timeout) = {
+            let EventLoop { front, replica, .. } = &mut *self.event_loop.borrow_mut();
+            let principal = Principal { user: &change.user, ..Principal::INTERNAL };
+            let (password, db) = (change.password[..].try_into().ok(), change.db as u16);
+            let reply =
+                replica.propose_awaited(front, (principal, password), latest, db, &change.argv);
+            (reply, front.env.config().request_timeout())
+        };
+        let reply = match reply {
+            Some(reply) => timeout(request_timeout, reply).await.ok()?.ok()?,
+            None => None,
+        };
+        Some(reply.unwrap_or(Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)))
+    }
+
+    fn with_layout<T>(&self, read: impl FnOnce(&Layout) -> Option<T>) -> Option<T> {
+        self.event_loop.borrow().machine().shard().and_then(read)
+    }
+
+    fn shard_count(&self) -> usize {
+        self.with_layout(|layout| Some(layout.shards().len())).unwrap_or(0)
+    }
+
+    fn version(&self) -> u64 {
+        self.with_layout(|layout| Some(layout.version())).unwrap_or(0)
+    }
+}
+
+impl Receiver for ShardNode {
+    fn log_time(&self) -> UnixMillis {
+        let node = self.event_loop.borrow();
+        node.replica.log_time(&node.front.env)
+    }
+
+    fn deliver(&self, channel: &[u8], payload: &[u8]) {
+        let EventLoop { front, replica, .. } = &mut *self.event_loop.borrow_mut();
+        replica.deliver_from_other_shard(front, channel, payload);
+    }
+
+    async fn search(&self, command: &Command, output: DuplexStream) {
+        self.run_part(command, output).await;
+    }
+
+    async fn respond(&self, request: Request, accepted: UnixMillis) -> Option<Response> {
+        let Some(change) = request.change else {
+            let node = self.event_loop.borrow();
+            node.replica.check_health().ok().filter(|()| node.replica.is_registered())?;
+            let copy = node.machine().shared_definitions();
+            return Some(Response::from_copy(copy.version, copy.bytes));
+        };
+        let reply = if self.has_newest_definitions() {
+            self.propose(&change, accepted.plus(CHANGE_WINDOW.as_millis() as u64)).await?
+        } else {
+            Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)
+        };
+        Some(Response::from_reply(&reply, self.version()))
+    }
+}
+
+/// Returns whether an error means that the change was not applied, and may succeed later.
+fn is_temporary(error: &ReplyError) -> bool {
+    error.text().starts_with(b"TRYAGAIN")
+}
+
+/// Returns the error for a change that `shards` lack. If the configuration shard has rejected it, the
+/// reason may be an earlier attempt of the same change.
+fn unconfirmed(rejection: Option<ReplyError>, shards: &[String]) -> ReplyError {
+    let outcome = rejection.map_or_else(
+        || "applied the change".to_owned(),
+        |error| format!("replied `{}`", error.text().escape_ascii()),
+    );
+    ReplyError::new(format!(
+        "UNKNOWN the configuration shard has {outcome}, but these shards have not confirmed it: {}. \
+         See `steadfast shard status`, and repeat the command to wait again",
+        shards.join(", ")
+    ))
+}

@@ -1,0 +1,486 @@
+//! The tasks that dial, accept and serve the connections between shards.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::shard::{Layout, Shard};
+use steadfast_replication::ports::{Listener, Net, Stream, bind_first};
+use steadfast_replication::transport::shard::ShardAuth;
+use steadfast_replication::transport::{ConnectionTasks, KeepOpen, LogLimit, frame};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, DuplexStream};
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::{AbortHandle, JoinSet, coop};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::connection::{
+    self, CONNECT_TIMEOUT, INPUT_BYTES_MAX, SILENCE_MAX, SMALL_FRAME_BYTES, unexpected_frame,
+    within,
+};
+use super::directory::{Direction, Directory, Link, ShardView};
+use super::outbox::Outbox;
+use super::problems::{Faults, LinkProblems};
+use super::wire::{Body, CHUNK_BYTES, Command, Published, Request, Response, Status};
+use crate::config::{ShardSettings, address};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause before a node is dialled again. It doubles with each failure, up to the second value.
+const REDIAL_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
+/// The estimated memory of a link, in bytes.
+pub(crate) const LINK_BYTES: usize = 4 * SMALL_FRAME_BYTES;
+/// How many copies of the definitions may be in memory for other shards at once.
+const COPIES_MAX: usize = 2;
+/// A connection is reused for another search within this time, well before the other end closes it.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// A shard's position in the layout, and the host and the port of one of its nodes.
+type Target = (usize, (String, u16));
+
+/// A connection whose search has ended, with the time at which it did.
+type IdleConnection = (Target, Instant, Box<dyn Stream>);
+
+/// Handles what the other shards send.
+pub(crate) trait Receiver: Clone + 'static {
+    /// Returns this node's estimate of log time.
+    fn log_time(&self) -> UnixMillis;
+    /// Delivers a published message to this node's subscribers.
+    fn deliver(&self, channel: &[u8], payload: &[u8]);
+    /// Runs this shard's part of a search, and writes the reply to `output`.
+    async fn search(&self, command: &Command, output: DuplexStream);
+    /// Answers any other request, or returns `None` if its outcome is unknown. `accepted` is the log time at
+    /// which its connection was accepted.
+    async fn respond(&self, request: Request, accepted: UnixMillis) -> Option<Response>;
+}
+
+/// Why a [`Request`] got no response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RequestError {
+    /// No node has received the request.
+    NotSent,
+    /// A node that has accepted the connection before this time may have received the request.
+    Unanswered(Instant),
+}
+
+/// The links of this node, shared by their tasks and the event loop.
+pub(crate) struct Links {
+    net: Box<dyn Net>,
+    auth: ShardAuth,
+    directory: RefCell<Directory>,
+    /// Notified when the directory or this node's status has changed.
+    changed: Notify,
+    status: RefCell<Rc<Status>>,
+    outbox: RefCell<Outbox>,
+    /// Notified when there is a new status or message to send.
+    has_output: Notify,
+    /// Notified when the outbox has removed a link.
+    overflowed: Notify,
+    overflow_count: Cell<u64>,
+    faults: RefCell<Faults>,
+    input: Semaphore,
+    copies: Semaphore,
+    idle: RefCell<Vec<IdleConnection>>,
+    next_link: Cell<u64>,
+    log_limit: RefCell<LogLimit>,
+}
+
+/// Removes a link from the directory and the outbox when its task ends or is aborted.
+struct OpenLink<'a>(&'a Links, Link);
+
+impl Drop for OpenLink<'_> {
+    fn drop(&mut self) {
+        let Self(links, link) = *self;
+        links.directory.borrow_mut().remove(link);
+        links.outbox.borrow_mut().remove_link(link.number);
+        links.changed.notify_waiters();
+    }
+}
+
+impl Links {
+    pub(crate) fn new(net: Box<dyn Net>, auth: ShardAuth) -> Self {
+        Self {
+            net,
+            auth,
+            directory: RefCell::default(),
+            changed: Notify::new(),
+            status: RefCell::default(),
+            outbox: RefCell::default(),
+            has_output: Notify::new(),
+            overflowed: Notify::new(),
+            overflow_count: Cell::new(0),
+            faults: RefCell::default(),
+            input: Semaphore::new(INPUT_BYTES_MAX),
+            copies: Semaphore::new(COPIES_MAX),
+            idle: RefCell::default(),
+            next_link: Cell::new(0),
+            log_limit: RefCell::default(),
+        }
+    }
+
+    /// Adopts the applied layout, and sends this node's status if it has changed.
+    pub(crate) fn update(&self, layout: &Layout, status: Status) {
+        self.idle.borrow_mut().retain(|(_, since, _)| since.elapsed() < IDLE_MAX);
+        let is_new = **self.status.borrow() != status;
+        if is_new {
+            self.status.replace(Rc::new(status));
+            self.has_output.notify_waiters();
+        }
+        if self.directory.borrow_mut().set_layout(layout) || is_new {
+            self.changed.notify_waiters();
+        }
+        self.faults.borrow_mut().update(&self.directory.borrow(), layout.version());
+    }
+
+    /// Returns the lasting faults of this node, whose definitions have this version.
+    pub(crate) fn problems(&self, version: u64) -> LinkProblems {
+        self.faults.borrow().problems(&self.directory.borrow(), version)
+    }
+
+    /// Returns how many links were closed because too many published messages were waiting.
+    pub(crate) const fn overflow_count(&self) -> u64 {
+        self.overflow_count.get()
+    }
+
+    /// Waits until `find` returns a value. It is called again after every change of a status.
+    pub(crate) async fn wait_for<T>(&self, mut find: impl FnMut() -> Option<T>) -> T {
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    /// Describes another shard, given its position and its entry in the layout.
+    pub(crate) fn view(&self, shard: usize, recorded: &Shard) -> ShardView {
+        self.directory.borrow().view(shard, recorded)
+    }
+
+    /// Returns the highest version of the definitions on any linked node of another shard.
+    pub(crate) fn version_of(&self, shard: usize) -> Option<u64> {
+        self.directory.borrow().version_of(shard)
+    }
+
+    /// Sends a published message to every linked node, at most once. `free_bytes` is the unused
+    /// memory for clients.
+    pub(crate) fn publish(&self, channel: &[u8], payload: &[u8], free_bytes: usize) {
+        let removed = self.outbox.borrow_mut().push(free_bytes, |out| {
+            let [channel, payload] = [channel, payload].map(Bytes::copy_from_slice);
+            connection::encode(out, Some(Body::Published(Published { channel, payload })));
+        });
+        self.has_output.notify_waiters();
+        if removed > 0 {
+            self.overflowed.notify_waiters();
+        }
+    }
+
+    /// Returns the estimated bytes of all links and their buffers.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        (self.directory.borrow().link_count() + self.idle.borrow().len()) * LINK_BYTES
+            + self.outbox.borrow().memory_bytes()
+            + (INPUT_BYTES_MAX - self.input.available_permits())
+    }
+
+    /// Sends a request to the first node of a shard that can be reached, and awaits the response.
+    ///
+    /// # Errors
+    /// No node can be reached, or the node does not answer.
+    pub(crate) async fn request(
+        &self,
+        shard: usize,
+        request: Request,
+    ) -> Result<Response, RequestError> {
+        let addresses = self.directory.borrow().addresses_of(shard);
+        for (host, port) in addresses {
+            let Ok(mut stream) = self.connect(shard, &host, port).await else { continue };
+            let unanswered = RequestError::Unanswered(Instant::now());
+            connection::write(&mut stream, Some(Body::Request(request)))
+                .await
+                .or(Err(unanswered))?;
+            return match connection::read(&mut stream, &self.input).await {
+                Ok(Some(Body::Response(response))) => Ok(response),
+                _ => Err(unanswered),
+            };
+        }
+        Err(RequestError::NotSent)
+    }
+
+    /// Runs a search on one node of a shard. Later attempts choose other nodes. Passes the bytes of
+    /// the reply to `receive` for as long as that returns true. Returns `None` if they are incomplete.
+    pub(crate) async fn search(
+        &self,
+        (shard, attempt): (usize, usize),
+        command: &Command,
+        mut receive: impl FnMut(&[u8]) -> bool,
+    ) -> Option<()> {
+        let addresses = self.directory.borrow().addresses_of(shard);
+        let target = (shard, addresses.get(attempt.checked_rem(addresses.len())?)?.clone());
+        let idle = self.idle.borrow_mut().extract_if(.., |it| it.0 == target).next();
+        let mut stream = match idle {
+            Some((.., stream)) => stream,
+            None => self.connect(shard, &target.1.0, target.1.1).await.ok()?,
+        };
+        let request = Request { change: None, search: Some(command.clone()) };
+        connection::write(&mut stream, Some(Body::Request(request))).await.ok()?;
+        loop {
+            // Another node of the shard may answer sooner than one that misses a heartbeat.
+            let frame = within(2 * HEARTBEAT_INTERVAL, connection::read(&mut stream, &self.input));
+            match frame.await.ok()? {
+                None => {}
+                Some(Body::Response(response)) if response.bytes.is_empty() => break,
+                Some(Body::Response(response)) if receive(&response.bytes) => {}
+                Some(_) => return None,
+            }
+        }
+        self.idle.borrow_mut().push((target, Instant::now(), stream));
+        Some(())
+    }
+
+    /// Listens on `port` at the first address of `host` that can be bound. A name that does not
+    /// resolve is looked up again, as for the peer port.
+    ///
+    /// # Errors
+    /// No address can be bound.
+    pub(crate) async fn bind(&self, host: &str, port: u16) -> io::Result<Box<dyn Listener>> {
+        loop {
+            match self.net.resolve(host, port).await {
+                Ok(addresses) => return Ok(bind_first(&*self.net, addresses).await?.0),
+                Err(_) => sleep(REDIAL_PAUSES[1]).await,
+            }
+        }
+    }
+
+    /// Serves the connections of `listener` for as long as the node runs.
+    pub(crate) async fn accept_all(
+        self: Rc<Self>,
+        mut listener: Box<dyn Listener>,
+        receiver: impl Receiver,
+    ) {
+        let mut tasks = ConnectionTasks::new(listener.connections_max() + ShardSettings::LINKS_MAX);
+        loop {
+            let Ok((stream, peer)) = listener.accept().await else {
+                sleep(REDIAL_PAUSES[0]).await; // the process may be out of file descriptors
+                continue;
+            };
+            let (links, receiver) = (Rc::clone(&self), receiver.clone());
+            // The dialer logs the errors, because it knows which node it wanted to reach.
+            let serve =
+                async move |keep_open| drop(links.accept(stream, keep_open, receiver).await);
+            tasks.spawn(peer.ip(), serve).await;
+        }
+    }
+
+    /// Keeps a link open to each known node of the other shards, for as long as the node runs.
+    pub(crate) async fn dial_all(self: Rc<Self>, receiver: impl Receiver) {
+        let (mut tasks, mut dialers) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+        loop {
+            let wanted: BTreeSet<Target> = {
+                let directory = self.directory.borrow();
+                let of =
+                    |shard| directory.addresses_of(shard).into_iter().map(move |it| (shard, it));
+                directory.others().flat_map(of).collect()
+            };
+            dialers.iter().filter(|(it, _)| !wanted.contains(it)).for_each(|(_, it)| it.abort());
+            dialers.retain(|target, _| wanted.contains(target));
+            for target in wanted {
+                let dial = Rc::clone(&self).dial(target.clone(), receiver.clone());
+                dialers.entry(target).or_insert_with(|| tasks.spawn_local(dial));
+            }
+            tokio::select! {
+                biased; // a panic must stop the node
+                Some(Err(error)) = tasks.join_next() => assert!(error.is_cancelled(), "{error}"),
+                () = self.changed.notified() => {}
+            }
+        }
+    }
+
+    async fn dial(self: Rc<Self>, target: Target, receiver: impl Receiver) {
+        let ((shard, (host, port)), mut pause) = (target, REDIAL_PAUSES[0]);
+        loop {
+            let error = match self.connect(shard, &host, port).await {
+                Ok(stream) => {
+                    pause = REDIAL_PAUSES[0];
+                    let link = self.open_link(shard, Direction::Dialled);
+                    self.outbox.borrow_mut().add_link(link.1.number);
+                    self.serve(stream, link, None, &receiver).await
+                }
+                Err(error) => error,
+            };
+            let line = format!(
+                "no link to shard {} at {}: {error}. Messages that are published meanwhile do not \
+                 reach that node. If that whole shard has moved, run `steadfast shard create` again",
+                self.directory.borrow().name_of(shard),
+                address(&host, port)
+            );
+            if self.log_limit.borrow_mut().admit(&line) {
+                tracing::warn!("{line}");
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(REDIAL_PAUSES[1]);
+        }
+    }
+
+    async fn connect(&self, shard: usize, host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
+        let (from, to) = {
+            let directory = self.directory.borrow();
+            (directory.local_id().expect("a layout lists its shard"), directory.id_of(shard))
+        };
+        let mut stream = connection::connect(&*self.net, host, port).await?;
+        within(CONNECT_TIMEOUT, self.auth.dial(&mut stream, from, to)).await?;
+        Ok(stream)
+    }
+
+    async fn accept(
+        &self,
+        mut stream: Box<dyn Stream>,
+        keep_open: KeepOpen,
+        receiver: impl Receiver,
+    ) -> io::Result<()> {
+        let (accepted, local) = (receiver.log_time(), self.directory.borrow().local_id());
+        let peer = self.auth.accept(&mut stream, local).await?;
+        let shard = {
+            let directory = self.directory.borrow();
+            directory.others().find(|shard| directory.id_of(*shard) == peer)
+        };
+        let link =
+            self.open_link(shard.ok_or(io::ErrorKind::PermissionDenied)?, Direction::Accepted);
+        keep_open.set(true);
+        match connection::read(&mut stream, &self.input).await? {
+            Some(Body::Status(status)) => {
+                Err(self.serve(stream, link, Some(status), &receiver).await)
+            }
+            Some(Body::Request(Request { search: Some(mut command), .. })) => loop {
+                answer_search(&mut stream, &command, &receiver).await?;
+                let next = connection::read(&mut stream, &self.input).await?;
+                let Some(Body::Request(Request { search: Some(next), .. })) = next else {
+                    return Err(unexpected_frame());
+                };
+                command = next;
+            },
+            Some(Body::Request(request)) => {
+                let _permit = match request.change {
+                    None => self.copies.acquire().await.ok(),
+                    Some(_) => None,
+                };
+                let Some(response) = receiver.respond(request, accepted).await else {
+                    return Ok(());
+                };
+                connection::write(&mut stream, Some(Body::Response(response))).await
+            }
+            _ => Err(unexpected_frame()),
+        }
+    }
+
+    fn open_link(&self, shard: usize, direction: Direction) -> OpenLink<'_> {
+        let number = self.next_link.replace(self.next_link.get() + 1);
+        OpenLink(self, Link { number, shard, direction })
+    }
+
+    /// Serves a link until it fails. `first` is the other end's status, if it has been read.
+    async fn serve(
+        &self,
+        stream: Box<dyn Stream>,
+        open: OpenLink<'_>,
+        first: Option<Status>,
+        receiver: &impl Receiver,
+    ) -> io::Error {
+        let ((reader, mut writer), link) = (tokio::io::split(stream), open.1);
+        let mut reader = BufReader::with_capacity(SMALL_FRAME_BYTES, reader);
+        let overflow = async {
+            while link.direction == Direction::Accepted
+                || self.outbox.borrow().has_link(link.number)
+            {
+                self.overflowed.notified().await;
+            }
+            self.overflow_count.update(|count| count + 1);
+            Err(io::Error::other("too many published messages are waiting to be sent to it"))
+        };
+        let Err(error) = tokio::select! {
+            biased; // the order does not matter
+            ended = overflow => ended,
+            ended = self.send(&mut writer, link) => ended,
+            ended = self.receive(&mut reader, link, first, receiver) => ended,
+        };
+        error
+    }
+
+    async fn send(
+        &self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        link: Link,
+    ) -> io::Result<Infallible> {
+        let mut sent: Option<Rc<Status>> = None;
+        let mut heartbeat_at = Instant::now();
+        loop {
+            let status = Rc::clone(&self.status.borrow());
+            let chunk = self.outbox.borrow_mut().next(link.number);
+            if !sent.as_ref().is_some_and(|sent| Rc::ptr_eq(sent, &status)) {
+                connection::write(writer, Some(Body::Status(Status::clone(&status)))).await?;
+                sent = Some(status);
+            } else if let Some(chunk) = chunk {
+                frame::write_encoded(writer, &chunk, SILENCE_MAX).await?;
+                self.outbox.borrow_mut().advance(link.number);
+            } else if Instant::now() >= heartbeat_at {
+                connection::write(writer, None).await?;
+            } else {
+                let _ = timeout_at(heartbeat_at, self.has_output.notified()).await;
+                continue;
+            }
+            heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+        }
+    }
+
+    async fn receive(
+        &self,
+        reader: &mut (impl AsyncRead + Unpin),
+        link: Link,
+        first: Option<Status>,
+        receiver: &impl Receiver,
+    ) -> io::Result<Infallible> {
+        let (mut next, mut node) = (first.map(Body::Status), None);
+        loop {
+            if node.is_some_and(|node| !self.directory.borrow().is_current(link, node)) {
+                return Err(io::Error::other("a later link has replaced this one"));
+            }
+            match next {
+                Some(Body::Status(status)) => {
+                    node = Some(status.node);
+                    self.directory.borrow_mut().record(link, status);
+                    self.changed.notify_waiters();
+                }
+                Some(Body::Published(it)) => receiver.deliver(&it.channel, &it.payload),
+                Some(Body::Request(_) | Body::Response(_)) => return Err(unexpected_frame()),
+                None => {}
+            }
+            coop::consume_budget().await; // buffered frames must not keep the clients waiting
+            next = connection::read(reader, &self.input).await?;
+        }
+    }
+}
+
+/// Sends the reply to this shard's part of a search, and heartbeats while the search runs.
+async fn answer_search(
+    stream: &mut (impl AsyncWrite + Unpin),
+    command: &Command,
+    receiver: &impl Receiver,
+) -> io::Result<()> {
+    let (output, mut reply) = tokio::io::duplex(CHUNK_BYTES);
+    let send = async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        loop {
+            let read =
+                timeout(HEARTBEAT_INTERVAL, reply.read_buf(&mut chunk)).await.ok().transpose()?;
+            let body = read.map(|_| Body::Response(Response::from_chunk(&chunk)));
+            connection::write(stream, body).await?;
+            if read == Some(0) {
+                return Ok(());
+            }
+            chunk.clear();
+        }
+    };
+    tokio::join!(biased; receiver.search(command, output), send).1
+}

@@ -1,0 +1,159 @@
+//! The messages between shards. A later release may add fields that this one can ignore.
+
+use bytes::Bytes;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::shard::{MESSAGE_BYTES_MAX, USERS_BYTES_MAX};
+
+/// The most bytes of a search's reply in one frame.
+pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+/// The limit on the size of a frame. It leaves room for the settings, queue rules and indexes in a
+/// copy of the definitions.
+pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
+const _: () = assert!(2 * MESSAGE_BYTES_MAX <= FRAME_BYTES_MAX);
+const _: () = assert!(2 * USERS_BYTES_MAX <= FRAME_BYTES_MAX);
+
+/// One frame of a connection. A frame without a body is a heartbeat.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Frame {
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4")]
+    pub(super) body: Option<Body>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(super) enum Body {
+    /// The first frame of a link. It is sent again whenever it changes.
+    #[prost(message, tag = "1")]
+    Status(Status),
+    #[prost(message, tag = "2")]
+    Published(Published),
+    /// The first frame of a connection that is not a link. Only searches can share one, in turn.
+    #[prost(message, tag = "3")]
+    Request(Request),
+    #[prost(message, tag = "4")]
+    Response(Response),
+}
+
+/// A shard, as one of its nodes sees it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Status {
+    /// The id of the node that reports.
+    #[prost(uint64, tag = "1")]
+    pub(crate) node: u64,
+    /// The id of its Raft group, as 32 hexadecimal digits. A recovery changes it.
+    #[prost(string, tag = "2")]
+    pub(crate) cluster_id: String,
+    #[prost(uint64, tag = "3")]
+    pub(crate) term: u64,
+    /// Whether the node serves clients and knows a leader.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_available: bool,
+    /// The version of the definitions that the node has applied.
+    #[prost(uint64, tag = "5")]
+    pub(crate) version: u64,
+    /// The members. The first is the one that clients are directed to.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) nodes: Vec<NodeStatus>,
+}
+
+/// A member of a shard.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct NodeStatus {
+    #[prost(uint64, tag = "1")]
+    pub(crate) id: u64,
+    /// The host at which other nodes reach the member.
+    #[prost(string, tag = "2")]
+    pub(crate) host: String,
+    /// The member's `AnnouncedAddress`, which includes its `cluster-port`.
+    #[prost(string, tag = "3")]
+    pub(crate) announced: String,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_up: bool,
+}
+
+/// A message of `PUBLISH`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Published {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) channel: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) payload: Bytes,
+}
+
+/// Asks for a change of the definitions or for the part of a search. With neither, it asks for a
+/// copy of the definitions.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Request {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) change: Option<Command>,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) search: Option<Command>,
+}
+
+/// A command that a client has sent to another shard.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Command {
+    /// The ACL user whose permissions the command needs.
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) user: Vec<u8>,
+    /// If not empty, the hash of a password that the user must still have.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) password: Vec<u8>,
+    #[prost(uint32, tag = "3")]
+    pub(crate) db: u32,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub(crate) argv: Vec<Bytes>,
+}
+
+impl Command {
+    /// Returns an upper bound on the encoded size of the user's name and the arguments, in bytes.
+    pub(crate) fn argument_bytes(&self) -> usize {
+        self.user.len() + self.argv.iter().map(|argument| argument.len() + 8).sum::<usize>()
+    }
+}
+
+/// The answer to a [`Request`]. A search has several, and ends with one that has no bytes.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Response {
+    /// If not empty, the request has failed with this error reply, and nothing was changed.
+    #[prost(bytes = "vec", tag = "1")]
+    error: Vec<u8>,
+    /// The reply to a change, unless it is `OK`.
+    #[prost(int64, optional, tag = "2")]
+    integer: Option<i64>,
+    /// The version of the copy, or a version that includes the change.
+    #[prost(uint64, tag = "3")]
+    pub(crate) version: u64,
+    /// The copy, or the next bytes of a search's reply.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) bytes: Bytes,
+}
+
+impl Response {
+    /// Creates the response to a change, whose reply is `OK`, an integer or an error.
+    pub(crate) fn from_reply(reply: &Reply<'_>, version: u64) -> Self {
+        match reply {
+            Reply::Error(error) => {
+                Self { error: error.text().to_vec(), version, ..Self::default() }
+            }
+            Reply::Int(integer) => Self { integer: Some(*integer), version, ..Self::default() },
+            _ => Self { version, ..Self::default() },
+        }
+    }
+
+    pub(crate) fn from_copy(version: u64, definitions: Vec<u8>) -> Self {
+        Self { version, bytes: definitions.into(), ..Self::default() }
+    }
+
+    pub(super) fn from_chunk(chunk: &[u8]) -> Self {
+        Self { bytes: Bytes::copy_from_slice(chunk), ..Self::default() }
+    }
+
+    /// The inverse of [`Self::from_reply`].
+    pub(crate) fn to_reply(&self) -> Result<Reply<'static>, ReplyError> {
+        if !self.error.is_empty() {
+            return Err(ReplyError::new(self.error.clone()));
+        }
+        Ok(self.integer.map_or(Reply::Ok, Reply::Int))
+    }
+}

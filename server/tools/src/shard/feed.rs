@@ -1,0 +1,42 @@
+//! `steadfast shard feed`: a feed records only the events of its own shard, so this creates one on
+//! each shard.
+
+use steadfast_core::shard::tag_for_slot;
+
+use super::error::ShardError;
+use super::report::ShardNode;
+use crate::client::args::NodeArgs;
+
+/// Accepts a name that leaves the choice of the slot to an appended hash tag.
+pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
+    if name.contains('{') { Err("the name must not contain `{`") } else { Ok(name.to_owned()) }
+}
+
+/// Creates or replaces the feeds, and returns their keys, one per line.
+pub(super) fn run(
+    node: &NodeArgs,
+    name: &str,
+    definition: &[String],
+) -> Result<String, ShardError> {
+    let seed = ShardNode::connect(node).map_err(ShardError::NoShardList)?;
+    if seed.report.shards.is_empty() {
+        return Err(ShardError::NoLayout(seed.report.name));
+    }
+    let mut targets = Vec::new();
+    for shard in &seed.report.shards {
+        let Some([slot, _]) = shard.slots.first() else { continue };
+        let target = shard.connect(&seed).and_then(ShardNode::synchronize);
+        let unavailable = |source| ShardError::Unavailable { name: shard.name.clone(), source };
+        targets.push((target.map_err(unavailable)?, format!("{name}:{{{}}}", tag_for_slot(*slot))));
+    }
+    let mut created = Vec::new();
+    for (mut target, key) in targets {
+        let mut command = vec!["FEED", "SET", &key];
+        command.extend(definition.iter().map(String::as_str).chain(["LOCAL"]));
+        if let Err(source) = target.call(&command) {
+            return Err(ShardError::FeedNotCreated { name: target.report.name, source, created });
+        }
+        created.push(key);
+    }
+    Ok(created.join("\n"))
+}

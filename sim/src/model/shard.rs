@@ -1,0 +1,68 @@
+//! The model of what only a shard logs: its name, its slots, and the definitions that all shards
+//! share. Of those definitions, only the queue rules affect the replies to the workloads.
+
+use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::entry::RequestBody;
+
+use super::command::number;
+use crate::history::Request;
+use crate::history::value::{Argv, argv};
+
+/// What a group has logged as a shard.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ShardState {
+    /// Whether the group is a shard.
+    pub(super) is_on: bool,
+    /// The version of the last copy of the definitions.
+    version: Option<i64>,
+}
+
+impl ShardState {
+    /// Returns whether a shard must refuse a transaction because of its slots. The gateway checks
+    /// only the individual commands.
+    pub(super) fn crosses_slots(self, body: &RequestBody<'_>, calls: &[Argv]) -> bool {
+        let RequestBody::Transaction(transaction) = body else { return false };
+        self.is_on && {
+            let mut slots = Request::Transaction(calls.to_vec()).slots();
+            slots.extend(transaction.watches().map(|watch| slot_of(watch.key)));
+            slots.len() > 1
+        }
+    }
+
+    /// Accepts a copy of the definitions if it is newer, and returns the commands that define its
+    /// queue rules.
+    pub(super) fn accept_copy(&mut self, version: &[u8], copy: &[u8]) -> Option<Vec<Argv>> {
+        self.version = Some(number(version).filter(|it| Some(*it) > self.version)?);
+        let decimal = |bytes: &[u8]| {
+            bytes.iter().rev().fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte)).to_string()
+        };
+        // The rules follow the settings and the users. Each pattern follows a database number.
+        let command = |[key, rule]: &[&[u8]; 2]| {
+            let rule = fields(rule);
+            let (timeout, retries) = (decimal(rule[0]), decimal(rule[1]));
+            let mut call = argv([b"QUEUE", b"SET", &key[2..], b"RETRIES", retries.as_bytes()]);
+            if timeout != "0" {
+                call.extend(argv([b"TIMEOUT", timeout.as_bytes()]));
+            }
+            call.extend(rule.get(2).into_iter().flat_map(|key| argv([b"DEADLETTER", key])));
+            call
+        };
+        Some(fields(fields(copy)[2]).as_chunks().0.iter().map(command).collect())
+    }
+
+    /// Returns the dead-letter list of a queue whose rule names none.
+    pub(super) fn default_dead_letter(self, queue: &[u8]) -> Vec<u8> {
+        let key = [queue, b":dead"].concat();
+        let is_allowed = !self.is_on || slot_of(&key) == slot_of(queue);
+        if is_allowed { key } else { [b"{", queue, b"}:dead"].concat() }
+    }
+}
+
+/// Splits a sequence of fields, each of which is preceded by its length as a varint.
+fn fields(mut bytes: &[u8]) -> Vec<&[u8]> {
+    let mut fields = Vec::new();
+    while let Ok(length) = prost::decode_length_delimiter(&mut bytes) {
+        fields.extend(bytes.split_off(..length));
+    }
+    fields
+}

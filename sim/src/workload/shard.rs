@@ -1,0 +1,124 @@
+//! What clients do only with shards: an operator assigns the slots, clients send requests at the
+//! limits of what a shard may serve, and they change the definitions that all shards share.
+//! `check/shard` verifies the outcomes.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::operator::{RETRY_INTERVAL, query};
+use super::{SharedClientState, WorkloadClient};
+use crate::base::rng::SimRng;
+use crate::check::shard::SETTINGS;
+use crate::history::Request;
+use crate::history::value::{Argv, Value, argv};
+use crate::model::scripts;
+use crate::plan::{Layout, key_in_slot};
+
+/// The latest start of the assignment. Until then, clients meet shards without slots.
+const ASSIGNMENT_MS_MAX: u64 = 1500;
+
+/// Assigns the slots as `steadfast shard create` does, and retries for as long as necessary.
+pub async fn assign_slots(layout: Layout, seed: u64, shared: Rc<RefCell<SharedClientState>>) {
+    let mut rng = SimRng::new(seed, "assignment");
+    sleep(Duration::from_millis(rng.below(ASSIGNMENT_MS_MAX))).await;
+    let command = loop {
+        if let Some(command) = assign_command(&layout, &mut rng).await {
+            break command;
+        }
+        sleep(RETRY_INTERVAL).await;
+    };
+    // Any shard can be the first to have its slots.
+    let mut shards: Vec<usize> = layout.shards().collect();
+    shards.rotate_left(seed as usize % layout.shards().len());
+    for shard in shards {
+        while query(random_node(&layout, shard, &mut rng), &command).await != Some(Value::ok()) {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+    shared.borrow_mut().awaits_slots = false;
+}
+
+/// Returns `CLUSTER ASSIGN`, or `None` if the definitions of the shards differ.
+async fn assign_command(layout: &Layout, rng: &mut SimRng) -> Option<Argv> {
+    let (mut command, mut digests) = (argv([b"CLUSTER", b"ASSIGN"]), Vec::new());
+    for shard in layout.shards() {
+        let reply = loop {
+            match query(random_node(layout, shard, rng), &argv([b"INSPECT", b"SHARDS"])).await {
+                Some(reply @ Value::Array(_)) => break reply,
+                _ => sleep(RETRY_INTERVAL).await,
+            }
+        };
+        let (field, slots) =
+            (|name: &[u8]| reply.field(name).bytes().to_vec(), layout.slots(shard));
+        let [first, last] = [slots.start(), slots.end()].map(|slot| slot.to_string().into_bytes());
+        command.extend([field(b"name"), field(b"cluster-id"), first, last, field(b"nodes")]);
+        digests.push(field(b"definitions-digest"));
+    }
+    digests.windows(2).all(|pair| pair[0] == pair[1]).then_some(command)
+}
+
+fn random_node(layout: &Layout, shard: usize, rng: &mut SimRng) -> u64 {
+    rng.between(*layout.nodes(shard).start(), *layout.nodes(shard).end())
+}
+
+/// Uses the first and the last slot of each shard. Requests with two keys usually span two slots,
+/// of one shard or of two.
+pub(super) async fn use_slots(client: &mut WorkloadClient) {
+    let (layout, value) = (client.connection.layout().clone(), client.unique_value());
+    let mut key = |prefix: &[u8]| {
+        let slots = layout.slots(client.rng.below(layout.shards().len() as u64) as usize);
+        key_in_slot(prefix, client.rng.pick(&[*slots.start(), *slots.end()]))
+    };
+    let (one, other) = (key(b"register:edge"), key(b"register:edge"));
+    // The `linearizable` checker skips the keys of scripts, and cannot see undeclared ones.
+    let (declared, undeclared) = (key(b"register:script"), key(b"register:script"));
+    let request = match client.rng.below(10) {
+        0..3 => Request::command([b"SET", &one, &value]),
+        3..5 => Request::command([b"GET", &one]),
+        5 => Request::command([b"MSET", &one, &value, &other, &value]),
+        6 => Request::command([b"MGET", &one, &other]),
+        7 => Request::Transaction(vec![argv([b"SET", &one, &value]), argv([b"GET", &other])]),
+        _ => {
+            let body = scripts::SET_UNDECLARED.as_bytes();
+            Request::command([b"EVAL", body, b"1", &declared, &undeclared, &value])
+        }
+    };
+    client.send(client.make_some_reads_stale(vec![request])).await;
+}
+
+/// Changes a user, a setting or a queue rule on the client's current node.
+pub(super) async fn change_definition(client: &mut WorkloadClient) {
+    if client.shared.borrow().awaits_slots {
+        return;
+    }
+    let client_number: u64 = client.name[1..].parse().expect("a client's name has a number");
+    let value = (client.at.0 * 100 + client_number).to_string();
+    let (value, number) = (value.as_bytes(), client.rng.below(2));
+    let (user, rule) = (format!("user{number}"), format!("rule{number}:*"));
+    let (user, rule, keys) = (user.as_bytes(), rule.as_bytes(), [b"~", value].concat());
+    let request = match client.rng.below(10) {
+        0..3 => Request::command([b"ACL", b"SETUSER", user, b"reset", b"on", &keys]),
+        3 => Request::command([b"ACL", b"DELUSER", user]),
+        4..6 => Request::command([b"QUEUE", b"SET", rule, b"RETRIES", value]),
+        6 => Request::command([b"QUEUE", b"DEL", rule]),
+        _ => Request::command([b"CONFIG", b"SET", SETTINGS[number as usize].as_bytes(), value]),
+    };
+    client.call(request).await;
+}
+
+/// Changes a setting after all faults have healed, which all shards must confirm.
+pub(super) async fn finish_definitions(client: &mut WorkloadClient) {
+    define(client, argv([b"CONFIG", b"SET", SETTINGS[0].as_bytes(), b"1"])).await;
+}
+
+/// Applies a definition to all shards. Before the slots are assigned, a shard would change only its
+/// own definitions.
+pub(super) async fn define(client: &mut WorkloadClient, call: Argv) {
+    while client.shared.borrow().awaits_slots {
+        sleep(RETRY_INTERVAL).await;
+    }
+    client.call_until_applied(Request::Command(call)).await;
+}
