@@ -4,6 +4,6 @@ The asyncio classes are in `steadfast.asyncio`."""
 
 from ._commands import Job
 from ._errors import OutcomeUnknownError, ReplyLostError
-from ._sync import Lock, Pipeline, PubSub, Redis
+from ._sync import Lock, Pipeline, PubSub, Redis, RedisCluster
 
-__all__ = ["Job", "Lock", "OutcomeUnknownError", "Pipeline", "PubSub", "Redis", "ReplyLostError"]
+__all__ = ["Job", "Lock", "OutcomeUnknownError", "Pipeline", "PubSub", "Redis", "RedisCluster", "ReplyLostError"]

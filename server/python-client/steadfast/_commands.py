@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 import uuid
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import redis
 from redis.client import EMPTY_RESPONSE, NEVER_DECODE
 from redis.commands import READ_COMMANDS, list_or_args
-from redis.exceptions import DataError, LockError, RedisError, ResponseError, WatchError
+from redis.exceptions import DataError, LockError, NoScriptError, RedisError, ResponseError, WatchError
 
+from . import _all_shards, _keys
 from ._errors import OutcomeUnknownError, ReplyLostError, is_temporary
 from ._nodes import now
 from ._once import Channel, QueueError, Request, Session, borrow_session
@@ -54,6 +56,10 @@ def _may_block(arguments: Arguments) -> bool:
     return name in _BLOCKING or name in ("XREAD", "XREADGROUP") and "BLOCK" in map(upper, arguments)
 
 
+def _changes_queue_rule(command: Arguments) -> bool:
+    return len(command) > 1 and upper(command[0]) == "QUEUE" and upper(command[1]) in ("SET", "DEL")
+
+
 def _command_request(client: Any, arguments: Arguments, options: dict[str, Any]) -> Request:
     command = split_name(arguments)
     return Request(
@@ -76,10 +82,43 @@ async def run_command(channel: Channel, client: Any, arguments: Arguments, optio
     if _name(arguments) == "MULTI":
         raise DataError("MULTI was not sent, because its commands could not be retried. Use pipeline()")
     request = _command_request(client, arguments, options)
+    if channel.shards and (name := _all_shards.name_of(request.command)):
+        return await _run_on_all_shards(channel.sibling(), name, request)
+    if channel.shards and _changes_queue_rule(request.command):
+        request.is_repeatable = False  # ONCE does not cover a change that goes to all shards
     with borrow_session() as session:
         reply = await channel.run(request, session)
     channel.keep_setting(request.command)
     return reply
+
+
+async def _run_on_all_shards(channel: Channel, name: str, request: Request) -> Any:
+    async def run_on_shard(command: Arguments, key: str) -> Any:
+        with borrow_session() as session:
+            return await channel.run(replace(request, command=command, shard_key=key), session)
+
+    try:
+        return await _all_shards.run(name, request.command, channel.load_layout, run_on_shard)
+    finally:
+        await channel.release()
+
+
+async def run_script(script: Any, keys: Any, args: Any, client: Any) -> Any:
+    """Calls a redis-py script without SCRIPT LOAD, which would need all shards."""
+    client = script.registered_client if client is None else client
+    keys = tuple(keys or ())
+    arguments = (len(keys), *keys, *(args or ()))
+    if not hasattr(client, "command_stack"):  # a pipeline would report a missing script too late
+        with contextlib.suppress(NoScriptError):
+            return await resolve(client.evalsha(script.sha, *arguments))
+    return await resolve(client.eval(script.script, *arguments))
+
+
+def register_lock_scripts(lock: Any) -> None:
+    """Gives a lock the scripts of its own client. redis-py shares those of the first client."""
+    lock.lua_release = lock.redis.register_script(lock.LUA_RELEASE_SCRIPT)
+    lock.lua_extend = lock.redis.register_script(lock.LUA_EXTEND_SCRIPT)
+    lock.lua_reacquire = lock.redis.register_script(lock.LUA_REACQUIRE_SCRIPT)
 
 
 async def run_immediately(channel: Channel, pipeline: Any, arguments: Arguments, options: dict[str, Any]) -> Any:
@@ -120,6 +159,8 @@ async def _send_transaction(channel: Channel, pipeline: Any, commands: Sequence[
     """Returns the unparsed replies of the commands that need to be sent."""
     positions = [position for position, (_, options) in enumerate(commands) if EMPTY_RESPONSE not in options]
     queued = [split_name(commands[position][0]) for position in positions]
+    if channel.shards and (name := next(filter(None, map(_all_shards.name_of, queued)), None)):
+        raise DataError(f"the transaction was not sent, because {name} concerns all shards. Send that command by itself")
     request = _transaction_request(queued)
     try:
         with borrow_session() as session:
@@ -159,7 +200,7 @@ async def _run_batches(channel: Channel, pipeline: Any, commands: Sequence[Comma
     """Runs a pipeline that is not a transaction as a series of transactions.
 
     A session for each command would not do: ONCE does not record reads, so a repeated read would
-    see the writes that follow it in the pipeline."""
+    see the writes that follow it in the pipeline. With shards, each transaction has one slot."""
     encoder = pipeline.get_encoder()
     for arguments, _ in commands:
         for argument in arguments:
@@ -169,12 +210,24 @@ async def _run_batches(channel: Channel, pipeline: Any, commands: Sequence[Comma
         arguments, options = command
         return _may_block(arguments) or _name(arguments) in _NOT_REPEATABLE or encoder.decode_responses and NEVER_DECODE in options
 
+    def batch_of(command: Command) -> object:
+        """Returns equal values for commands that can share a transaction, and otherwise None."""
+        if runs_alone(command):
+            return None
+        if not channel.shards:
+            return True
+        arguments = split_name(command[0])
+        if (key := _keys.first_key(arguments)) is not None:
+            return channel.shards.slot(key)
+        published = _keys.published_channel(arguments)
+        return None if published is None else ("PUBLISH", channel.shards.slot(published))
+
     replies: list[Any] = []
     try:
-        for is_alone, group in itertools.groupby(commands, runs_alone):
-            while batch := list(itertools.islice(group, 1 if is_alone else _BATCH_COMMANDS_MAX)):
+        for kind, group in itertools.groupby(commands, batch_of):
+            while batch := list(itertools.islice(group, 1 if kind is None else _BATCH_COMMANDS_MAX)):
                 await _run_batch(channel, pipeline, batch, replies)
-    except (ResponseError, redis.ConnectionError, redis.TimeoutError) as error:
+    except (ResponseError, DataError, redis.ConnectionError, redis.TimeoutError) as error:
         if not replies:
             raise
         raise OutcomeUnknownError(f"the first {len(replies)} commands of the pipeline have run, and then it failed: {error}") from error
@@ -224,7 +277,8 @@ async def take_job(channel: Channel, client: Any, keys: Any, timeout: float, lef
 async def finish_job(channel: Channel, job: Job | None) -> None:
     """Acknowledges the result of `take_job`, and releases the channel."""
     if job and not channel.plain_redis:
-        request = Request(("QUEUE", "ACK"), read=lambda connection: connection.read_response(), is_pinned=True)
+        command = ("QUEUE", "ACK", job.key) if channel.shards else ("QUEUE", "ACK")
+        request = Request(command, read=lambda connection: connection.read_response(), is_pinned=True)
         with borrow_session() as session:
             job.acknowledged = bool(await channel.run(request, session))
     await channel.release()

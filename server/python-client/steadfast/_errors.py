@@ -8,8 +8,9 @@ from redis import exceptions
 FAILURES = (exceptions.ResponseError, exceptions.ConnectionError, exceptions.TimeoutError)
 
 # redis-py removes the code from the message of an error for which it has a class.
-_TEMPORARY_CLASSES = (exceptions.TryAgainError, exceptions.BusyLoadingError)
-_TEMPORARY_CODES = re.compile(r"(Transaction discarded because of: )?(TRYAGAIN|LOADING|BUSY) ")
+_TEMPORARY_CLASSES = (exceptions.TryAgainError, exceptions.BusyLoadingError, exceptions.ClusterDownError, exceptions.MovedError)
+_TEMPORARY_CODES = re.compile(r"(Transaction discarded because of: )?(TRYAGAIN|LOADING|BUSY|CLUSTERDOWN|MOVED) ")
+_MOVED = re.compile(r"(?:Transaction discarded because of: )?MOVED (\d+) ")
 
 
 class OutcomeUnknownError(exceptions.ConnectionError):
@@ -32,6 +33,13 @@ def is_try_again(error: Exception) -> bool:
     return isinstance(error, exceptions.TryAgainError) or str(error).startswith("TRYAGAIN ")
 
 
+def moved_slot(error: Exception) -> int | None:
+    """Returns the slot that a MOVED error names, and None for any other error."""
+    if isinstance(error, exceptions.MovedError):
+        return int(error.slot_id)
+    return int(match[1]) if (match := _MOVED.match(str(error))) else None
+
+
 def is_unreachable(error: Exception) -> bool:
     """Returns whether a connection failed for a reason that another attempt can cure."""
     is_pool_full = str(error).startswith(("Too many connections", "No connection available"))
@@ -47,6 +55,11 @@ def is_node_full(error: Exception) -> bool:
 def lacks_once(error: Exception) -> bool:
     """Returns whether the server does not know the command ONCE."""
     return bool(re.match("unknown command .ONCE", str(error)))
+
+
+def needs_key(error: Exception) -> bool:
+    """Returns whether a shard has rejected a ONCE that has neither a command nor a key."""
+    return str(error).startswith("with shards, ONCE without a command")
 
 
 # A script can return an error with any code, so the next two functions compare more than the code.
@@ -68,4 +81,5 @@ def rejects_settling(error: Exception) -> bool:
         return "'once'" in str(error)
     if isinstance(error, exceptions.OutOfMemoryError):
         return str(error).startswith("this node")
-    return not isinstance(error, exceptions.ResponseError)
+    lacks_key = bool(re.match("unknown command .KEY", str(error)))  # version 0.1.0
+    return not isinstance(error, exceptions.ResponseError) or needs_key(error) or lacks_key

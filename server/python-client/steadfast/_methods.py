@@ -10,6 +10,7 @@ from redis.exceptions import DataError
 from redis.typing import EncodableT, KeyT
 
 from ._redis_py import split_name, upper
+from ._shards import Shards
 
 
 def _parse(reply: Any, parse: Callable[[Any], Any] | None = None, **_: Any) -> Any:
@@ -70,11 +71,14 @@ class Methods:
         """Returns a dictionary for each pending job of a queue."""
         return self.execute_command("QUEUE", "PENDING", name, parse=_records)
 
-    def queue_ack(self: Any) -> Any:
+    def queue_ack(self: Any, name: KeyT | None = None) -> Any:
         """Acknowledges the pending job of the connection, and returns whether there was one.
 
-        Threads or tasks that share a client must use `queue_job` instead."""
-        return self.execute_command("QUEUE", "ACK", parse=bool)
+        With shards, `name` must be the job's queue. Threads or tasks that share a client must use
+        `queue_job` instead."""
+        if name is None and isinstance(self._nodes, Shards):
+            raise DataError("QUEUE ACK was not sent, because the shard of the job is unknown. Pass the name of its queue")
+        return self.execute_command("QUEUE", "ACK", *(() if name is None else (name,)), parse=bool)
 
     def feed_set(
         self: Any,
@@ -84,10 +88,13 @@ class Methods:
         events: str | None = None,
         match: KeyT | None = None,
         maxlen: int | None = None,
+        local: bool = False,
     ) -> Any:
-        """Appends to the stream `name` either the messages of `channels`, or keyspace `events`."""
+        """Appends to the stream `name` either the messages of `channels`, or keyspace `events`.
+
+        With shards, `local` must be set, because a feed records only the shard of its stream."""
         options = _options(MAXLEN=maxlen, CHANNELS=channels, EVENTS=events, MATCH=match)
-        return self.execute_command("FEED", "SET", name, *options, parse=bool)
+        return self.execute_command("FEED", "SET", name, *options, *(("LOCAL",) if local else ()), parse=bool)
 
     def feed_delete(self: Any, name: KeyT) -> Any:
         """Stops a feed, keeps its stream, and returns whether the feed existed."""

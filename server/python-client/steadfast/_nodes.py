@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
@@ -47,6 +47,25 @@ class Nodes:
         self.retry_timeout = retry_timeout
         self.plain_redis = plain_redis
         self.current = self.pools[0]
+        # Whether a node has confirmed that it is not part of a shard.
+        self.is_unsharded = False
+
+    def from_current(self) -> Sequence[Any]:
+        """Returns all pools in the order of failover, starting with the current one."""
+        start = self.pools.index(self.current)
+        return (*self.pools[start:], *self.pools[:start])
+
+    def serving(self, key: Any) -> Nodes:
+        """Returns the nodes that serve a key, or a request without keys if `key` is None."""
+        return self
+
+    def is_redirect(self, error: Exception, key: Any) -> bool:
+        """Returns whether an error says that other nodes serve a key."""
+        return False
+
+    async def recover(self, pool: Any, error: Exception, settings: Mapping[str, Sequence[Any]]) -> None:
+        """Chooses the node for the next attempt, after one on the node of `pool` has failed."""
+        self.fail_over(pool)
 
     def fail_over(self, failed: Any) -> None:
         """Moves on to the next node, unless another request has already left the pool `failed`."""

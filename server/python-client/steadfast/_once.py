@@ -10,18 +10,21 @@ import os
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import redis
 from redis.exceptions import ExecAbortError, ResponseError, WatchError
 
-from . import _errors, _settings
+from . import _errors, _keys, _settings
 from ._nodes import BACKOFF_SECONDS_MAX, CHECK_SHARE, Nodes, backoffs, now
-from ._redis_py import Arguments, discard, disconnect, get_connection, resolve, socket_of, upper
+from ._redis_py import Arguments, discard, get_connection, resolve, socket_of, upper
+from ._shards import Layout, Shards
 
 # After this share of retry_timeout, a request with an unknown outcome is settled, not repeated.
 _REPEAT_SHARE = 0.75
+# These can write without having a key.
+_SHARD_COMMANDS = _keys.SCRIPT_CALLS | {"PUBLISH"}
 
 
 class Session:
@@ -29,13 +32,15 @@ class Session:
 
     def __init__(self) -> None:
         self.process = os.getpid()
-        self._name = uuid.uuid4().hex
+        self.name = uuid.uuid4().hex
         self._number = 0
 
-    def next_prefix(self) -> Arguments:
-        """Returns the prefix of a new request, which supersedes all earlier requests."""
+    def next_prefix(self, name: str | None = None) -> Arguments:
+        """Returns the prefix of a new request, which supersedes the earlier requests to its shard.
+
+        `name` replaces the name of the session, and must contain it."""
         self._number += 1
-        return ("ONCE", self._name, self._number)
+        return ("ONCE", name or self.name, self._number)
 
 
 # All clients of a process share these, because each session takes memory on the nodes.
@@ -74,6 +79,8 @@ class Request:
     # True for a command that must run on the channel's present connection. If that connection is
     # lost and the command was not applied, the reply is None.
     is_pinned: bool = False
+    # For a command without keys that must run on a certain shard, a key of that shard.
+    shard_key: Any = None
 
 
 class QueueError(ResponseError):
@@ -90,6 +97,7 @@ class Channel(ABC):
     def __init__(self, nodes: Nodes, settings: _settings.ClientSettings) -> None:
         self.plain_redis = nodes.plain_redis
         self.retry_timeout = nodes.retry_timeout
+        self.shards = nodes if isinstance(nodes, Shards) else None
         self._nodes = nodes
         self._client_settings = settings
         # A copy, so that another thread's SELECT cannot move a retry or the rest of a pipeline.
@@ -97,6 +105,11 @@ class Channel(ABC):
         self._unshared_commands: list[Arguments] = []
         self._pool = nodes.current
         self._connection: Any = None
+        # The connections to other shards, by pool. A pending job belongs to its connection.
+        self._idle_connections: dict[Any, Any] = {}
+        # With shards, the key by which the current request is routed, and the one for the watches.
+        self._key: Any = None
+        self._watched_key: Any = None
         self._has_watches = False
         self._has_lost_watches = False
         # The nodes keep the record of the current request for once-window after this time, or longer.
@@ -118,6 +131,11 @@ class Channel(ABC):
         """Records whether the next transaction depends on keys that this channel has watched."""
         self._has_watches = is_watching
         self._has_lost_watches &= is_watching
+        self._watched_key = (self._key if self._watched_key is None else self._watched_key) if is_watching else None
+
+    def sibling(self) -> Channel:
+        """Returns a channel with the same settings that has its own connections and no watches."""
+        return type(self)(self._nodes, _settings.ClientSettings(self._own_settings()))
 
     def keep_setting(self, command: Arguments) -> None:
         """If a command that has run changes the state of a connection, repeats it on later ones."""
@@ -141,7 +159,7 @@ class Channel(ABC):
         return self._copied_settings
 
     async def release(self, disconnect: bool = False) -> None:
-        """Returns the connection to its pool, without watches. The channel can be used again."""
+        """Returns the connections to their pools, without watches. The channel can be used again."""
         self.share_settings()
         try:
             if self._has_watches:
@@ -151,20 +169,45 @@ class Channel(ABC):
                     self._has_watches = False
         finally:
             await self._release_connection(disconnect or self._has_watches)
-            self._has_lost_watches = False
+            self._has_lost_watches, self._watched_key = False, None
+            while self._idle_connections:
+                self._pool, self._connection = self._idle_connections.popitem()
+                await self._release_connection(disconnect)
+
+    async def load_layout(self) -> Layout:
+        """Asks any node which shards own the slots, with the retries of a request."""
+
+        async def read(connection: Any) -> Layout:
+            if self.shards and (layout := self.shards.update(await resolve(connection.read_response()))):
+                return layout
+            raise ResponseError("CLUSTERDOWN not all slots have a shard; the request was not applied. Run `steadfast shard create`")
+
+        channel = self.sibling()
+        try:
+            layout: Layout = await channel.run(Request(("CLUSTER", "SLOTS"), read, is_idempotent=True), Session())
+            return layout
+        finally:
+            await channel.release()
 
     async def run(self, request: Request, session: Session) -> Any:
         """Returns the reply to a request that has been applied exactly once.
 
         Raises OutcomeUnknownError or ReplyLostError as they describe. Any other error is the
         request's own reply, or means that the request was not applied."""
+        self._key, session_name = await self._route(self.shards, request, session) if self.shards else (None, None)
+        if not (request.is_pinned or self._has_watches):
+            self._switch_connection()
         if socket_of(self._connection) is None:
             await self._release_connection(disconnect=False)  # redis-py would reconnect without the state
         replaced_settings = _settings.set_by(request.command)
         # With ONCE, a transaction that only reads would have to wait for the disk.
         is_read_transaction = request.queued is not None and request.is_idempotent
         uses_once = request.is_repeatable and not (replaced_settings or is_read_transaction or self.plain_redis)
-        prefix = session.next_prefix() if uses_once else ()
+        must_be_unsharded = request.is_repeatable and not (replaced_settings or self.plain_redis or self.shards)
+        if uses_once and self.shards and self._key is None:
+            # The command concerns only its node, which would ignore ONCE.
+            uses_once, request = False, replace(request, is_idempotent=True)
+        prefix = session.next_prefix(session_name) if uses_once else ()
         self._recorded_since, self.has_retried = now(), False
         is_unknown = must_settle = has_lost_pinned = False
         failure: Exception | None = None
@@ -179,6 +222,8 @@ class Channel(ABC):
             is_sent = settles = False
             try:
                 await self._connect(replaced_settings)
+                if must_be_unsharded and not self._nodes.is_unsharded:
+                    await self._check_unsharded(session)
                 if is_unknown and self._share_used() > 1:
                     break
                 settles = is_unknown and (must_settle or is_conflict or has_lost_pinned or self._share_used() > _REPEAT_SHARE)
@@ -187,9 +232,12 @@ class Channel(ABC):
             except _errors.FAILURES as error:
                 failure = error
 
-            if is_sent and not prefix and not request.is_idempotent:
+            is_redirect = self._nodes.is_redirect(failure, self._key)
+            # Any other MOVED is the reply of a script, or means that this client cannot use shards.
+            is_temporary = is_redirect or _errors.is_temporary(failure) and _errors.moved_slot(failure) is None
+            if is_sent and not prefix and not request.is_idempotent and not is_redirect:
                 if _errors.is_unreachable(failure):
-                    await self._leave_node()
+                    await self._leave_node(failure)
                     if request.is_repeatable:
                         break
                 # A script can write and then return an error that looks temporary.
@@ -201,11 +249,11 @@ class Channel(ABC):
             if _errors.is_reply_discarded(failure):
                 raise _errors.ReplyLostError(*failure.args)
             if settles and _errors.is_cancelled(failure):
-                prefix, is_unknown, must_settle = session.next_prefix(), False, False
+                prefix, is_unknown, must_settle = session.next_prefix(session_name), False, False
                 continue
             if is_sent and prefix and _errors.is_unreachable(failure):
                 is_unknown = self.has_retried = True
-            elif _errors.is_temporary(failure) or _errors.is_unreachable(failure):
+            elif is_temporary or _errors.is_unreachable(failure):
                 # A caller repeats after WatchError, and would do so for ever while a disk is full.
                 if not is_unknown and request.queued is not None and self._has_watches and _errors.is_try_again(failure):
                     raise failure
@@ -217,8 +265,8 @@ class Channel(ABC):
                 must_settle = True  # the error may concern only this attempt
                 continue
 
-            if not request.is_pinned or has_lost_pinned or self._connection is None:
-                await self._leave_node()
+            if not request.is_pinned or has_lost_pinned or self._connection is None or is_redirect:
+                await self._leave_node(failure)
             if self._share_used() > 1:
                 if is_unknown:
                     break
@@ -230,16 +278,69 @@ class Channel(ABC):
             f"the request may or may not have been applied; check before you repeat it. The last error was: {failure}"
         ) from failure
 
-    async def _leave_node(self) -> None:
+    async def _route(self, shards: Shards, request: Request, session: Session) -> tuple[Any, str | None]:
+        """Returns the key that selects the shard of a request, or None if any node will do.
+
+        A write without keys belongs to the slot of its session, so it also gets a session name."""
+        commands = [request.command] if request.queued is None else request.queued
+        keys = [key for key in map(_keys.first_key, commands) if key is not None]
+        if self._watched_key is not None and (keys or request.queued is not None):
+            keys.append(self._watched_key)
+        if len(keys) > 1 and len(set(map(shards.slot, keys))) > 1:
+            raise ResponseError(
+                "CROSSSLOT the keys of the transaction are in different slots; nothing was sent. "
+                "Give them the same hash tag, or use pipeline(transaction=False)"
+            )
+        # All messages of a channel pass through one shard, which keeps them in order.
+        nearby = (self._watched_key, request.shard_key, *map(_keys.published_channel, commands))
+        near = next((key for key in nearby if key is not None), None)
+        is_for_node = request.queued is None and request.shard_key is None and upper(request.command[0]) not in _SHARD_COMMANDS
+        if not keys and is_for_node:
+            return None, None
+        layout = shards.layout or await self.load_layout()
+        if keys:
+            return keys[0], None
+        name = session.name if near is None else f"{{{layout.tag(layout.owner(shards.slot(near)))}}}{session.name}"
+        return name, name
+
+    def _switch_connection(self) -> None:
+        """Changes to the connection that this channel has to the shard of the request, if any."""
+        pools = self._nodes.serving(self._key).pools
+        if self._connection is not None and self._pool not in pools:
+            self._idle_connections[self._pool], self._connection = self._connection, None
+        if self._connection is None and (pool := next((pool for pool in self._idle_connections if pool in pools), None)):
+            self._pool, self._connection = pool, self._idle_connections.pop(pool)
+
+    async def _check_unsharded(self, session: Session) -> None:
+        """Raises an error if the node is part of a shard, where KEYS or FLUSHALL would miss keys."""
+        try:
+            # Unlike the CLUSTER commands, this needs no additional permission.
+            await self._send([("ONCE", session.name, 0, "BLOCKED")])
+            await resolve(self._connection.read_response())
+        except ResponseError as error:
+            if _errors.needs_key(error):
+                raise ResponseError("the node is part of a shard; the request was not sent. Use steadfast.RedisCluster") from None
+            if _errors.is_temporary(error):
+                raise
+        except BaseException:
+            await self._release_connection(disconnect=True)
+            raise
+        self._nodes.is_unsharded = True
+
+    async def _leave_node(self, failure: Exception) -> None:
         await self._release_connection(disconnect=True)
-        self._nodes.fail_over(self._pool)
+        await self._nodes.recover(self._pool, failure, self._own_settings())
+
+    def _key_option(self) -> Arguments:
+        """Returns the arguments that route a ONCE without a command."""
+        return () if self._key is None else ("KEY", self._key)
 
     def _share_used(self) -> float:
         return (now() - self._recorded_since) / self.retry_timeout
 
     async def _attempt(self, request: Request, prefix: Arguments, settles: bool) -> Any:
         connection, self._prefix, self._is_reply_due = self._connection, prefix, False
-        commands = [prefix] if settles else [*(request.queued or ()), (*prefix, *request.command)]
+        commands = [(*prefix, *self._key_option())] if settles else [*(request.queued or ()), (*prefix, *request.command)]
         packed = connection.pack_commands(commands)  # an invalid argument must not cost the connection
         try:
             if request.queued is not None and not settles:
@@ -277,13 +378,15 @@ class Channel(ABC):
         """Asks on a second connection whether the request is still blocked, and raises an error if
         the node does not answer or the request's reply is overdue."""
         started = now()
-        question = (*self._prefix, "BLOCKED") if request.is_recorded and self._prefix else ("PING",)
+        question = (*self._prefix, "BLOCKED", *self._key_option()) if request.is_recorded and self._prefix else ("PING",)
         try:
-            is_blocked = await _ask(self._pool, self._own_settings(), question, timeout)
+            is_blocked = await _settings.ask(self._pool, self._own_settings(), question, timeout)
         except (ResponseError, redis.ConnectionError) as error:
             if _errors.is_unreachable(error) and not _errors.is_node_full(error):
                 raise
-            return  # the node is alive, but nothing is known about the request
+            if not self._nodes.is_redirect(error, self._key):
+                return  # the node is alive, but nothing is known about the request
+            is_blocked = False  # a request does not stay blocked on a shard that has lost its slot
         if is_blocked:
             self._recorded_since, self._is_reply_due = started, False
         elif self._is_reply_due:
@@ -293,23 +396,29 @@ class Channel(ABC):
 
     async def send_to_any_node(self, command: Arguments, session: Session, timeout: float) -> None:
         """Tries a command on one node after the other, for `timeout` seconds each. Ignores errors."""
-        command, pools = (*session.next_prefix(), *command), self._nodes.pools
-        start = pools.index(self._nodes.current)
-        for pool in (*pools[start:], *pools[:start]):
+        key = _keys.first_key(command)
+        command, tried = (*session.next_prefix(), *command), set[Any]()
+        while pool := next((pool for pool in self._nodes.serving(key).from_current() if pool not in tried), None):
+            tried.add(pool)
             deadline = now() + timeout
             while (remaining := deadline - now()) > 0:
                 try:
-                    await _ask(pool, self._own_settings(), command, remaining)
+                    await _settings.ask(pool, self._own_settings(), command, remaining)
                     return
                 except _errors.FAILURES as error:
-                    if not _errors.is_temporary(error):
+                    if is_redirect := self._nodes.is_redirect(error, key):
+                        await self._nodes.recover(pool, error, self._own_settings())
+                    if is_redirect or not _errors.is_temporary(error):
                         break
                 await self._sleep(min(remaining, BACKOFF_SECONDS_MAX) / 4)
 
     async def _connect(self, replaced_settings: Collection[str]) -> None:
         settings = self._own_settings()
         if self._connection is None:
-            self._pool = self._nodes.current
+            self._pool = self._nodes.serving(self._key).current
+            # After a redirect, the channel may already have a connection to this node.
+            if (idle := self._idle_connections.pop(self._pool, None)) is not None:
+                await discard(self._pool, idle)
             self._connection = await get_connection(self._pool)
         try:
             # A password that is no longer valid must not prevent the AUTH that replaces it.
@@ -331,18 +440,3 @@ class Channel(ABC):
         self._has_watches = False
         if connection is not None:
             await (discard(self._pool, connection) if disconnect else resolve(self._pool.release(connection)))
-
-
-async def _ask(pool: Any, settings: _settings.Settings, command: Arguments, timeout: float) -> Any:
-    """Runs a command on a new connection to the node of `pool`."""
-    options = {**pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
-    if "host" in options:
-        options["socket_connect_timeout"] = timeout
-    connection = pool.connection_class(**options)
-    try:
-        await resolve(connection.connect())
-        await _settings.apply(connection, settings)
-        await resolve(connection.send_command(*command))
-        return await resolve(connection.read_response())
-    finally:
-        await disconnect(connection)

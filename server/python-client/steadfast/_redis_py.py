@@ -34,6 +34,16 @@ async def get_connection(pool: Any) -> Any:
     return await resolve(pool.get_connection(*_POOL_ARGUMENTS))
 
 
+def copy_pool(pool: Any, host: str, port: int) -> Any:
+    """Returns an empty pool for another node, with the options of `pool`."""
+    # redis-py 8 adds options that refer to the pool itself and to its node.
+    options = {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(("orig_", "maint_notifications_pool"))}
+    if hasattr(pool, "timeout"):  # a BlockingConnectionPool
+        options["timeout"] = pool.timeout
+    options.update(host=host, port=port)
+    return type(pool)(connection_class=pool.connection_class, max_connections=pool.max_connections, **options)
+
+
 def socket_of(connection: Any) -> Any:
     """Returns an object that changes whenever a connection is opened, or None while it is closed."""
     return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)

@@ -85,3 +85,18 @@ async def apply(connection: Any, settings: Settings, ignored: Collection[str] = 
             await resolve(connection.read_response())
             applied = _without(applied, set_by(wanted[name]))  # HELLO with SETNAME also sets the protocol
     _applied[socket_of(connection)] = {**applied, **wanted}
+
+
+async def ask(pool: Any, settings: Settings, command: Arguments, timeout: float) -> Any:
+    """Runs a command on a new connection to the node of `pool`."""
+    options = {**pool.connection_kwargs, "socket_timeout": timeout, "retry": None}
+    if "host" in options:
+        options["socket_connect_timeout"] = timeout
+    connection = pool.connection_class(**options)
+    try:
+        await resolve(connection.connect())
+        await apply(connection, settings)
+        await resolve(connection.send_command(*command))
+        return await resolve(connection.read_response())
+    finally:
+        await disconnect(connection)

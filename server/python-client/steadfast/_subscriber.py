@@ -11,11 +11,12 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import redis
-from redis.exceptions import NoPermissionError
+from redis.exceptions import DataError, NoPermissionError
 
 from . import _errors, _settings
 from ._nodes import CHECK_SHARE, Nodes, backoffs, now
 from ._redis_py import Arguments, attach, detach, discard, get_connection, resolve, socket_of
+from ._shards import Shards
 
 # The first letter of each kind of SUBSCRIBE command, and the name of that kind in redis-py.
 _KINDS = {"": "channels", "P": "patterns", "S": "shard_channels"}
@@ -55,13 +56,16 @@ class Subscriber:
         self._is_open, self._closings = False, self._closings + 1
         self._names = {kind: set() for kind in _KINDS}
 
-    async def connect(self, pubsub: Any) -> None:
-        """Opens the first connection, unless that has already been done."""
+    async def connect(self, pubsub: Any, shard_channel: bytes | None = None) -> None:
+        """Opens the first connection, to the shard of a channel, unless it is already open."""
         deadline = now() + self._nodes.retry_timeout
         async with self._locked():
             while not self._is_open:
-                pool = self._nodes.current
+                pool = self._nodes.serving(shard_channel).current
                 try:
+                    if isinstance(self._nodes, Shards) and self._nodes.layout is None:
+                        await self._nodes.refresh(pool, self._settings.current)
+                        pool = self._nodes.serving(shard_channel).current
                     await self._reconnect(pubsub, pool)
                 except _errors.FAILURES as error:
                     await self._fail_over(pool, error, deadline)
@@ -69,8 +73,11 @@ class Subscriber:
     async def send(self, pubsub: Any, command: Arguments) -> None:
         """Sends a command. If the connection is broken, the next read updates the subscriptions."""
         names = {bytes(pubsub.encoder.encode(name)) for name in command[1:]}
-        await self.connect(pubsub)
+        new_shard_channels = names if command[0] == "SSUBSCRIBE" else set()
+        await self.connect(pubsub, min(new_shard_channels, default=None))
         async with self._locked():
+            if isinstance(self._nodes, Shards) and len(set(map(self._nodes.slot, new_shard_channels | self._names["S"]))) > 1:
+                raise DataError("SSUBSCRIBE was not sent, because a PubSub has shard channels in only one slot. Use another PubSub")
             for kind, subscribed in self._names.items():
                 if command[0] == f"{kind}SUBSCRIBE":
                     subscribed |= names
@@ -89,7 +96,7 @@ class Subscriber:
             pool = pubsub.connection_pool
             try:
                 if not self._is_connected(pubsub):
-                    pool = self._nodes.current
+                    pool = self._nodes.serving(self._shard_channel()).current
                     async with self._locked():
                         await self._reconnect(pubsub, pool)
                 response = await self._poll(pubsub, parse_response, end)
@@ -133,14 +140,20 @@ class Subscriber:
     def _restart_check(self, is_reply_due: bool) -> None:
         self._check_at, self._is_reply_due = now() + self._nodes.retry_timeout * CHECK_SHARE, is_reply_due
 
+    def _shard_channel(self) -> bytes | None:
+        """Returns a channel that selects the shard. If the node is in another, it replies MOVED."""
+        return min(self._names["S"].copy(), default=None)
+
     def _is_connected(self, pubsub: Any) -> bool:
         return self._socket is not None and self._socket is socket_of(pubsub.connection)
 
     async def _fail_over(self, pool: Any, error: Exception, deadline: float) -> None:
         if not _errors.is_temporary(error) and not _errors.is_unreachable(error):
             raise error
+        if _errors.moved_slot(error) is not None and not isinstance(self._nodes, Shards):
+            raise error
         self._socket = None
-        self._nodes.fail_over(pool)
+        await self._nodes.recover(pool, error, self._settings.current)
         if now() > deadline:
             raise error
         await resolve(self._sleep(next(self._backoffs)))

@@ -11,14 +11,17 @@ from typing import Any, TypeVar, cast
 import redis
 import redis.client
 import redis.lock
+from redis.commands.core import Script
 
 from . import _commands, _once
 from ._methods import CALLBACKS, Methods
 from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url, without_retries
 from ._settings import ClientSettings
+from ._shards import Shards
 from ._subscriber import Subscriber, WithoutReconnects
 
 _T = TypeVar("_T")
+_Client = TypeVar("_Client", bound="Redis")
 
 
 def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
@@ -53,6 +56,8 @@ class Redis(Methods, redis.Redis):
     * `plain_redis`: uses only commands that Redis has. A write whose reply is lost is then not
       repeated, and raises `OutcomeUnknownError`."""
 
+    _nodes_class = Nodes
+
     def __init__(
         self,
         *args: Any,
@@ -72,14 +77,14 @@ class Redis(Methods, redis.Redis):
         else:
             pools = create_pools(redis.Redis, nodes, kwargs)
             super().__init__(connection_pool=pools[0])
-            self._nodes = Nodes(pools, retry_timeout, plain_redis)
+            self._nodes = self._nodes_class(pools, retry_timeout, plain_redis)
             self.auto_close_connection_pool = True
         self.response_callbacks.update(CALLBACKS)  # type: ignore[no-untyped-call]
         if single_connection_client:
             self._single_channel = _Channel(self._nodes, self._settings)
 
     @classmethod
-    def from_url(cls, url: str, **kwargs: Any) -> Redis:
+    def from_url(cls: type[_Client], url: str, **kwargs: Any) -> _Client:
         """Returns a client for a URL with one or more nodes, such as `redis://a:6379,b:6379/0`."""
         return cls(**kwargs | parse_url(url))
 
@@ -91,7 +96,7 @@ class Redis(Methods, redis.Redis):
 
     @connection_pool.setter
     def connection_pool(self, pool: redis.ConnectionPool) -> None:
-        self._nodes = Nodes([pool], self._retry_timeout, self._plain_redis)
+        self._nodes = self._nodes_class([pool], self._retry_timeout, self._plain_redis)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs a command exactly once and returns its reply."""
@@ -136,7 +141,7 @@ class Redis(Methods, redis.Redis):
         lock: Lock = super().lock(name, *args, **kwargs)
         return lock
 
-    def client(self) -> Redis:
+    def client(self: _Client) -> _Client:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
         client._nodes, client._settings = self._nodes, ClientSettings(self._settings.current)
@@ -152,6 +157,24 @@ class Redis(Methods, redis.Redis):
         if self.auto_close_connection_pool:
             for pool in self._nodes.pools:
                 pool.close()
+
+
+class RedisCluster(Redis):
+    """The client for a sharded deployment, which sends each request to the shard of its keys.
+
+    It takes the arguments of `steadfast.Redis`, apart from `plain_redis`. `nodes` can name nodes of
+    any shard, and the client learns the others from them."""
+
+    _nodes_class = Shards
+
+    def register_script(self, script: Any) -> Script:
+        """Returns a script that needs only the shard of its keys."""
+        return _Script(self, script)
+
+
+class _Script(Script):
+    def __call__(self, keys: Any = None, args: Any = None, client: Any = None) -> Any:
+        return _run(_commands.run_script(self, keys, args, client))
 
 
 class Pipeline(Methods, redis.client.Pipeline):
@@ -210,6 +233,8 @@ class Lock(redis.lock.Lock):
         if not isinstance(redis, Redis):
             raise TypeError("steadfast.Lock needs a steadfast.Redis client")
         super().__init__(redis, name, *args, **kwargs)
+        if isinstance(redis, RedisCluster):
+            _commands.register_lock_scripts(self)
 
     def __enter__(self) -> Lock:
         super().__enter__()

@@ -5,19 +5,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import redis.asyncio
 import redis.asyncio.client
 import redis.asyncio.lock
+from redis.commands.core import AsyncScript
 
 from . import _commands, _once
 from ._methods import CALLBACKS, Methods
 from ._nodes import RETRY_TIMEOUT_SECONDS, Address, Nodes, create_pools, parse_url, without_retries
 from ._settings import ClientSettings
+from ._shards import Shards
 from ._subscriber import Subscriber, WithoutReconnects
 
-__all__ = ["Lock", "Pipeline", "PubSub", "Redis"]
+__all__ = ["Lock", "Pipeline", "PubSub", "Redis", "RedisCluster"]
+
+_Client = TypeVar("_Client", bound="Redis")
 
 
 class _Channel(_once.Channel):
@@ -43,6 +47,8 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
 
     `nodes`, `retry_timeout` and `plain_redis` have the same meaning as in `steadfast.Redis`."""
 
+    _nodes_class = Nodes
+
     def __init__(
         self,
         *,
@@ -58,7 +64,7 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
         else:
             pools = create_pools(redis.asyncio.Redis, nodes, kwargs)
             super().__init__(connection_pool=pools[0])
-            self._nodes = Nodes(pools, retry_timeout, plain_redis)
+            self._nodes = self._nodes_class(pools, retry_timeout, plain_redis)
             self.auto_close_connection_pool = True
         self.response_callbacks.update(CALLBACKS)
         self._single_channel = _Channel(self._nodes, self._settings) if single_connection_client else None
@@ -66,8 +72,8 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
 
     @classmethod
     def from_url(
-        cls, url: str, single_connection_client: bool = False, auto_close_connection_pool: bool | None = None, **kwargs: Any
-    ) -> Redis:
+        cls: type[_Client], url: str, single_connection_client: bool = False, auto_close_connection_pool: bool | None = None, **kwargs: Any
+    ) -> _Client:
         """Returns a client for a URL with one or more nodes, such as `redis://a:6379,b:6379/0`."""
         client = cls(single_connection_client=single_connection_client, **kwargs | parse_url(url))
         client.auto_close_connection_pool = auto_close_connection_pool is not False
@@ -81,7 +87,7 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
 
     @connection_pool.setter
     def connection_pool(self, pool: redis.asyncio.ConnectionPool) -> None:
-        self._nodes = Nodes([pool], self._retry_timeout, self._plain_redis)
+        self._nodes = self._nodes_class([pool], self._retry_timeout, self._plain_redis)
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
         """Runs a command exactly once and returns its reply."""
@@ -125,7 +131,7 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
         kwargs["lock_class"] = kwargs.get("lock_class") or Lock
         return cast(Lock, super().lock(name, *args, **kwargs))
 
-    def client(self) -> Redis:
+    def client(self: _Client) -> _Client:
         """Returns a client for the same nodes that keeps one connection to itself."""
         client = type(self)(connection_pool=self.connection_pool)
         client._nodes, client._settings = self._nodes, ClientSettings(self._settings.current)
@@ -139,6 +145,21 @@ class Redis(Methods, redis.asyncio.Redis):  # type: ignore[misc]
         if self.auto_close_connection_pool if close_connection_pool is None else close_connection_pool:
             for pool in self._nodes.pools:
                 await pool.aclose()
+
+
+class RedisCluster(Redis):
+    """The client for a sharded deployment. `steadfast.RedisCluster` describes it."""
+
+    _nodes_class = Shards
+
+    def register_script(self, script: Any) -> AsyncScript:  # type: ignore[override]
+        """Returns a script that needs only the shard of its keys."""
+        return _Script(self, script)
+
+
+class _Script(AsyncScript):
+    async def __call__(self, keys: Any = None, args: Any = None, client: Any = None) -> Any:
+        return await _commands.run_script(self, keys, args, client)
 
 
 class Pipeline(Methods, redis.asyncio.client.Pipeline):  # type: ignore[misc]
@@ -202,6 +223,8 @@ class Lock(redis.asyncio.lock.Lock):
         if not isinstance(redis, Redis):
             raise TypeError("steadfast.asyncio.Lock needs a steadfast.asyncio.Redis client")
         super().__init__(redis, name, *args, **kwargs)
+        if isinstance(redis, RedisCluster):
+            _commands.register_lock_scripts(self)
 
     async def __aenter__(self) -> Lock:
         await super().__aenter__()  # type: ignore[no-untyped-call]

@@ -39,6 +39,7 @@ ENVIRONMENTS = {
     "test_python_features.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
     "test_python_package.py": ["latest"],
+    "test_python_shards.py": ["base", "latest"],
     "test_search.py": ["base", "latest"],
     "test_tls.py": ["base", "latest"],
 }

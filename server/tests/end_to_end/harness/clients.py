@@ -54,10 +54,11 @@ class Clients:
         self._thread.join()
         self._loop.close()
 
-    def connect(self, *servers, **options):
+    def connect(self, *servers, sharded=False, **options):
         """Returns a client whose nodes are the given nodes or proxies. Without any, `options` must have the address."""
         nodes = {"nodes": [("127.0.0.1", server.port) for server in servers]} if servers else {}
-        return self._add(self._module.Redis(**{"retry_timeout": RETRY_TIMEOUT_SECONDS, "socket_timeout": None, **nodes, **options}))
+        client_class = self._module.RedisCluster if sharded else self._module.Redis
+        return self._add(client_class(**{"retry_timeout": RETRY_TIMEOUT_SECONDS, "socket_timeout": None, **nodes, **options}))
 
     def from_url(self, url, **options):
         return self._add(self._module.Redis.from_url(url, **options))

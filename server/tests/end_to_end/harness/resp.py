@@ -3,6 +3,10 @@
 import socket
 
 
+def encode(arguments):
+    return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%s\r\n" % (len(argument), argument.encode()) for argument in arguments)
+
+
 class Client:
     """Returns bulk strings as str and arrays as lists. Other replies are returned as their raw line, such as "+OK", ":1" or "$-1"."""
 
@@ -20,8 +24,12 @@ class Client:
         return self.receive()
 
     def send(self, *arguments):
-        request = b"".join(b"$%d\r\n%s\r\n" % (len(argument), argument.encode()) for argument in arguments)
-        self.socket.sendall(b"*%d\r\n" % len(arguments) + request)
+        self.socket.sendall(encode(arguments))
+
+    def pipeline(self, commands):
+        """Sends all commands with one system call, and returns their replies."""
+        self.socket.sendall(b"".join(map(encode, commands)))
+        return [self.receive() for _ in commands]
 
     def receive(self):
         line = self.replies.readline().rstrip(b"\r\n").decode()
