@@ -9,8 +9,11 @@ image:
   # The names of Secrets with registry credentials.
   pullSecrets: []
 
-# The number of nodes: 1, 3, 5 or 7. An upgrade with another number adds or removes nodes.
+# The number of nodes: 1, 3, 5 or 7. An upgrade with another number adds or removes nodes. With `shards`, each shard has this many.
 replicas: 3
+
+# The number of shards, from 2 to 26, or 0 for a cluster without shards. Shards need cluster clients. An upgrade cannot change this value.
+shards: 0
 
 # The name of the StatefulSet and of the client Service. The default is the release name, followed by "-steadfast" unless it contains
 # that word. Set it only at the installation: a new name creates a new, empty cluster.
@@ -41,7 +44,13 @@ acl:
 clusterSecret:
   # The Secret with which the nodes authenticate each other. If the name is empty, the chart generates one.
   existingSecret: ""
+  # With `shards`, each shard has its own key, which ends with the shard's name: cluster-secret-a, cluster-secret-b, ...
   existingSecretKey: cluster-secret
+
+shardSecret:
+  # The Secret with which the shards authenticate each other. If the name is empty, the chart generates one. It is used only with `shards`.
+  existingSecret: ""
+  existingSecretKey: shard-secret
 
 tls:
   # Whether clients and nodes use TLS. There is then no unencrypted client port.
@@ -68,7 +77,7 @@ resources:
 
 # Archives the log of each node to a bucket continuously.
 backup:
-  # s3://BUCKET/PATH, with a path that no other release uses. If it is empty, there is no archiver.
+  # s3://BUCKET/PATH, with a path that no other release uses. If it is empty, there is no archiver. Each shard appends /NAME.
   url: ""
   # The Secret whose keys are the variables of docs/buckets.md, such as AWS_ACCESS_KEY_ID.
   existingSecret: ""
@@ -101,9 +110,10 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
-# "required" never puts two pods on one machine. "preferred" allows that if there are too few machines.
+# "required" never puts two pods on one machine. "preferred" allows that if there are too few machines. Pods of different
+# shards may always share a machine.
 podAntiAffinity: required
-# A constraint without a labelSelector applies to the pods of this release.
+# A constraint without a labelSelector applies to the pods of this release, or to those of each shard.
 topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []

@@ -23,6 +23,8 @@ from production.data import Data
 pytestmark = [pytest.mark.full, pytest.mark.kubernetes, pytest.mark.timeout(1200)]
 
 THREE = PODS[:3]
+SHARDS = {shard: f"{RELEASE}-{shard}" for shard in "ab"}  # the names of their StatefulSets
+KEYS = {f"key:{number}": str(number) for number in range(100)}
 
 
 @pytest.fixture(scope="module")
@@ -83,6 +85,15 @@ def cut_off(release, name):
     yield
     for rule in rules:
         run("iptables", "--delete", *rule)
+
+
+def create_certificate(directory, stateful_sets):
+    """Stores a certificate for the pods of these StatefulSets in the Secret `steadfast-tls`. Returns its authority."""
+    names = ",".join(f"DNS:*.{pod_host(0, name).split('.', 1)[1]}" for name in stateful_sets)
+    authority = Authority(directory, "nodes", server_names=names)
+    files = {"tls.crt": authority.server.certificate, "tls.key": authority.server.key, "ca.crt": authority.ca.certificate}
+    kubectl("create", "secret", "generic", "steadfast-tls", *(f"--from-file={key}={path}" for key, path in files.items()))
+    return authority
 
 
 def configure_bucket(release, variables):
@@ -385,9 +396,7 @@ def test_evictions_and_a_reinstallation(api, release):
 def test_enabling_tls_and_changes_with_tls(api, release, tmp_path):
     release.install()
     release.connect(PODS[0]).set("before", "TLS")
-    authority = Authority(tmp_path, "nodes", server_names=f"DNS:*.{pod_host(0).split('.', 1)[1]}")
-    files = {"tls.crt": authority.server.certificate, "tls.key": authority.server.key, "ca.crt": authority.ca.certificate}
-    kubectl("create", "secret", "generic", "steadfast-tls", *(f"--from-file={key}={path}" for key, path in files.items()))
+    authority = create_certificate(tmp_path, [RELEASE])
     with release.replacing(THREE):
         with release.replacing([PODS[2]], ready=False):
             notes = release.deploy(**example("TLS"))
@@ -438,7 +447,7 @@ def test_growing_the_volumes_restarts_no_pod(api, release):
     assert "Grow the volumes" in release.deploy(persistence={"size": "20Gi"}, fails=True)
     shell(documented("Grow the volumes", 0) + documented("Grow the volumes", 1))
     release.wait()
-    claims = [*api.items(f"{CORE}/persistentvolumeclaims").values(), *release.stateful_set()["spec"]["volumeClaimTemplates"]]
+    claims = [*api.items(f"{CORE}/persistentvolumeclaims").values(), *release.stateful_sets()[RELEASE]["spec"]["volumeClaimTemplates"]]
     assert [claim["spec"]["resources"]["requests"]["storage"] for claim in claims] == ["20Gi"] * 2
     assert release.addresses() == original
 
@@ -487,3 +496,91 @@ def test_remote_clients_need_a_password_unless_auth_is_disabled(release, auth, r
     kubectl("create", "secret", "generic", "empty", "--from-literal=password=")
     release.install(replicas=1, auth=auth)
     assert reply in release.execute(PODS[0], "sh", "-c", "redis-cli -h $POD_IP PING 2>&1; true")
+
+
+def test_shards_are_installed_resized_and_restored(api, release, bucket):
+    def healthy_status():
+        return shell(f"if status=$(kubectl exec {SHARDS['b']}-0 -- steadfast shard status --json); then echo \"$status\"; fi")
+
+    def check(nodes, **options):
+        release.wait()
+        # A pod is ready before the other shards have found its new address.
+        status = json.loads(eventually("the shards are healthy", healthy_status))
+        assert [(shard["name"], len(shard["nodes"])) for shard in status["shards"]] == [(shard, nodes) for shard in SHARDS]
+        assert all(shard["keys"] for shard in status["shards"])
+        assert release.connect_to_shards(**options).mget_nonatomic(list(KEYS)) == list(KEYS.values())
+
+    def job():
+        return kubectl("get", "job", f"{RELEASE}-create", "--output=jsonpath={.metadata.uid}")
+
+    release.configure(replicas=1, networkPolicy={"enabled": True}, **example("Run shards"))
+    shell(documented("Run shards", 1))
+    release.wait()
+    release.connect_to_shards().mset_nonatomic(KEYS)
+    first_job = job()
+    release.deploy(replicas=3)
+    check(3)
+    assert (second_job := job()) != first_job
+
+    with cut_off(release, f"{SHARDS['b']}-0"):
+        assert f"This concerns only {SHARDS['b']}" in release.deploy(replicas=1, fails=True)
+    release.may_restart.update(release.pods())
+    eventually("the pod is ready again", lambda: release.passes(f"{SHARDS['b']}-0", "readyz"))
+    release.deploy()
+    check(1)
+
+    kubectl("create", "secret", "generic", "other", "--from-literal=password=other")
+    with release.replacing(list(release.pods())):
+        release.deploy(auth={"existingSecret": "other"})
+    check(1, password="other")
+    assert job() == second_job
+
+    wait_for_archivers(release)
+    uninstall()
+    shell(documented("Uninstall"))
+    release.deploy("--wait")
+    for shard, name in SHARDS.items():
+        shell(documented("Restore from a bucket").replace(PODS[0], f"{name}-0").replace("/cache", f"/cache/{shard}"))
+    check(1, password="other")
+
+
+def test_upgrade_completes_an_installation_of_shards_with_tls(release, tmp_path):
+    release.tls = {"ssl": True, "ssl_ca_certs": create_certificate(tmp_path, SHARDS.values()).ca.certificate}
+    keys = ["shard-secret", *(f"cluster-secret-{shard}" for shard in SHARDS)]
+    kubectl("create", "secret", "generic", "mine", *(f"--from-literal={key}=the value of the {key}" for key in keys))
+    mine = {"existingSecret": "mine"}
+    release.configure(shards=2, replicas=1, clusterSecret=mine, shardSecret=mine, **example("TLS"))
+    # The second installation finds the successful Job of the first one.
+    release.deploy()
+    uninstall()
+    kubectl("delete", "pvc", "--all")
+    release.deploy("--no-hooks")
+    release.wait()
+    with pytest.raises(redis.ResponseError, match="(?i)slot"):
+        release.connect().get("key")
+
+    notes = release.deploy()
+    release.connect_to_shards().mset_nonatomic(KEYS)
+    assert "health: healthy" in shell("\n".join(re.findall(r"kubectl .* (?:rollout|exec) .*", notes)))
+    assert sum(Path(f"{shard}.rdb").read_bytes().count(b"key:") for shard in SHARDS) == len(KEYS)
+
+
+@pytest.mark.parametrize(("installed", "others"), [(0, [2]), (3, [0, 2, 4])])
+def test_number_of_shards_cannot_change(release, installed, others):
+    def check_refusals():
+        for shards in others:
+            assert f"has shards={installed}, and slots cannot move to shards={shards}" in release.deploy(shards=shards, fails=True)
+
+    # The nodes need not run, and no machine has this label.
+    release.deploy("--no-hooks", shards=installed, nodeSelector={"kubelet": "none"})
+    before = release.stateful_sets().keys()
+    check_refusals()
+    assert release.stateful_sets().keys() == before
+
+    # With `helm template`, only the hook can refuse.
+    kubectl("create", "--filename=-", stdin=yaml.safe_dump(render(shards=2)["Job", hook := f"{SHARDS['a']}-shrink"]))
+    kubectl("wait", "--for=condition=Failed", "--timeout=120s", f"job/{hook}")
+    assert f"has shards={installed}, and slots cannot move to shards=2" in kubectl("logs", f"job/{hook}")
+
+    uninstall()
+    check_refusals()

@@ -1,4 +1,4 @@
-{{/* The fields that the nodes' pods share with the pod that shrinks the cluster. */}}
+{{/* The fields that the nodes' pods share with those of the Jobs. */}}
 {{- define "steadfast.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
@@ -21,6 +21,34 @@ nodeSelector:
 tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end -}}
+
+{{/* The pod template of a Job, up to the list of its containers. */}}
+{{- define "steadfast.jobPod" -}}
+metadata:
+  labels:
+    {{- merge (include "steadfast.jobSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "steadfast.pod" . | nindent 2 }}
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 1
+{{- end -}}
+
+{{/* The end of the pod template of a Job: the resources and the mounts of its container, and its volumes. */}}
+{{- define "steadfast.jobResources" }}
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {cpu: 500m, memory: 64Mi}
+      {{- if .Values.tls.enabled }}
+          volumeMounts:
+            - {name: tls, mountPath: /etc/steadfast/tls, readOnly: true}
+      volumes:
+        {{- include "steadfast.tlsVolume" . | nindent 8 }}
+      {{- end }}
 {{- end -}}
 
 {{/* The fields that all containers of the chart share. */}}
@@ -49,7 +77,7 @@ command:
 {{/* The variables that the scripts share. JOIN_SECONDS is twice the time for which Kubernetes caches DNS records by default. */}}
 {{- define "steadfast.scriptVariables" -}}
 - name: STATEFUL_SET
-  value: {{ include "steadfast.name" . | quote }}
+  value: {{ include "steadfast.statefulSetName" . | quote }}
 - name: POD_DOMAIN
   value: {{ include "steadfast.podDomain" . }}
 - name: JOIN_SECONDS

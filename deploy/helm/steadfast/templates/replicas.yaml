@@ -1,8 +1,14 @@
 {{- $name := include "steadfast.name" . }}
 {{- $replicas := int .Values.replicas }}
-{{- /* 0 if Helm cannot query the API server, or if the release is new. */}}
-{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-replicas" $name) | dig "data" "replicas" "0" | int }}
-{{- if and .Release.IsInstall (lt $replicas $installed) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name)) }}
+{{- $shards := int .Values.shards }}
+{{- $recorded := include "steadfast.recorded" . | fromJson }}
+{{- if and $recorded (ne $shards (int $recorded.shards)) }}
+{{- $problem := printf "The existing data has shards=%d, and slots cannot move to shards=%d. Nothing was changed." (int $recorded.shards) $shards }}
+{{- fail (printf "%s Keep that number, or see \"Change the number of shards\" in docs/kubernetes.md." $problem) }}
+{{- end }}
+{{- $installed := int $recorded.replicas }}
+{{- $claim := printf "data-%s%s-0" $name (ternary "" "-a" (empty $shards)) }}
+{{- if and .Release.IsInstall (lt $replicas $installed) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}
 {{- $problem := printf "The volumes of an earlier installation belong to a cluster of %d nodes. Nothing was changed." $installed }}
 {{- fail (printf "%s Install with replicas=%d, and then upgrade to %d." $problem $installed $replicas) }}
 {{- end }}
@@ -18,6 +24,9 @@ metadata:
     helm.sh/resource-policy: keep
 data:
   replicas: {{ quote $replicas }}
+  {{- with $shards }}
+  shards: {{ quote . }}
+  {{- end }}
 ---
 # The same number, but written before any node is removed, so that a removed pod does not add itself again. It cannot replace the first
 # ConfigMap: after a refused change to one replica, a pod with an empty volume would form a cluster of its own.
@@ -33,12 +42,21 @@ metadata:
     helm.sh/hook-weight: "-1"
 data:
   replicas: {{ quote $replicas }}
+{{- include "steadfast.forEachShard" (list . "steadfast.shrinkJob") }}
+{{- define "steadfast.shrinkJob" }}
+{{- $name := include "steadfast.name" . }}
+{{- $replicas := int .Values.replicas }}
+{{- $installed := int (include "steadfast.recorded" . | fromJson).replicas }}
+{{- $script := .Files.Get "scripts/shrink.sh" }}
+{{- if .shard }}
+{{- $script = print (.Files.Get "scripts/check-shards.sh") $script }}
+{{- end }}
 ---
 # Removes nodes before their pods are deleted. New pods add themselves: with --wait, a hook would run only after they are ready.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-shrink
+  name: {{ include "steadfast.statefulSetName" . }}-shrink
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "steadfast.labels" . | nindent 4 }}
@@ -51,21 +69,11 @@ spec:
   # Less than Helm's default timeout, so that a pod that starts late removes no node after Helm has given up.
   activeDeadlineSeconds: 280
   template:
-    metadata:
-      labels:
-        {{- merge (include "steadfast.shrinkSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      {{- include "steadfast.pod" . | nindent 6 }}
-      restartPolicy: Never
-      terminationGracePeriodSeconds: 1
+    {{- include "steadfast.jobPod" . | nindent 4 }}
       containers:
         - name: shrink
           {{- include "steadfast.container" . | nindent 10 }}
-          {{- include "steadfast.script" (.Files.Get "scripts/shrink.sh") | nindent 10 }}
+          {{- include "steadfast.script" $script | nindent 10 }}
           env:
             {{- include "steadfast.scriptVariables" . | nindent 12 }}
             - name: REQUESTED_REPLICAS
@@ -74,16 +82,16 @@ spec:
             - name: REPLICAS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}-replicas, key: replicas, optional: true}
+            {{- if .shard }}
+            - name: SHARDS
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-replicas, key: shards, optional: true}
+            - name: REQUESTED_SHARDS
+              value: {{ int .Values.shards | quote }}
+            {{- end }}
             {{- if .Values.auth.enabled }}
             {{- include "steadfast.passwordVariable" . | nindent 12 }}
                   optional: true
             {{- end }}
-          resources:
-            requests: {cpu: 10m, memory: 64Mi}
-            limits: {cpu: 500m, memory: 64Mi}
-      {{- if .Values.tls.enabled }}
-          volumeMounts:
-            - {name: tls, mountPath: /etc/steadfast/tls, readOnly: true}
-      volumes:
-        {{- include "steadfast.tlsVolume" . | nindent 8 }}
-      {{- end }}
+          {{- include "steadfast.jobResources" . }}
+{{- end }}

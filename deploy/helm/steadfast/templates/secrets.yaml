@@ -4,7 +4,13 @@ up and generates a new one. The Secret is immutable, so that the API server reje
 */}}
 {{- $generated := dict }}
 {{- if not .Values.clusterSecret.existingSecret }}
-{{- $_ := set $generated (include "steadfast.clusterSecret" .) (include "steadfast.clusterSecretKey" .) }}
+{{- range include "steadfast.shards" . | fromJsonArray | default (list "") }}
+{{- $shard := dict "shard" . "Values" $.Values "Release" $.Release }}
+{{- $_ := set $generated (include "steadfast.clusterSecret" $shard) (include "steadfast.clusterSecretKey" $shard) }}
+{{- end }}
+{{- end }}
+{{- if and .Values.shards (not (.Values.shardSecret).existingSecret) }}
+{{- $_ := set $generated (include "steadfast.shardSecret" .) (include "steadfast.shardSecretKey" .) }}
 {{- end }}
 {{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
 {{- $_ := set $generated (include "steadfast.passwordSecret" .) (include "steadfast.passwordKey" .) }}

@@ -1,9 +1,12 @@
+{{- include "steadfast.forEachShard" (list . "steadfast.serviceMonitor") }}
+{{- define "steadfast.serviceMonitor" }}
 {{- if .Values.serviceMonitor.enabled }}
+---
 # Selects the headless Service, which also lists the pods that are not ready.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "steadfast.name" . }}
+  name: {{ include "steadfast.statefulSetName" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- merge (include "steadfast.labels" . | fromYaml) .Values.serviceMonitor.labels | toYaml | nindent 4 }}
@@ -19,13 +22,14 @@ spec:
       # The alert rules and the dashboard need one job for each cluster, whose name contains `steadfast`.
       relabelings:
         - targetLabel: job
-          replacement: steadfast/{{ .Release.Namespace }}/{{ include "steadfast.name" . }}
+          replacement: steadfast/{{ .Release.Namespace }}/{{ include "steadfast.statefulSetName" . }}
     {{- if .Values.backup.url }}
     - port: archiver
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval }}
       relabelings:
         - targetLabel: job
-          replacement: steadfast-backups/{{ .Release.Namespace }}/{{ include "steadfast.name" . }}
+          replacement: steadfast-backups/{{ .Release.Namespace }}/{{ include "steadfast.statefulSetName" . }}
     {{- end }}
+{{- end }}
 {{- end }}

@@ -19,6 +19,8 @@ spec:
     - name: redis
       port: {{ .Values.service.port }}
       targetPort: redis
+{{- include "steadfast.forEachShard" (list . "steadfast.headlessService") }}
+{{- define "steadfast.headlessService" }}
 ---
 # Gives each pod a DNS name. A pod needs its name before it is ready, because it becomes ready only after its peers have reached it.
 apiVersion: v1
@@ -49,3 +51,4 @@ spec:
       port: 9122
       targetPort: archiver
     {{- end }}
+{{- end }}

@@ -1,4 +1,6 @@
-{{- $name := include "steadfast.name" . }}
+{{- include "steadfast.forEachShard" (list . "steadfast.statefulSet") }}
+{{- define "steadfast.statefulSet" }}
+{{- $name := include "steadfast.statefulSetName" . }}
 {{- $selector := include "steadfast.selector" . | fromYaml }}
 {{- /* The API server would reject another size too, but without a remedy. It normalizes quantities, so an annotation keeps the text. */}}
 {{- $size := .Values.persistence.size }}
@@ -7,6 +9,7 @@
 {{- $problem := printf "An upgrade alone cannot change persistence.size from %s to %s. Nothing was changed." $installed $size }}
 {{- fail (printf "%s Follow \"Grow the volumes\" in docs/kubernetes.md." $problem) }}
 {{- end }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -70,6 +73,11 @@ spec:
             # The pod's own DNS record may be missing or outdated when the server starts.
             - --peer-bind=$(POD_IP)
             - --cluster-secret-file=/etc/steadfast/cluster/secret
+            {{- with .shard }}
+            - --shard={{ . }}
+            - --cluster-port=16379
+            - --shard-secret-file=/etc/steadfast/shard/secret
+            {{- end }}
             - --dir=/data
             - "--bind=* -::*"
             - --metrics-port=9121
@@ -98,10 +106,10 @@ spec:
             {{- include "steadfast.scriptVariables" . | nindent 12 }}
             - name: REPLICAS
               valueFrom:
-                configMapKeyRef: {name: {{ $name }}-replicas, key: replicas}
+                configMapKeyRef: {name: {{ include "steadfast.name" . }}-replicas, key: replicas}
             - name: REQUESTED_REPLICAS
               valueFrom:
-                configMapKeyRef: {name: {{ $name }}-requested, key: replicas, optional: true}
+                configMapKeyRef: {name: {{ include "steadfast.name" . }}-requested, key: replicas, optional: true}
             {{- if .Values.auth.enabled }}
             {{- include "steadfast.passwordVariable" . | nindent 12 }}
             {{- end }}
@@ -112,6 +120,10 @@ spec:
               containerPort: 7000
             - name: http
               containerPort: 9121
+            {{- if .shard }}
+            - name: cluster
+              containerPort: 16379
+            {{- end }}
           # There is no startup probe, because /healthz succeeds for as long as the node is loading its data.
           livenessProbe:
             httpGet:
@@ -132,6 +144,11 @@ spec:
             - name: cluster-secret
               mountPath: /etc/steadfast/cluster
               readOnly: true
+            {{- if .shard }}
+            - name: shard-secret
+              mountPath: /etc/steadfast/shard
+              readOnly: true
+            {{- end }}
             {{- if .Values.acl.existingSecret }}
             - name: acl
               mountPath: /etc/steadfast/acl
@@ -144,7 +161,11 @@ spec:
           {{- include "steadfast.script" (.Files.Get "scripts/run-archiver.sh") | nindent 10 }}
           args:
             - --dir=/data
-            - {{ printf "--to=%s" .Values.backup.url | replace "$" "$$" | quote }}
+            {{- $url := .Values.backup.url }}
+            {{- with .shard }}
+            {{- $url = printf "%s/%s" (trimSuffix "/" $url) . }}
+            {{- end }}
+            - {{ printf "--to=%s" $url | replace "$" "$$" | quote }}
             {{- with .Values.backup.keep }}
             - --keep={{ . }}
             {{- end }}
@@ -188,6 +209,15 @@ spec:
             items:
               - key: {{ include "steadfast.clusterSecretKey" . | quote }}
                 path: secret
+        {{- if .shard }}
+        - name: shard-secret
+          secret:
+            secretName: {{ include "steadfast.shardSecret" . | quote }}
+            defaultMode: 288 # 0440
+            items:
+              - key: {{ include "steadfast.shardSecretKey" . | quote }}
+                path: secret
+        {{- end }}
         {{- if .Values.tls.enabled }}
         {{- include "steadfast.tlsVolume" . | nindent 8 }}
         {{- end }}
@@ -216,3 +246,4 @@ spec:
         resources:
           requests:
             storage: {{ $size }}
+{{- end }}

@@ -38,6 +38,6 @@ def render(**values):
     return {(item["kind"], item["metadata"]["name"]): item for item in objects}
 
 
-def pod_host(ordinal):
+def pod_host(ordinal, stateful_set=RELEASE):
     """Returns the DNS name that Kubernetes gives to a pod of the release."""
-    return f"{RELEASE}-{ordinal}.{RELEASE}-headless.{NAMESPACE}.svc.cluster.local"
+    return f"{stateful_set}-{ordinal}.{stateful_set}-headless.{NAMESPACE}.svc.cluster.local"

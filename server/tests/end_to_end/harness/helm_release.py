@@ -76,8 +76,8 @@ class Release:
     def pods(self):
         return self.api.items(f"{CORE}/pods?labelSelector=app.kubernetes.io/name%3Dsteadfast")
 
-    def stateful_set(self):
-        return self.api.items(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets")[RELEASE]
+    def stateful_sets(self):
+        return self.api.items(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets")
 
     def addresses(self):
         """Returns the address of each pod, or None if it has none. Addresses are not reused."""
@@ -102,9 +102,9 @@ class Release:
         """Waits until all pods are up to date and in the client Service. Fails if a container has restarted unexpectedly."""
 
         def is_done():
-            current, ready = self.stateful_set(), {endpoint["addresses"][0] for endpoint in self.api.endpoints(RELEASE)}
-            is_observed = current["status"].get("observedGeneration") == current["metadata"]["generation"]
-            is_updated = current["status"].get("updatedReplicas") == current["spec"]["replicas"] == len(ready)
+            sets, ready = self.stateful_sets().values(), {endpoint["addresses"][0] for endpoint in self.api.endpoints(RELEASE)}
+            is_observed = all(it["status"].get("observedGeneration") == it["metadata"]["generation"] for it in sets)
+            is_updated = all(it["status"].get("updatedReplicas") == it["spec"]["replicas"] == len(ready) / len(sets) for it in sets)
             return is_observed and is_updated and ready == set(self.addresses().values())
 
         eventually("all pods are ready", is_done)
@@ -135,6 +135,15 @@ class Release:
         if "password" not in options:
             options["password"] = base64.b64decode(self.api.secrets()[f"{RELEASE}-password"]["password"])
         return redis.Redis(address, decode_responses=True, socket_connect_timeout=5, socket_timeout=60, **self.tls, **options)
+
+    def connect_to_shards(self, **options):
+        """Connects a cluster client through the client Service. The tests cannot resolve the names of the pods."""
+        seed, addresses = self.connect(**options).get_connection_kwargs(), self.addresses()
+
+        def resolve(address):
+            return addresses[address[0].split(".")[0]], address[1]
+
+        return redis.RedisCluster(seed["host"], password=seed["password"], decode_responses=True, address_remap=resolve, **self.tls)
 
     def execute(self, name, *command):
         return kubectl("exec", name, "--", *command)

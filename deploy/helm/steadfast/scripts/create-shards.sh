@@ -1,0 +1,34 @@
+# shellcheck shell=busybox disable=SC2086
+# Assigns the slots. The arguments are those of `steadfast shard create`, and name the first pod of each shard. Shards that already have
+# their slots only record each other's addresses again.
+set -eu
+
+now() { cut -d . -f 1 /proc/uptime; }
+
+# The shards record only the nodes that are members, so all pods must be ready first.
+create() {
+  for shard in "$@"; do
+    address=${shard#*=}
+    for ordinal in $(seq 0 $((REPLICAS - 1))); do
+      pod=${address%%-0.*}-$ordinal domain=${address#*.}
+      if ! timeout 5 wget -q -O /dev/null "http://$pod.${domain%:*}:9121/readyz" 2>/dev/null; then
+        echo "$pod is not ready."
+        return 1
+      fi
+    done
+  done
+  steadfast shard $TLS_OPTIONS create "$@" 2>&1
+}
+
+# With the 30 seconds of the last attempt, this is less than Helm's default timeout, so that Helm prints the reason.
+deadline=$(($(now) + 240))
+until output=$(create "$@"); do
+  if [ "$output" != "${previous:-}" ]; then echo "$output" >&2; fi
+  previous=$output
+  if [ "$(now)" -ge $deadline ]; then
+    echo "The shards may lack their slots or their links. Fix the last problem above, and run helm upgrade with the same values." >&2
+    exit 1
+  fi
+  sleep 2
+done
+echo "$output"
