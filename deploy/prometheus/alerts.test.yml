@@ -50,6 +50,12 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNodeLost"}', value: 1 }] }
+    alert_rule_test:
+      - alertname: RedisNodeLost
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: redis, id: 3 }
+            exp_annotations: { summary: Voter 3 of redis is unreachable. Another failure may stop the cluster }
   - name: a rising term
     interval: 1m
     input_series:
@@ -153,3 +159,42 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisBackupProblems"}', value: 1 }] }
+  - name: one of two shards has no leader
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_leader_known{job="redis", instance="a1", shard="a"}', values: 1x30 }
+      - { series: 'steadfast_raft_leader_known{job="redis", instance="b1", shard="b"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNoLeader"}', value: 1 }] }
+    alert_rule_test:
+      - alertname: RedisNoLeader
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: redis, shard: b }
+            exp_annotations: { summary: Writes to shard b of redis fail because a majority of the nodes is unreachable }
+  - name: a voter is lost, and another shard has one with the same ID
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_raft_member_connected{job="redis", instance="a1", shard="a", id="3", voter="yes"}', values: 1x30 }
+      - { series: 'steadfast_raft_member_connected{job="redis", instance="b1", shard="b", id="3", voter="yes"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisNodeLost"}', value: 1 }] }
+  - name: the archiver of one shard is stuck
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_backup_age_seconds{job="redis", instance="a1", shard="a", tool="archive"}', values: 2x30 }
+      - { series: 'steadfast_backup_age_seconds{job="redis", instance="b1", shard="b", tool="archive"}', values: 2x9 60+60x20 }
+      - { series: 'steadfast_backup_interval_seconds{job="redis", instance="a1", shard="a", tool="archive"}', values: 3x30 }
+      - { series: 'steadfast_backup_interval_seconds{job="redis", instance="b1", shard="b", tool="archive"}', values: 3x30 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisBackupTooOld"}', value: 1 }] }
+  - name: links to another shard overflow
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_shard_link_overflows_total{job="redis", instance="a1", shard="a"}', values: 4x9 5+1x20 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisMessagesLost"}', value: 1 }] }

@@ -1,4 +1,5 @@
 # Prometheus alert rules for Steadfast. They assume one scrape job per cluster, whose name is `redis` or contains `steadfast`.
+# Shards may share a job, because their nodes add the label `shard` to every series.
 
 groups:
   - name: steadfast
@@ -28,17 +29,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} needs attention. INFO health states the reason and the remedy"
       - alert: RedisNoLeader
-        expr: max by (job) (steadfast_raft_leader_known) == 0
+        expr: max by (job, shard) (steadfast_raft_leader_known) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Writes to {{ $labels.job }} fail because a majority of the nodes is unreachable"
+          summary: >-
+            Writes to {{ with $labels.shard }}shard {{ . }} of {{ end }}{{ $labels.job }} fail because a majority of the nodes is
+            unreachable
       - alert: RedisNodeLost
-        expr: max by (job, id) (steadfast_raft_member_connected{voter="yes"}) == 0
+        expr: max by (job, shard, id) (steadfast_raft_member_connected{voter="yes"}) == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Voter {{ $labels.id }} of {{ $labels.job }} is unreachable. Another failure may stop the cluster"
+          summary: >-
+            Voter {{ $labels.id }} of {{ with $labels.shard }}shard {{ . }} of {{ end }}{{ $labels.job }} is unreachable.
+            Another failure may stop the {{ if $labels.shard }}shard{{ else }}cluster{{ end }}
       - alert: RedisFrequentElections
         expr: changes(steadfast_raft_term[15m]) > 3
         labels: { severity: warning }
@@ -87,13 +92,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has rejected requests with OOM. Delete keys or raise the memory limit"
+      - alert: RedisMessagesLost
+        expr: increase(steadfast_shard_link_overflows_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped published messages for another shard. Its log names the receiver"
       # `steadfast archive` and `steadfast backup --every` serve these metrics. Of a cluster's archivers, one is enough.
+      # The tools have no label `shard`, so the scrape configuration must add it, or use a job for each shard.
       - alert: RedisBackupTooOld
-        expr: min by (job, tool) (steadfast_backup_age_seconds - 2 * steadfast_backup_interval_seconds) > 0
+        expr: min by (job, shard, tool) (steadfast_backup_age_seconds - 2 * steadfast_backup_interval_seconds) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The last good {{ $labels.tool }} of {{ $labels.job }} is more than two intervals old. The tool's log states the reason"
+          summary: >-
+            The last good {{ $labels.tool }} of {{ with $labels.shard }}shard {{ . }} of {{ end }}{{ $labels.job }} is more than two
+            intervals old. The tool's log states the reason
       - alert: RedisBackupProblems
         expr: increase(steadfast_backup_failures_total[30m]) > 0
         labels: { severity: warning }

@@ -22,6 +22,7 @@ from harness.authority import Authority
 from harness.nodes import is_leader
 from harness.processes import free_port, wait_until
 from harness.resp import Client
+from harness.shards import Shards
 
 pytestmark = pytest.mark.browser
 expect.set_options(timeout=30_000)
@@ -87,6 +88,17 @@ def three_consoles(cluster):
         node.start("--metrics-port", port).wait()
         node.url = f"http://127.0.0.1:{port}"
     return cluster
+
+
+@pytest.fixture
+def shards(page, processes, binary):
+    """Two shards of one node. `page` has opened the console of the first, whose address is the attribute `url`."""
+    started, port = Shards(processes, binary, ["--console-writes-without-password", "yes"], count=2, size=1, create=False), free_port()
+    started.nodes[0].kill()
+    started.nodes[0].start("--metrics-port", port).wait()
+    started.url = f"http://127.0.0.1:{port}"
+    open_console(page, started.url)
+    return started
 
 
 @pytest.fixture
@@ -819,6 +831,50 @@ def test_a_retry_on_a_full_node_loses_no_job(page, admin):
     client.config_set("maxmemory", 0)
     confirm(page)
     assert (client.llen("failed"), client.llen("jobs")) == (0, 1)
+
+
+def test_the_console_of_a_shard_maps_the_slots_and_survives_another_shard(page, shards):
+    expect(page.get_by_label("All shards")).to_contain_text("No slots are assigned")
+    shards.create()
+    expect(page.locator("#shard-b")).to_have_text(f"b8192-16383 (8,192)Available127.0.0.1:{shards.ports[1]}1 of 1")
+    expect(page.locator(".slot-map text")).to_have_text(["a", "b"])
+    for path in PAGES:
+        assert page.goto(shards.url + path).status == 200
+        expect(page.locator("#scope")).to_have_text("All shards" if path == "/indexes" else "Shard a")
+
+    own, other = (shard.key("doc:") for shard in shards)
+    redis.Redis(port=shards.ports[0]).execute_command("FT.CREATE docs SCHEMA title TEXT")
+    for port, key in zip(shards.ports, (own, other), strict=True):
+        redis.Redis(port=port).hset(key, "title", "refund")
+    page.goto(f"{shards.url}/indexes?index=docs&query=refund")
+    expect(page.get_by_label("Results")).to_contain_text("2 matches")
+    follow(page, other)
+    expect(page.locator(".problem")).to_contain_text(re.compile(f"belongs to another shard.*127.0.0.1:{shards.ports[1]}"))
+
+    shards[1].kill()
+    page.goto(f"{shards.url}/key?name={own}")
+    expect(page.get_by_label("Value")).to_contain_text("refund")
+    page.goto(f"{shards.url}/indexes?index=docs&query=refund")
+    expect(page.get_by_label("Results")).to_contain_text("A shard is unavailable")
+    page.goto(shards.url)
+    expect(page.locator("#shard-b")).to_contain_text("Unreachable")
+    expect(page.locator("#problems")).to_contain_text("no link to or from shard b")
+
+
+def test_a_retry_on_a_shard_does_not_guess_the_queue(page, shards):
+    shards.create()
+    client, queue = redis.Redis(port=shards.ports[0]), shards[0].key("jobs")
+    client.execute_command("QUEUE", "SET", queue)
+    client.rpush(queue, "waiting")
+    client.rpush(f"{{{queue}}}:dead", "failed")
+    page.goto(f"{shards.url}/key?name={{{queue}}}:dead")
+    follow(page, "Retry 0")
+    expect(page.get_by_label("Queue")).to_have_value("")
+    page.goto(f"{shards.url}/locks")
+    follow(page, "1")
+    follow(page, "Retry 0")
+    confirm(page)
+    assert client.lrange(queue, 0, -1) == [b"failed", b"waiting"]
 
 
 def test_the_prompt_runs_commands_as_the_user(page, admin):
