@@ -340,6 +340,24 @@ fn search_on_any_node_covers_all_shards_or_fails() {
 }
 
 #[test]
+fn searches_that_fit_alone_wait_for_each_other() {
+    let shards = Shards::start(2, 1, &["--memory-limit", "64mb"]);
+    assert_eq!(query(&mut shards.client(0), "FT.CREATE i SCHEMA n NUMERIC"), "OK");
+    for shard in 0..2 {
+        let mut client = shards.client(shard);
+        for key in (0..20).map(|number| shards.key(shard, &number.to_string())) {
+            assert_eq!(query(&mut client, &format!("HSET {key} t {}", "x".repeat(100_000))), "1");
+        }
+    }
+    let count = "FT.AGGREGATE i * LOAD 1 @t GROUPBY 0 REDUCE COUNT 0 AS n";
+    let mut clients = [(); 6].map(|()| shards.client(0));
+    for client in &mut clients {
+        client.send(&count.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    assert_eq!(clients.each_mut().map(next_reply), ["[1 [n 40]]"; 6]);
+}
+
+#[test]
 fn shard_that_has_lost_its_disk_gets_no_slots() {
     let mut shards = Shards::start_without_slots(2, 1, &[]);
     let (layout, key) = (shards.layout(), shards.key(1, "k"));
