@@ -17,11 +17,15 @@ from harness.cgroups import CpuCgroup, MemoryCgroup
 from harness.nodes import Cluster, Node, RedisServer
 from harness.processes import answers, free_port, wait_until
 from harness.resp import Client
+from harness.shards import Shards
 
-__all__ = ["Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "answers", "free_port", "wait_until"]
+__all__ = ["Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "Shards", "answers", "free_port", "wait_until"]
 
 # Comparisons pin the servers to one core and the load generator to another.
 SERVER_CORE, LOAD_CORE = 0, 1
+# With `prctl`, the server would find the kernel's vDSO, which Valgrind has unmapped.
+WITHOUT_PRCTL = ["strace", "--output", os.devnull, "--follow-forks", "--seccomp-bpf", "--trace=prctl", "--inject=prctl:error=EINVAL"]
+CALLGRIND = [*WITHOUT_PRCTL, "valgrind", "--tool=callgrind"]
 GET, SET = "GET key:__rand__", "SET key:__rand__ __data__"
 
 

@@ -31,8 +31,6 @@ PIPELINED = {"INCR": ["INCR", "counter:__rand_int__"], "LPUSH": ["LPUSH", "list"
 # `write` wakes another thread of the process, and `sendto` sends a message to a peer or a reply to the client.
 SYSTEM_CALLS = ("epoll_wait", "recvfrom", "sendto", "write", "pwrite64", "fdatasync")
 EVENTS = {"switches": "context-switches", "calls": "raw_syscalls:sys_enter"} | {name: f"syscalls:sys_enter_{name}" for name in SYSTEM_CALLS}
-# With `prctl`, the server would find the kernel's vDSO, which Valgrind has unmapped.
-WITHOUT_PRCTL = ["strace", "--output", os.devnull, "--follow-forks", "--seccomp-bpf", "--trace=prctl", "--inject=prctl:error=EINVAL"]
 
 
 def send(options, target, command, servers, requests=None):
@@ -162,7 +160,7 @@ def instructions(options, processes):
     def count(command, requests):
         node = Node(processes, options.steadfast, ["--appendfsync", "everysec"])
         with tempfile.NamedTemporaryFile() as profile:
-            node.argv[:0] = [*WITHOUT_PRCTL, "valgrind", "--tool=callgrind", f"--callgrind-out-file={profile.name}"]
+            node.argv[:0] = [*common.CALLGRIND, f"--callgrind-out-file={profile.name}"]
             send(options, node.start().wait(), command, [], requests)
             os.kill(int(Client(node.port).info("process_id")), signal.SIGTERM)
             node.process.wait()
