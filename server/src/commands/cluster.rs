@@ -29,12 +29,6 @@ const fn command(
     entry(name, Arity::Exactly(arg_count), flags!(), Plain(handler), (summary, syntax, since))
 }
 
-/// Returns the entry of a command with which Redis's tools change a cluster.
-const fn unsupported(name: &'static str, since: &'static str) -> CommandSpec<LocalHandler> {
-    let summary = "Not supported: use `steadfast shard` and `steadfast cluster`.";
-    entry(name, Arity::AtLeast(2), flags!(ADMIN), Plain(reject), (summary, "", since))
-}
-
 /// Marks a command as one that affects only the connection.
 const fn connection(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHandler> {
     CommandSpec { flags: flags!(FAST), categories: categories!(CONNECTION), ..command }
@@ -50,7 +44,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Has no effect, because slots never migrate.",
             reply_ok,
         )),
-        unsupported("CLUSTER|ADDSLOTS", "3.0.0"),
         CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(assign)),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
@@ -59,7 +52,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Counts the keys that hash to a slot.",
             count_keys_in_slot,
         ),
-        unsupported("CLUSTER|FAILOVER", "3.0.0"),
         command(
             "CLUSTER|GETKEYSINSLOT",
             4,
@@ -84,7 +76,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Computes the slot that a key hashes to.",
             keyslot,
         ),
-        unsupported("CLUSTER|MEET", "3.0.0"),
         command(
             "CLUSTER|MYID",
             2,
@@ -98,7 +89,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             ("", "7.2.0"),
             "Returns the ID of this node's shard.",
             myshardid,
-        ),
+        )
+        .with(Flags::NONDETERMINISTIC),
         command(
             "CLUSTER|NODES",
             2,
@@ -115,7 +107,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             replicas,
         )
         .with(Flags::NONDETERMINISTIC.union(Flags::ADMIN)),
-        unsupported("CLUSTER|SETSLOT", "3.0.0"),
         command(
             "CLUSTER|SHARDS",
             2,
@@ -164,13 +155,6 @@ pub(crate) fn check_enabled(
 
 fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Ok)
-}
-
-fn reject(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    Err(ReplyError::from_static(
-        "ERR this CLUSTER command is not supported; nothing was changed. Use `steadfast shard` for \
-         slots, and `steadfast cluster` for the members and the leader of a shard",
-    ))
 }
 
 fn assign(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {

@@ -151,11 +151,6 @@ fn every_kind_of_request_is_redirected_to_the_owner() {
         format!("[{other}]")
     );
 
-    for line in
-        ["CLUSTER ADDSLOTS 1", "CLUSTER FAILOVER", "CLUSTER MEET host 1", "CLUSTER SETSLOT 1"]
-    {
-        assert!(query(&mut a, line).contains("steadfast shard"), "{line}");
-    }
     let ids = [&mut a, &mut b].map(|client| query(client, "CLUSTER MYSHARDID"));
     assert!(ids[0] != ids[1] && ids.iter().all(|id| id.len() == 40), "{ids:?}");
     assert!(!query(&mut a, "COMMAND INFO FENCED").contains("movablekeys"));
