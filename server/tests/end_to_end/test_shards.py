@@ -180,7 +180,7 @@ def test_redis_cli_cannot_change_the_layout(shards, redis_cli):
     before, address = layouts(), f"127.0.0.1:{shards.ports[0]}"
     move = ["--cluster-from", source.cluster("MYID"), "--cluster-to", target.cluster("MYID"), "--cluster-slots", len(shards[0].slots)]
     status, output = redis_cli("--cluster", "reshard", address, *move, "--cluster-yes")
-    assert status != 0 and "steadfast shard" in output, output[-1000:]
+    assert status != 0 and "unknown subcommand 'SETSLOT'" in output, output[-1000:]
     status, output = redis_cli("--cluster", "create", *(f"127.0.0.1:{shard.leader().port}" for shard in shards), "--cluster-yes")
     assert status != 0 and "is not empty" in output, output
     status, output = redis_cli("--cluster", "fix", address)
