@@ -499,6 +499,46 @@ pub enum Canary {
     MessageForwardedByAll,
     /// A published message is not sent to the other shards.
     MessageNotForwarded,
+    /// The state machine applies a command without checking its slot.
+    SlotCheckedOnlyByGateway,
+    /// The slot of a read is not checked again after the read has waited.
+    WaitingReadIgnoresMove,
+    /// A write to a moving slot is answered as a no-op.
+    NoOpIgnoresMove,
+    /// The target serves a batch before the source has committed it.
+    BatchActivatedEarly,
+    /// The source takes a batch back when the target does not confirm its activation.
+    BatchAbortedAfterCommit,
+    /// The target accepts a batch that it has discarded.
+    BatchStagedAfterDiscard,
+    /// The target appends a repeated part of a batch.
+    BatchPartStoredTwice,
+    /// A snapshot omits the data of a batch.
+    SnapshotLacksBatch,
+    /// A flush runs while slots are frozen.
+    FlushDuringMove,
+    /// The target accepts a batch for which it has no memory.
+    BatchMemoryUnchecked,
+    /// A move does not convert log times.
+    MoveKeepsTimes,
+    /// A move does not convert the log times of hash fields and streams.
+    MoveKeepsFieldTimes,
+    /// A move does not raise the revision of the target.
+    MoveKeepsRevision,
+    /// WATCH does not notice that a slot has left the shard and returned.
+    WatchIgnoresMove,
+    /// A move does not copy the results of `ONCE` requests.
+    SessionsStayBehind,
+    /// A move does not copy the numbers of `ONCE` sessions that last used another slot.
+    SessionNumbersStayBehind,
+    /// A `ONCE` session records the redirect of its blocked request.
+    RedirectRecorded,
+    /// A blocked command stays on the source after its slot has moved.
+    WaiterSurvivesMove,
+    /// A pending job stays on the source after its queue has moved.
+    JobsStayBehind,
+    /// A move reports its keys as deleted.
+    MoveEmitsEvents,
 }
 
 /// Whether this build supports injected bugs.

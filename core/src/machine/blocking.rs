@@ -28,6 +28,7 @@ use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::{lookup, resolve};
 use crate::entry::aliases::RenamedCommands;
 use crate::entry::{Principal, UnblockMode};
+use crate::shard::unserved_slot;
 use crate::spec::AwaitedKeys;
 use crate::state::State;
 use crate::state::departures::{is_waiter_reachable, next_lock_waiter};
@@ -373,6 +374,12 @@ pub(super) fn finish_waiter(
     state.work().insert(waiter.keys().len());
     state.work().write(waiter.used_bytes());
     record_waiter_result(state, waiter_id, |_| match &outcome {
+        // The request continues on the shard that gets its slot.
+        Some(Outcome::Reply(Reply::Error(error)))
+            if unserved_slot(error).is_some() && !is_injected(Canary::RedirectRecorded) =>
+        {
+            RequestResult::Interrupted
+        }
         Some(Outcome::Reply(reply)) => RequestResult::Replied(reply.clone()),
         _ => RequestResult::Interrupted,
     });

@@ -6,7 +6,7 @@
 //!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, RAFT PURGE, and CLIENT
 //!   UNBLOCK inside a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
 //! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE,
-//!   RESUMESCRIPTS, SHARD (`shard.rs`) and `CLIENT KILL user`.
+//!   RESUMESCRIPTS, SHARD (`shard/mod.rs`) and `CLIENT KILL user`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -29,7 +29,7 @@ use crate::base::reply::Reply;
 use crate::commands::server::acl;
 use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
 use crate::entry::UnblockMode;
-use crate::spec::local_commands::{CLIENT_UNBLOCK, CLUSTER_ASSIGN};
+use crate::spec::local_commands::CLIENT_UNBLOCK;
 use crate::state::State;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
 use crate::state::tables::sessions::purge_replies;
@@ -175,11 +175,7 @@ impl Executor<'_> {
                 if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }
             }
             [SHARD, arguments @ ..] if self.state.level >= crate::shard::LEVEL => {
-                let allowed = if needs_acl_check(self.state, caller.principal) {
-                    authorize(self.state, caller, &CLUSTER_ASSIGN, &[b"CLUSTER", b"ASSIGN"])
-                } else {
-                    Ok(())
-                };
+                let allowed = shard::check_permission(self.state, caller, arguments);
                 let result = allowed.and_then(|()| shard::run(self.state, arguments, self.sink));
                 result.map_or_else(Reply::Error, |()| Reply::Ok)
             }

@@ -36,6 +36,7 @@ mod transaction_budget;
 pub use crate::commands::search::results::{CursorOptions, SearchResults};
 pub use crate::commands::search::scope::SearchScope;
 pub use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
+pub use crate::search::parts::covers_all_slots;
 pub use crate::types::value::TypeName;
 pub use admission::{only_deletes, request_bytes_min};
 pub use key_usage::ScannedKey;

@@ -84,12 +84,12 @@ impl StateMachine {
 }
 
 /// Checks a request against its session. Returns `None` if the request must run, in which case
-/// [`record_once`] must follow.
+/// [`record_once`] must follow. On a shard, both need the slot of the request.
 #[inline(never)]
 pub(super) fn check_once(
     state: &mut State,
     request: &Request<'_>,
-    id: OnceId<'_>,
+    (id, slot): (OnceId<'_>, Option<u16>),
     source: RequestSource,
     sink: &mut dyn Sink,
 ) -> Option<RequestStatus> {
@@ -150,7 +150,7 @@ pub(super) fn check_once(
     is_settle.then(|| {
         coverage::reached(Mark::OnceCancelled);
         let result = RequestResult::Cancelled;
-        let cancelled = LastRequest { number: id.number, fingerprint: 0, result };
+        let cancelled = LastRequest { number: id.number, fingerprint: 0, result, slot };
         record_request(state, &session, &cancelled);
         replied(Reply::Error(CANCELLED))
     })
@@ -164,12 +164,12 @@ fn take_over_job(
     job: &[u8],
     source: RequestSource,
 ) -> Option<Reply<'static>> {
-    let LastRequest { number, fingerprint, .. } = last_request(state, session)?;
+    let LastRequest { number, fingerprint, slot, .. } = last_request(state, session)?;
     let reply = pending_job(state, job)?.reply();
     let owner = Subscriber { node: source.node, client: source.client };
     let result = RequestResult::JobPopped(move_job(state, job, owner)?);
     state.commit();
-    record_request(state, session, &LastRequest { number, fingerprint, result });
+    record_request(state, session, &LastRequest { number, fingerprint, result, slot });
     Some(reply)
 }
 
@@ -178,7 +178,7 @@ fn take_over_job(
 pub(super) fn record_once(
     state: &mut State,
     request: &Request<'_>,
-    id: OnceId<'_>,
+    (id, slot): (OnceId<'_>, Option<u16>),
     result: Option<RequestResult<'_>>,
 ) {
     let result = match result {
@@ -188,6 +188,7 @@ pub(super) fn record_once(
         Some(result) => result,
         None => RequestResult::Blocked(state.waiters.next_number() - 1),
     };
-    let last = LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result };
+    let last =
+        LastRequest { number: id.number, fingerprint: request.body.fingerprint(), result, slot };
     record_request(state, &session_of(request, id), &last);
 }

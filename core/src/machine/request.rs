@@ -48,17 +48,26 @@ impl Executor<'_> {
             return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
         }
         self.state.local.counters.requests += 1;
-        let mut slot = None;
-        if self.state.shard().is_some()
-            && (request.once.is_some() || matches!(request.body, RequestBody::Transaction(_)))
-        {
-            match self.check_slot(request, argv) {
-                Ok(checked) => slot = checked,
-                Err(error) => return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error))),
+        let (mut slot, mut once_slot) = (None, None);
+        if self.state.shard().is_some() {
+            if request.client == entry::SHARD_CLIENT
+                && let Some(reply) = self.move_step(&request.body)
+            {
+                return RequestStatus::Outcome(Outcome::Reply(reply));
+            }
+            if request.once.is_some() || matches!(request.body, RequestBody::Transaction(_)) {
+                slot = match self.check_slot(request, argv) {
+                    Ok(slot) => slot,
+                    Err(error) => {
+                        return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
+                    }
+                };
+                once_slot = shard::slot_of_request(request, slot);
             }
         }
         if let Some(id) = request.once
-            && let Some(status) = check_once(self.state, request, id, context.source, self.sink)
+            && let Some(status) =
+                check_once(self.state, request, (id, once_slot), context.source, self.sink)
         {
             return status;
         }
@@ -69,7 +78,7 @@ impl Executor<'_> {
         if let Some(id) = request.once {
             let result =
                 reply.as_ref().map(|it| result_of(self.state, context.source, revision, it));
-            record_once(self.state, request, id, result);
+            record_once(self.state, request, (id, once_slot), result);
         }
         reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
     }

@@ -171,7 +171,7 @@ impl DeferredValue {
     pub fn put_trailer(&self, out: &mut Vec<u8>) {
         if let Metadata::Stream(stream, first) = &self.metadata {
             let entries = (self.elements, first.unwrap_or(StreamId::MIN));
-            put_metadata(out, stream, entries, self.now.wall_offset);
+            put_metadata(out, stream, entries, self.now.wall_offset, false);
         }
     }
 }

@@ -128,6 +128,17 @@ pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {
     out
 }
 
+/// Encodes the type and the value for another shard. Unlike [`dump`], this keeps log times, hash
+/// fields that have expired but were not deleted, and the times at which consumers were active.
+pub(crate) fn encode_for_move(value: &Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    match value {
+        Value::Stream(it) => stream::put_stream(&mut out, it, WallOffset(0), true),
+        _ => write::put_value(&mut out, value, Now::default()),
+    }
+    out
+}
+
 /// Returns an upper bound on the bytes that [`dump`] allocates for a value.
 pub(crate) fn dump_bytes_max(value: &Value) -> usize {
     /// Lists and streams are encoded node by node, and the nodes are copied twice.

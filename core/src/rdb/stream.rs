@@ -42,7 +42,13 @@ bitflags::bitflags! {
 
 // ---- Encoding ----
 
-pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOffset) {
+/// Redis 7.0 cannot read the result if `has_active_times` is set.
+pub(super) fn put_stream(
+    out: &mut Vec<u8>,
+    stream: &Stream,
+    wall_offset: WallOffset,
+    has_active_times: bool,
+) {
     let (mut nodes, mut count, mut node) = (Vec::new(), 0, Vec::new());
     let mut put_node = |node: &mut Vec<StreamEntry<'_>>| {
         count += u64::from(!node.is_empty());
@@ -58,11 +64,15 @@ pub(super) fn put_stream(out: &mut Vec<u8>, stream: &Stream, wall_offset: WallOf
         node.push(entry);
     }
     put_node(&mut node);
-    out.push(rdb_type::STREAM_LISTPACKS_2);
+    out.push(if has_active_times {
+        rdb_type::STREAM_LISTPACKS_3
+    } else {
+        rdb_type::STREAM_LISTPACKS_2
+    });
     put_length(out, count);
     out.append(&mut nodes);
     let first = stream.first().map_or(StreamId::MIN, |entry| entry.id);
-    put_metadata(out, stream, (stream.len(), first), wall_offset);
+    put_metadata(out, stream, (stream.len(), first), wall_offset, has_active_times);
 }
 
 /// Appends a node that contains `entries`. Does nothing if `entries` is empty.
@@ -80,6 +90,7 @@ pub(super) fn put_metadata(
     stream: &Stream,
     (length, first): (usize, StreamId),
     wall_offset: WallOffset,
+    has_active_times: bool,
 ) {
     let header = stream.header();
     put_length(out, length as u64);
@@ -88,7 +99,7 @@ pub(super) fn put_metadata(
     put_length(out, stream.metadata.group_count() as u64);
     for (name, group) in stream.metadata.groups() {
         put_string(out, &name);
-        put_group(out, stream, &group, wall_offset);
+        put_group(out, stream, &group, wall_offset, has_active_times);
     }
 }
 
@@ -134,7 +145,13 @@ fn encode_node(entries: &[StreamEntry<'_>]) -> Vec<u8> {
     out.finish()
 }
 
-fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &ConsumerGroup, wall_offset: WallOffset) {
+fn put_group(
+    out: &mut Vec<u8>,
+    stream: &Stream,
+    group: &ConsumerGroup,
+    wall_offset: WallOffset,
+    has_active_times: bool,
+) {
     let metadata = &stream.metadata;
     let wall = |at| wall_offset.to_wall(UnixMillis(at));
     put_id(out, group.last_delivered);
@@ -155,6 +172,10 @@ fn put_group(out: &mut Vec<u8>, stream: &Stream, group: &ConsumerGroup, wall_off
     for (name, consumer) in synthetic.into_iter().chain(consumers) {
         put_string(out, name);
         out.extend_from_slice(&consumer.map_or(0, |consumer| wall(consumer.seen_at)).to_le_bytes());
+        if has_active_times {
+            let at = consumer.and_then(|consumer| consumer.active_at);
+            out.extend_from_slice(&at.map_or(u64::MAX, wall).to_le_bytes());
+        }
         let owned = consumer.iter().flat_map(|consumer| metadata.owned(consumer, StreamId::MIN));
         let unowned = released.iter().copied().filter(|_| name.is_empty());
         let ids: Vec<StreamId> = owned.chain(unowned).collect();

@@ -23,7 +23,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
         Value::Hash(hash) => put_hash(out, hash, now),
         Value::Set(set) => put_set(out, set),
         Value::Zset(zset) => put_zset(out, zset),
-        Value::Stream(stream) => put_stream(out, stream, now.wall_offset),
+        Value::Stream(stream) => put_stream(out, stream, now.wall_offset, false),
         Value::Json(json) => put_json(out, json),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
             out.push(rdb_type::STRING);

@@ -3,7 +3,8 @@
 //! with them.
 //!
 //! ```text
-//! part    = (cells · fetched)* · total u64 · first slot u16 · end slot u16 · definition u64 · format u8
+//! part    = (cells · fetched)* · total u64 · range* · ranges u16 · definition u64 · format u8
+//! range   = first slot u16 · end slot u16
 //! cells   = fetched = a list of values
 //! value   = type u8 · nothing, or a double, or length · bytes, or count · value*
 //! ```
@@ -40,7 +41,7 @@ pub(crate) const INVALID_PART: ReplyError = ReplyError::from_static(
     "ERR another shard has sent invalid search results. Run the same release on all shards",
 );
 const INCOMPLETE: ReplyError = ReplyError::from_static(
-    "TRYAGAIN the shards that answered the search do not cover each slot exactly once. Send it again",
+    "TRYAGAIN slots have moved between the shards during every attempt of the search. Send it again",
 );
 const DEFINITIONS_DIFFER: ReplyError = ReplyError::from_static(
     "TRYAGAIN a change to the index has not reached all shards yet. Send the search again",
@@ -49,7 +50,7 @@ const DEFINITIONS_DIFFER: ReplyError = ReplyError::from_static(
 /// What a part covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Coverage {
-    pub(crate) slots: Range<u16>,
+    pub(crate) slots: Vec<Range<u16>>,
     /// A hash of the name and the definition of the index.
     pub(crate) definition: u64,
 }
@@ -57,7 +58,8 @@ pub(crate) struct Coverage {
 impl Coverage {
     /// Completes the bytes from [`PartWriter::finish`].
     pub(crate) fn append_to(&self, part: &mut Vec<u8>) {
-        part.extend([self.slots.start, self.slots.end].iter().flat_map(|it| it.to_le_bytes()));
+        let bounds = self.slots.iter().flat_map(|slots| [slots.start, slots.end]);
+        part.extend(bounds.chain([self.slots.len() as u16]).flat_map(u16::to_le_bytes));
         part.extend(self.definition.to_le_bytes());
         part.push(FORMAT);
     }
@@ -132,10 +134,13 @@ impl<'p> Part<'p> {
     pub(crate) fn new(bytes: &'p [u8]) -> Result<Self> {
         let parse = || {
             let (rest, definition) = bytes.strip_suffix(&[FORMAT])?.split_last_chunk()?;
-            let (rest, end) = rest.split_last_chunk()?;
-            let (rest, start) = rest.split_last_chunk()?;
+            let (rest, count) = rest.split_last_chunk()?;
+            let length = 4 * usize::from(u16::from_le_bytes(*count));
+            let (rest, ranges) = rest.split_at(rest.len().checked_sub(length)?);
             let (rows, total) = rest.split_last_chunk()?;
-            let slots = u16::from_le_bytes(*start)..u16::from_le_bytes(*end);
+            let range =
+                |[a, b, c, d]: &[u8; 4]| u16::from_le_bytes([*a, *b])..u16::from_le_bytes([*c, *d]);
+            let slots = ranges.as_chunks().0.iter().map(range).collect();
             let coverage = Coverage { slots, definition: u64::from_le_bytes(*definition) };
             Some(Self { rows, total: u64::from_le_bytes(*total) as usize, coverage })
         };
@@ -192,20 +197,25 @@ impl<'p> Part<'p> {
     }
 }
 
-/// Checks that the parts, in their order, cover each slot once, and come from the index with this
+/// Returns whether the parts of a search cover each slot exactly once. They do not if slots have
+/// moved between the times at which two shards were searched.
+pub fn covers_all_slots(parts: &[Vec<u8>]) -> bool {
+    let parts = parts.iter().filter_map(|part| Part::new(part).ok());
+    let mut ranges: Vec<_> = parts.flat_map(|part| part.coverage.slots).collect();
+    ranges.sort_unstable_by_key(|slots| slots.start);
+    let end = ranges.iter().try_fold(0, |end, slots| (slots.start == end).then_some(slots.end));
+    end == Some(SLOTS as u16)
+}
+
+/// Checks that the parts cover each slot once, and come from the index with this
 /// [`Coverage::definition`].
 pub(crate) fn check_coverage(parts: &[Vec<u8>], definition: u64) -> Result<()> {
-    let mut next_slot = 0;
     for part in parts {
-        let Coverage { slots, definition: searched } = Part::new(part)?.coverage;
-        if searched != definition {
+        if Part::new(part)?.coverage.definition != definition {
             return Err(DEFINITIONS_DIFFER);
         }
-        if core::mem::replace(&mut next_slot, slots.end) != slots.start {
-            return Err(INCOMPLETE);
-        }
     }
-    if usize::from(next_slot) == SLOTS { Ok(()) } else { Err(INCOMPLETE) }
+    if covers_all_slots(parts) { Ok(()) } else { Err(INCOMPLETE) }
 }
 
 /// The rows of all parts.

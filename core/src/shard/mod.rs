@@ -1,20 +1,30 @@
 //! Sharding by hash slot, as in the [Redis Cluster specification]. A shard is one Raft group that
 //! owns some of the slots. This module has the [`Layout`] of the shards, and the rules that keep a
-//! request within one slot. `state/tables/shards.rs` stores the layout, and `machine/shard.rs`
-//! enforces it.
+//! request within one slot. `state/tables/shards.rs` stores the layout, and `machine/shard`
+//! enforces it and moves slots.
 //!
 //! [Redis Cluster specification]: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/
 
 mod layout;
+mod map;
+mod moves;
+mod slot_set;
 mod slots;
 
 pub use crate::base::key_hash::tag_for_slot;
-pub use layout::{CONFIGURATION_SHARD, Layout, SHARDS_MAX, Shard, is_valid_name};
-pub use slots::{CROSS_SLOT, NO_SLOTS, slot_of_command};
-pub(crate) use slots::{is_pattern_in_slot, merge_slots};
+pub(crate) use layout::LayoutRecord;
+pub use layout::{CONFIGURATION_SHARD, Layout};
+pub use map::{SHARDS_MAX, Shard, is_valid_name};
+pub use moves::{Batch, BatchPhase, MovePlan};
+pub use slot_set::SlotSet;
+pub use slots::{CROSS_SLOT, NO_SLOTS, slot_of_command, unserved_slot};
+pub(crate) use slots::{is_pattern_in_slot, merge_slots, not_served, slot_of_command_with};
 
 /// The semantics level that introduced shards.
 pub const LEVEL: u32 = 2;
+
+/// A slot whose keys have more bytes does not move, because each step would take seconds.
+pub const SLOT_BYTES_MAX: u64 = 64 << 20;
 
 /// The limit on the encoded size of the ACL users of a shard, in bytes. Every change sends a copy
 /// of all users to each shard.

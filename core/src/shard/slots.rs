@@ -2,6 +2,7 @@
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::{hash_tag, slot_of};
+use crate::base::number::parse_int;
 use crate::spec::{CommandSpec, Flags, Keys};
 
 /// Redis's error for a request whose keys are in several slots.
@@ -20,6 +21,23 @@ const NOT_ON_ITS_OWN: ReplyError = ReplyError::from_static(
      FENCED; it was not run. Send it on its own",
 );
 
+/// What precedes and follows the slot in the error from [`not_served`].
+const NOT_SERVED: [&str; 2] =
+    ["TRYAGAIN this shard does not serve slot ", " now; the command was not applied. Retry it"];
+
+/// Returns the error for a slot that is moving or belongs to another shard. The state machine does
+/// not know the address that `MOVED` needs, so a gateway replaces this error.
+#[cold]
+pub(crate) fn not_served(slot: u16) -> ReplyError {
+    ReplyError::new(alloc::format!("{}{slot}{}", NOT_SERVED[0], NOT_SERVED[1]))
+}
+
+/// Returns the slot if `error` means that it is moving or belongs to another shard.
+pub fn unserved_slot(error: &ReplyError) -> Option<u16> {
+    let slot = error.text().strip_prefix(NOT_SERVED[0].as_bytes())?;
+    parse_int(slot.strip_suffix(NOT_SERVED[1].as_bytes())?)?.try_into().ok()
+}
+
 /// Returns the slot of a command's keys or shard channels. Returns `None` if there are none, or if
 /// the arguments are so malformed that the handler rejects them. `argv` must satisfy the arity.
 ///
@@ -27,6 +45,16 @@ const NOT_ON_ITS_OWN: ReplyError = ReplyError::from_static(
 /// The keys are in several slots, or one shard cannot run the command.
 #[inline]
 pub fn slot_of_command<H>(spec: &CommandSpec<H>, argv: &[&[u8]]) -> Result<Option<u16>> {
+    slot_of_command_with(spec, argv, slot_of)
+}
+
+/// Like [`slot_of_command`], but `slot_of` finds the slot of a command's only key.
+#[inline]
+pub(crate) fn slot_of_command_with<H>(
+    spec: &CommandSpec<H>,
+    argv: &[&[u8]],
+    slot_of: impl FnOnce(&[u8]) -> u16,
+) -> Result<Option<u16>> {
     match spec.keys {
         Keys::Range { first: 1, last: 1, .. } | Keys::Variable { .. } => Ok(Some(slot_of(argv[1]))),
         keys => slot_of_keys(keys, spec.flags, argv),

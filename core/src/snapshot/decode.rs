@@ -77,6 +77,7 @@ fn is_incomplete() -> bool {
         || is_injected(Canary::SnapshotLacksLevel)
         || is_injected(Canary::SnapshotLacksWaiters)
         || is_injected(Canary::SnapshotLacksStartRecords)
+        || is_injected(Canary::SnapshotLacksBatch)
         || is_injected(Canary::SnapshotLacksHighDatabases)
 }
 
@@ -418,6 +419,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             | TableId::BlockedSessions
             | TableId::Deliveries
             | TableId::IndexCenters
+            | TableId::Batches
             | TableId::SuspendedClients,
             Some(_),
         ) => return Ok(()),

@@ -115,7 +115,8 @@ impl SnapshotEncoder {
         let is_lost = |db: usize| is_injected(Canary::SnapshotLacksHighDatabases) && db > 15;
         let databases = state.keyspace.databases().replicated().filter(|(db, _)| !is_lost(*db));
         let rows = state.tables.rows().filter(|_| !is_injected(Canary::SnapshotLacksTables));
-        let rows: Vec<_> = rows.collect();
+        let is_lost = |table| table == TableId::Batches && is_injected(Canary::SnapshotLacksBatch);
+        let rows: Vec<_> = rows.filter(|(table, ..)| !is_lost(*table)).collect();
         let row_bytes = rows.iter().map(|(.., row)| row.value.len() as u64).sum();
         Self {
             preamble: encode_preamble(state),

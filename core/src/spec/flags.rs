@@ -64,6 +64,8 @@ bitflags::bitflags! {
         /// With shards, a gateway runs it on all of them and merges the results. It can then not be
         /// part of a transaction or a script. The command must not have a key.
         const ALL_SHARDS = 1 << 47;
+        /// Lists or deletes all keys, so a shard does not run it while some of its slots are moving.
+        const ALL_SLOTS = 1 << 48;
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;

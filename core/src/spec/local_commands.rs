@@ -166,6 +166,42 @@ pub const CLUSTER_ASSIGN: CommandSpec<()> = CommandSpec {
     complexity: "O(N^2) for N shards",
 };
 
+/// `CLUSTER ADDSHARD`
+pub const CLUSTER_ADDSHARD: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|ADDSHARD",
+    arity: Arity::Exactly(5),
+    summary: "Adds a shard without slots to the layout of the configuration shard, for `steadfast shard add`.",
+    syntax: "name cluster-id nodes",
+    ..CLUSTER_ASSIGN
+};
+
+/// `CLUSTER LEAVE`
+pub const CLUSTER_LEAVE: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|LEAVE",
+    arity: Arity::AtLeast(2),
+    summary: "Removes this shard, which must have no slots, or a lost one that a recovery waits for.",
+    syntax: "[lost-shard]",
+    ..CLUSTER_ASSIGN
+};
+
+/// `CLUSTER MERGE`
+pub const CLUSTER_MERGE: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|MERGE",
+    arity: Arity::Exactly(3),
+    summary: "Gives this shard what another one knows about shards and slots, for `steadfast shard`.",
+    syntax: "layout",
+    ..CLUSTER_ASSIGN
+};
+
+/// `CLUSTER MOVESLOTS`
+pub const CLUSTER_MOVESLOTS: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|MOVESLOTS",
+    arity: Arity::AtLeast(4),
+    summary: "Starts to move slots to another shard, or stops if there are no slots, for `steadfast shard`.",
+    syntax: "target slots [EVICT]",
+    ..CLUSTER_ASSIGN
+};
+
 /// `CONFIG SET`
 pub const CONFIG_SET: CommandSpec<()> = CommandSpec {
     name: "CONFIG|SET",

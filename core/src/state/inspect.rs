@@ -7,6 +7,7 @@ use super::Replicated;
 use super::gateways::Gateways;
 use super::notify::check_matching_work;
 use super::pubsub::{Subscriber, Subscriptions, push_message};
+use super::tables::batches::used_databases;
 use super::tables::feeds::{all_feeds, has_feeds};
 use super::tables::indexes::due_backfills;
 use super::tables::jobs::{jobs_of, pending_jobs};
@@ -14,10 +15,11 @@ use super::tables::load::{LoadPhase, current_load};
 use crate::base::cost::Work;
 use crate::base::error::Result;
 use crate::base::glob;
-use crate::base::key_hash::SLOTS;
+use crate::base::key_hash::{SLOTS, slot_of};
 use crate::base::reply::Reply;
 use crate::base::stamp::UnixMillis;
 use crate::keyspace::changed_keys::INDEXED_DB;
+use crate::shard::SlotSet;
 
 impl Replicated {
     /// Returns the gateways.
@@ -64,6 +66,35 @@ impl Replicated {
         let now = self.stamp.time.0;
         let live = items.filter(|item| item.record.is_live(now));
         (live.clone().take(count).map(|item| item.key).collect(), live.count())
+    }
+
+    /// Estimates the memory of each slot from `first` on, in bytes, with its share of the indexes.
+    /// Returns as many slots as have about `keys_max` keys, and at least one. The size of a slot with
+    /// more keys is extrapolated.
+    pub fn slot_sizes(&self, first: u16, keys_max: usize) -> Vec<u64> {
+        let (databases, mut sizes, mut visited) = (used_databases(self), Vec::new(), 0);
+        let indexed = self.keyspace.db(INDEXED_DB).used_bytes().max(1);
+        for slot in first..SLOTS as u16 {
+            let size_in = |db: &usize| {
+                let items = self.keyspace.items(*db, slot);
+                let (count, sampled) = (items.len(), items.len().min(keys_max));
+                let bytes: u64 = items.take(sampled).map(|item| item.used_bytes()).sum();
+                let bytes = u128::from(bytes) * count as u128 / sampled.max(1) as u128;
+                let indexes = if *db == INDEXED_DB { self.indexes.used_bytes() } else { 0 };
+                visited += 1 + sampled;
+                (bytes + bytes * u128::from(indexes) / u128::from(indexed)) as u64
+            };
+            sizes.push(databases.iter().map(size_in).sum());
+            if visited >= keys_max {
+                break;
+            }
+        }
+        sizes
+    }
+
+    /// Returns the slots that hold the stream of a feed.
+    pub fn feed_slots(&self) -> SlotSet {
+        all_feeds(self).map(|feed| slot_of(feed.key)).collect()
     }
 
     /// Returns the earliest deadline of any key, hash field, blocked request, pending job or `ONCE`

@@ -362,6 +362,16 @@ impl Subscriptions {
         patterns.filter(move |(pattern, _)| glob::matches(pattern, channel))
     }
 
+    /// Returns each subscription to a shard channel for which `is_wanted` returns true.
+    pub(crate) fn of_shard_channels(
+        &self,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Vec<(Arc<[u8]>, Subscriber)> {
+        let channels = self.names[SubscriptionKind::Shard as usize].iter();
+        let wanted = channels.filter(|(name, _)| is_wanted(name));
+        wanted.flat_map(|(name, all)| all.iter().map(|it| (Arc::clone(name), *it))).collect()
+    }
+
     /// Iterates over the subscribed patterns in sorted order.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Arc<[u8]>> {
         self.names[SubscriptionKind::Pattern as usize].keys()

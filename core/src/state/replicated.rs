@@ -1,5 +1,6 @@
 //! The part of the state that all replicas share, and its digest.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::gateways::Gateways;
@@ -7,12 +8,15 @@ use super::local::lru::Lru;
 use super::pubsub::Subscriptions;
 use super::settings::Settings;
 use super::tables::SystemTables;
+use super::tables::batches::{Side, parts};
 use super::tables::feeds::all_feeds;
 use super::tables::indexes::{alias_definitions, index_definitions};
 use super::tables::queue_rules::all_queue_rules;
 use super::tables::shards::Definitions;
 use super::waiters::Waiters;
 use crate::acl::Users;
+use crate::base::canary::{Canary, is_injected};
+use crate::base::error::Result;
 use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
@@ -23,7 +27,8 @@ use crate::keyspace::{Keyspace, is_charged};
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 use crate::search::indexes::Indexes;
-use crate::shard::Layout;
+use crate::shard::{Layout, slot_of_command_with};
+use crate::spec::CommandSpec;
 
 /// The state that is identical on all replicas at the same log index. Methods of this type have no
 /// access to node-local data.
@@ -113,6 +118,20 @@ impl Replicated {
         self.tables.layout()
     }
 
+    /// Like [`crate::shard::slot_of_command`], but does not hash a key that was prefetched.
+    ///
+    /// # Errors
+    /// The keys are in several slots, or one shard cannot run the command.
+    #[inline]
+    pub fn slot_of_command<H>(&self, spec: &CommandSpec<H>, argv: &[&[u8]]) -> Result<Option<u16>> {
+        slot_of_command_with(spec, argv, |key| self.keyspace.slot_of(key))
+    }
+
+    /// Returns the data of the batch that this shard is sending, until it is aborted or finished.
+    pub fn outgoing_batch(&self) -> Option<Arc<Vec<u8>>> {
+        parts(self, Side::Outgoing).pop()
+    }
+
     /// Returns a copy of the users, settings, queue rules and indexes, for the other shards.
     pub fn shared_definitions(&self) -> Definitions {
         Definitions::of(self)
@@ -160,6 +179,11 @@ impl Replicated {
 
     /// Whether a missing key may have existed at some time after `revision`.
     pub(crate) fn may_have_existed_since(&self, db: usize, key: &[u8], revision: u64) -> bool {
+        if self.shard().is_some_and(|layout| layout.record().watch_revision_min > revision)
+            && !is_injected(Canary::WatchIgnoresMove)
+        {
+            return true;
+        }
         let database = self.keyspace.db(db);
         let in_slot = is_charged(db) || database.slots().at(slot_of(key)).deleted_at > revision;
         database.flushed_at() > revision

@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Txn, View};
 use crate::base::error::Result;
+use crate::base::key_hash::slot_of;
 use crate::state::tables::feeds::{Feed, all_feeds, define_feed, delete_feed};
 use crate::state::tables::jobs::{PendingJob, add_pending_job, jobs_of, pending_job, pending_jobs};
 use crate::state::tables::queue_rules::{
@@ -55,6 +56,14 @@ impl Txn<'_> {
         let jobs = jobs_of(self.state, self.caller.node, Some(self.caller.client));
         jobs.iter().for_each(|job| drop(delete_row(self.state, TableId::PendingJobs, job)));
         !jobs.is_empty()
+    }
+
+    /// Returns whether the calling client holds a job that a shard has popped in another slot than
+    /// that of `key`.
+    pub(crate) fn holds_job_in_other_slot(&self, key: &[u8]) -> bool {
+        let jobs = jobs_of(self.state, self.caller.node, Some(self.caller.client));
+        let job = jobs.first().and_then(|job| pending_job(self.state, job));
+        self.state.shard().is_some() && job.is_some_and(|job| slot_of(job.key) != slot_of(key))
     }
 
     /// Acknowledges the calling client's job if the running pop asks for the next job. A pop on

@@ -295,7 +295,8 @@ impl<'a> Txn<'a> {
         let real = renamed.real_name(name).unwrap_or_default(); // a disabled command is unknown
         let real_argv: Vec<&[u8]> = core::iter::once(real).chain(rest.iter().copied()).collect();
         let spec = self.commands.table.resolve_fenced(&real_argv)?;
-        if self.state.shard().is_some() {
+        if let Some(layout) = self.state.shard() {
+            layout.check_all_slots(spec.flags)?;
             if spec.flags.contains(Flags::CHANGES_DEFINITIONS) {
                 return Err(DEFINITION_IN_FENCED);
             }
@@ -347,12 +348,13 @@ impl<'a> Txn<'a> {
         {
             return Err(UNSUPPORTED_IN_SCRIPT);
         }
+        self.state.shard().map_or(Ok(()), |layout| layout.check_all_slots(spec.flags))?;
         let Some(slot) = slot_of_command(spec, argv).or(Err(SCRIPT_LEFT_SLOT))? else {
             return Ok(());
         };
         let earlier = self.script.slot.or_else(|| self.declared_slot());
         self.script.slot = merge_slots(earlier, Some(slot)).map_err(|_| SCRIPT_LEFT_SLOT)?;
-        let is_owned = self.state.shard().is_some_and(|layout| layout.owns(slot));
+        let is_owned = self.state.shard().is_some_and(|layout| layout.serves(slot));
         if is_owned { Ok(()) } else { Err(SCRIPT_LEFT_SHARD) }
     }
 

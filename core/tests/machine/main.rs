@@ -40,6 +40,7 @@ mod script_reads;
 mod script_suspension;
 mod search;
 mod search_ranking;
+mod shard_moves;
 mod shard_search;
 mod shards;
 mod small_memory;

@@ -207,7 +207,7 @@ fn search_fails_unless_each_slot_is_searched_once_with_the_same_index() {
     for line in ["FT.SEARCH i *", "FT.AGGREGATE i *", "FT.INFO i"] {
         for shards in [&[0, 1][..], &[1, 2], &[0, 2], &[0, 1, 1, 2], &[]] {
             let reply = deployment.search_on(shards, "default", line);
-            assert!(reply.starts_with("-TRYAGAIN the shards that answered"), "{shards:?}: {reply}");
+            assert!(reply.starts_with("-TRYAGAIN slots have moved"), "{shards:?}: {reply}");
         }
     }
     let [first, _, last] = &mut deployment.shards;

@@ -28,7 +28,7 @@ pub(crate) fn install(to: &mut World, from: &World) -> String {
 }
 
 #[test]
-fn only_an_empty_group_at_the_new_level_becomes_a_shard() {
+fn group_with_data_can_become_only_the_first_shard() {
     let mut old = World::empty();
     let ops = [encode_bootstrap(1, [2, 3], &[], &[]), encode_level(FIRST_LEVEL)];
     old.entry(&[&ops[..], &[encode_register(NODE, 1, "")]].concat());
@@ -38,14 +38,20 @@ fn only_an_empty_group_at_the_new_level_becomes_a_shard() {
         let mut cluster = TwoGateways::new();
         cluster.send(remote(1), line);
         assert!(cluster.query("SHARD NAME a").starts_with("-ERR only an empty group"), "{line}");
+        let several = "SHARD ASSIGN a c1 0 9 - b 2 10 16383 -";
+        assert!(cluster.query(several).contains("not part of a shard"), "{line}");
+        assert_eq!(cluster.query("SHARD ASSIGN a c1 0 16383 -"), "Ok", "{line}");
     }
+    let mut cluster = TwoGateways::new();
+    cluster.query("QUEUE SET jobs DEADLETTER failed");
+    assert!(cluster.query("SHARD ASSIGN a c1 0 16383 -").contains("dead-letter list"));
     let mut cluster = TwoGateways::new();
     assert_eq!(cluster.query("SHARD NAME a"), "Ok");
     assert_eq!(code(&cluster.query("SET k 1")), "-CLUSTERDOWN");
 }
 
 #[test]
-fn layout_gives_each_slot_to_one_shard_and_never_changes() {
+fn layout_gives_each_slot_to_one_shard_and_is_assigned_once() {
     let mut cluster = TwoGateways::new();
     cluster.query("SHARD NAME a");
     for layout in [

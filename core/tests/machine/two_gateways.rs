@@ -54,7 +54,8 @@ impl TwoGateways {
         Self::of(|| World::with(TestSandbox::new(|| Box::new(LuaEngine::new()))))
     }
 
-    fn of(world: fn() -> World) -> Self {
+    /// Returns a harness whose replicas are the worlds that `world` creates.
+    pub fn of(world: fn() -> World) -> Self {
         let mirror = World { muted: true, ..world() };
         let mut cluster = Self { world: world(), mirror, other_sequence: 0 };
         cluster.entry(encode_register(OTHER_NODE, 1, ""));
@@ -71,6 +72,18 @@ impl TwoGateways {
         self.mirror = self.mirror.restored(4096);
         assert_eq!(self.mirror.machine.stored_bytes(), self.world.machine.stored_bytes());
         recorded
+    }
+
+    /// Makes the state that of a new cluster, as `steadfast recover` does.
+    pub fn recover(&mut self) {
+        for world in [&mut self.world, &mut self.mirror] {
+            let stamp = world.machine.last_stamp();
+            world.machine.move_to_new_cluster(0xEC, stamp, &mut ());
+            world.sequence = 0;
+        }
+        self.other_sequence = 0;
+        self.entry(encode_register(NODE, 1, ""));
+        self.entry(encode_register(OTHER_NODE, 1, ""));
     }
 
     pub fn advance(&mut self, ms: u64) -> Recorded {
@@ -102,7 +115,12 @@ impl TwoGateways {
     /// Sends a command whose arguments are separated by spaces.
     pub fn send(&mut self, sender: Sender, line: &str) -> Recorded {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        self.request(sender, |batch| push_command(batch, sender.client, NO_LIMIT, 0, &argv))
+        self.send_argv(sender, 0, &argv)
+    }
+
+    /// Sends a command to the database `db`.
+    pub fn send_argv(&mut self, sender: Sender, db: u16, argv: &[&[u8]]) -> Recorded {
+        self.request(sender, |batch| push_command(batch, sender.client, NO_LIMIT, db, argv))
     }
 
     /// Sends a command from a local client, and returns its reply.

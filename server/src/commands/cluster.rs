@@ -6,7 +6,9 @@ use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::shard::{NOT_A_SHARD, SHARD};
-use steadfast_core::spec::local_commands::CLUSTER_ASSIGN;
+use steadfast_core::spec::local_commands::{
+    CLUSTER_ADDSHARD, CLUSTER_ASSIGN, CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS,
+};
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, categories, flags,
 };
@@ -41,10 +43,11 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "ASKING",
             1,
             ("", "3.0.0"),
-            "Has no effect, because slots never migrate.",
+            "Has no effect, because a slot moves as a whole.",
             reply_ok,
         )),
-        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(assign)),
+        CLUSTER_ADDSHARD.with_handler(LocalHandler::Logged(change_layout)),
+        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(change_layout)),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
@@ -76,6 +79,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Computes the slot that a key hashes to.",
             keyslot,
         ),
+        CLUSTER_LEAVE.with_handler(LocalHandler::Logged(change_layout)),
+        CLUSTER_MERGE.with_handler(LocalHandler::Logged(change_layout)),
+        CLUSTER_MOVESLOTS.with_handler(LocalHandler::Logged(change_layout)),
         command(
             "CLUSTER|MYID",
             2,
@@ -157,15 +163,24 @@ fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Ok)
 }
 
-fn assign(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
+/// Rewrites a subcommand into the internal command of the same name.
+fn change_layout(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
     if !config.shard.is_on() {
         return Err(NOT_A_SHARD);
     }
-    Ok([SHARD, b"ASSIGN"].iter().chain(&argv[2..]).map(|argument| argument.to_vec()).collect())
+    let subcommand = argv[1].to_ascii_uppercase();
+    // A group with data takes the name that it is assigned, which must be that of its nodes.
+    if subcommand == b"ASSIGN" && argv.len() == 7 && argv[2] != config.shard.name.as_bytes() {
+        return Err(ReplyError::from_static(
+            "ERR the layout does not list this shard with its name; no slot was assigned",
+        ));
+    }
+    let arguments = argv[2..].iter().map(|argument| argument.to_vec());
+    Ok([SHARD.to_vec(), subcommand].into_iter().chain(arguments).collect())
 }
 
 /// Parses the slot argument. Fails with `error_text` if the slot is out of range.
-fn slot(argv: &[&[u8]], error_text: &'static str) -> Result<usize, ReplyError> {
+pub(super) fn slot(argv: &[&[u8]], error_text: &'static str) -> Result<usize, ReplyError> {
     let number = argv.get(2).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
     let slot = usize::try_from(number).ok().filter(|slot| *slot < SLOTS);
     slot.ok_or_else(|| ReplyError::from_static(error_text))
@@ -237,16 +252,17 @@ fn node_line(shard: &TopologyShard, member: &TopologyNode) -> String {
     let link = if member.is_up { "connected" } else { "disconnected" };
     let leader = shard.nodes.first().filter(|_| !member.is_leader);
     let master = leader.map_or_else(|| "-".to_owned(), |leader| shard.name_of(leader));
-    let slots = bounds(shard).filter(|_| member.is_leader);
-    let slots = slots.map(|[first, last]| format!(" {first}-{last}")).unwrap_or_default();
+    let has_slots = member.is_leader && !shard.slots.is_empty();
+    let slots =
+        if has_slots { format!(" {}", shard.slots).replace(',', " ") } else { String::new() };
     let port = if member.cluster_port > 0 { member.cluster_port } else { member.port };
     let (name, address, term) = (shard.name_of(member), member.address(), shard.term);
     format!("{name} {address}@{port} {myself}{role}{down} {master} 0 0 {term} {link}{slots}")
 }
 
-/// Returns the first and the last slot of a shard, if it has any.
-pub(super) fn bounds(shard: &TopologyShard) -> Option<[u16; 2]> {
-    shard.slots.clone().next_back().map(|last| [shard.slots.start, last])
+/// Returns the first and the last slot of each range of a shard.
+pub(super) fn bounds(shard: &TopologyShard) -> impl Iterator<Item = [u16; 2]> {
+    shard.slots.ranges().map(|slots| [slots.start, slots.end - 1])
 }
 
 /// The errors are those of Redis.
@@ -286,7 +302,7 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
             ]);
             map(fields)
         });
-        let slots = Reply::Array(bounds(shard).into_iter().flatten().map(integer).collect());
+        let slots = Reply::Array(bounds(shard).flatten().map(integer).collect());
         map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])
     };
     Ok(Reply::Array(topology::shards(node.view(), session).iter().map(describe).collect()))
@@ -295,7 +311,7 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
 /// Omits unreachable nodes other than a leader, so that clients do not try to connect to them. A
 /// shard that is down is still listed, because most clients refuse a map with missing slots.
 fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let describe = |shard: &TopologyShard| {
+    let describe = |(range, shard): ([u16; 2], &TopologyShard)| {
         let node_of = |member: &TopologyNode| {
             Reply::Array(vec![
                 Reply::bulk_owned(member.host.clone()),
@@ -305,7 +321,11 @@ fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
             ])
         };
         let nodes = shard.nodes.iter().filter(|it| it.is_up || it.is_leader).map(node_of);
-        Some(Reply::Array(bounds(shard)?.map(integer).into_iter().chain(nodes).collect()))
+        Reply::Array(range.map(integer).into_iter().chain(nodes).collect())
     };
-    Ok(Reply::Array(topology::shards(node.view(), session).iter().filter_map(describe).collect()))
+    let shards = topology::shards(node.view(), session);
+    let ranges = shards.iter().flat_map(|shard| bounds(shard).map(move |range| (range, shard)));
+    let mut ranges: Vec<_> = ranges.collect();
+    ranges.sort_unstable_by_key(|(range, _)| *range);
+    Ok(Reply::Array(ranges.into_iter().map(describe).collect()))
 }

@@ -7,6 +7,7 @@ use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ScannedKey;
 use steadfast_core::machine::shard::NOT_A_SHARD;
+use steadfast_core::shard::Layout;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
@@ -133,13 +134,27 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             complexity: "O(N) for N nodes and users",
             ..AWAITED
         },
+        CommandSpec {
+            name: "INSPECT|SLOTS",
+            handler: Plain(slot_sizes),
+            summary: "Estimates the bytes in each of some slots, beginning with the given one.",
+            syntax: "first-slot",
+            since: "0.2.0",
+            complexity: "O(N) for N visited keys",
+            ..AWAITED
+        },
     ],
 };
 
 fn shards(session: &Session, node: &Context<'_>) -> LocalOutcome {
-    let layout = node.machine().shard().ok_or(NOT_A_SHARD)?;
+    // A group with data has no layout until it becomes the first shard.
+    let (machine, settings) = (node.machine(), &node.config().shard);
+    let layout = machine.shard();
+    let name = layout.map(Layout::name).or_else(|| settings.is_on().then_some(&settings.name));
+    let name = name.ok_or(NOT_A_SHARD)?;
     let hex = |number: u128| Reply::bulk_owned(format!("{number:032x}"));
-    let all = layout.shards().iter().zip(topology::shards(node.view(), session));
+    let all = layout.iter().flat_map(|it| it.members().map(|at| &it.shards()[at]));
+    let all = all.zip(topology::shards(node.view(), session));
     let all = all.map(|(recorded, shard)| {
         let nodes = shard.nodes.iter().map(|member| {
             map([
@@ -152,21 +167,37 @@ fn shards(session: &Session, node: &Context<'_>) -> LocalOutcome {
         });
         map([
             ("name", Reply::bulk_owned(recorded.name.clone())),
-            ("cluster-id", hex(recorded.cluster_id)),
-            ("slots", Reply::Array(bounds(&shard).into_iter().flatten().map(integer).collect())),
+            ("cluster-id", Reply::bulk_owned(recorded.cluster_id.clone())),
+            ("slots", Reply::Array(bounds(&shard).flatten().map(integer).collect())),
             ("available", Reply::flag(shard.is_available)),
             ("definitions-version", shard.version.map_or(Reply::Nil, integer)),
             ("nodes", Reply::Array(nodes.collect())),
         ])
     });
+    let open_move = layout.and_then(topology::open_move).map(|(target, remaining)| {
+        map([("target", Reply::bulk_owned(target)), ("remaining-slots", integer(remaining.len()))])
+    });
     Ok(map([
-        ("name", Reply::bulk_owned(layout.name())),
+        ("name", Reply::bulk_owned(name)),
         ("cluster-id", hex(node.machine().cluster_id())),
         ("definitions-digest", hex(node.machine().shared_definitions().digest())),
-        ("definitions-version", integer(layout.version())),
+        ("definitions-version", integer(layout.map_or(0, Layout::version))),
         ("nodes", Reply::bulk_owned(encode_nodes(&topology::shard_status(node.view()).nodes))),
         ("shards", Reply::Array(all.collect())),
+        ("layout", layout.map_or(Reply::Nil, |layout| Reply::bulk_owned(layout.encode()))),
+        ("move", open_move.unwrap_or(Reply::Nil)),
+        ("feed-slots", Reply::bulk_owned(machine.feed_slots().to_string())),
+        ("used-bytes", integer(machine.used_bytes())),
+        ("limit-bytes", machine.memory_limit().map_or(Reply::Nil, integer)),
+        ("evictable-bytes", integer(machine.candidate_bytes())),
     ]))
+}
+
+fn slot_sizes(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    /// One call takes about a millisecond.
+    const KEYS_MAX: usize = 20_000;
+    let first = super::cluster::slot(argv, "ERR Invalid slot")? as u16;
+    Ok(Reply::Array(node.machine().slot_sizes(first, KEYS_MAX).into_iter().map(integer).collect()))
 }
 
 fn awaited(

@@ -246,6 +246,9 @@ impl EventLoop {
         if !is_exec(argv) {
             self.front.stats.counters.record_rejection(&error);
         }
+        if argv[0].eq_ignore_ascii_case(b"WATCH") && error.text().starts_with(b"TRYAGAIN ") {
+            client.session.borrow_mut().transaction.fail_watch(); // the rest of the pipeline may run
+        }
         let erased = self.erased_reply(call).filter(|_| error.text().starts_with(b"NOPERM "));
         let error = fail_transaction(client, argv, error, call.served);
         let error = erased.or_else(|| self.explain_loading(call, argv)).unwrap_or(error);
@@ -446,7 +449,7 @@ impl EventLoop {
                 }
             }
             Some(_) if spec.flags.contains(Flags::ALL_SHARDS) && self.sharding.is_some() => {
-                let read = waiting_read(client, call, argv, ReadPurpose::SearchAllShards);
+                let read = waiting_read(client, call, argv, shard::search_purpose(self));
                 self.enqueue_read(client, read);
                 // A later write would take the search into the log of this shard.
                 let mut replies = client.replies.borrow_mut();

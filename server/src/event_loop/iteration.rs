@@ -127,7 +127,7 @@ impl EventLoop {
         }
         self.replica.begin_freeing();
         if self.sharding.is_some() {
-            shard::update_links(self, self.front.env.now());
+            shard::update(self, self.front.env.now());
         }
         self.update_budget();
         self.evictor.log_rejections(&self.replica, &self.front);

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{ReadOutcome, SearchScope, WatchOutcome};
@@ -13,6 +14,7 @@ use steadfast_core::txn::{NoOpHandler, ReadHandler};
 
 use super::auth::reauthorize_read;
 use super::dispatch::CallState;
+use super::shard::redirects;
 use super::{EventLoop, shard};
 use crate::client::packed::PackedCommands;
 use crate::client::session::Consistency;
@@ -160,7 +162,7 @@ impl EventLoop {
         let seed = self.replica.read_seed();
         let (mut wait_for, mut finished, mut is_dump) = (None, Vec::new(), false);
         let (mut tracked_reads, mut has_watched, mut next) = (Vec::new(), false, None);
-        let mut replies = client.replies.borrow_mut();
+        let (mut replies, mut awaits_batch) = (client.replies.borrow_mut(), false);
         let first_ticket = replies.head_read_ticket();
         let (env, activity) = (&self.front.env, &self.front.stats.activity);
         while replies.run_head(applied, |read| {
@@ -168,26 +170,30 @@ impl EventLoop {
             let first = read.tick.map(|tick| tick.clock.max(self.machine().last_stamp().time));
             let began = self.front.env.now();
             let clock = first.unwrap_or_else(|| self.replica.read_time(read.consistency, began));
-            let outcome =
-                if let Err(error) = reauthorize_read(&self.front, &self.replica, read, &argv) {
-                    ReadOutcome::Reply(Reply::Error(error))
-                } else if read.purpose == ReadPurpose::Dump {
-                    is_dump = true;
-                    return None;
-                } else if read.purpose == ReadPurpose::Publish {
-                    return None;
-                } else if read.purpose == ReadPurpose::Script || read.purpose.is_search() {
-                    next = Some((read.purpose, clock));
-                    return None;
-                } else if read.purpose == ReadPurpose::Watch {
-                    has_watched = true;
-                    self.watch_keys(client, read.db, &argv, clock)
-                } else {
-                    self.machine().limit_reads(self.budget().read_bytes());
-                    let user = read.login.name();
-                    let user = self.machine().users().stored_name(user); // the reply outlives `read`
-                    contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
-                };
+            let admitted =
+                self.admit_waiting_read((client, first_ticket.unwrap_or(0)), read, &argv);
+            let outcome = if let Err(error) = admitted {
+                ReadOutcome::Reply(Reply::Error(error))
+            } else if admitted == Ok(false) {
+                awaits_batch = true;
+                return None;
+            } else if read.purpose == ReadPurpose::Dump {
+                is_dump = true;
+                return None;
+            } else if read.purpose == ReadPurpose::Publish {
+                return None;
+            } else if read.purpose == ReadPurpose::Script || read.purpose.is_search() {
+                next = Some((read.purpose, clock));
+                return None;
+            } else if read.purpose == ReadPurpose::Watch {
+                has_watched = true;
+                self.watch_keys(client, read.db, &argv, clock)
+            } else {
+                self.machine().limit_reads(self.budget().read_bytes());
+                let user = read.login.name();
+                let user = self.machine().users().stored_name(user); // the reply outlives `read`
+                contain_read(|| self.machine().read_as(user, read.db, &argv, clock, seed))
+            };
             match outcome {
                 ReadOutcome::Reply(reply) => {
                     finished.extend(activity.measure_late_read(env, read.db, &argv, &reply, began));
@@ -216,8 +222,24 @@ impl EventLoop {
         }
         if is_dump {
             self.await_dump(client);
+        } else if awaits_batch {
+            redirects::await_batch(self, client);
         }
         next
+    }
+
+    /// Repeats the checks that may have changed while a read has waited. Returns false if the read
+    /// must wait for a move of slots. `client` comes with the ticket of its first waiting read.
+    #[inline]
+    fn admit_waiting_read(
+        &self,
+        client: (&Client, u64),
+        read: &WaitingRead,
+        argv: &[&[u8]],
+    ) -> Result<bool, ReplyError> {
+        reauthorize_read(&self.front, &self.replica, read, argv)?;
+        let is_shard = self.machine().shard().is_some();
+        if is_shard { redirects::check_read(self, client, read, argv) } else { Ok(true) }
     }
 
     /// Implements WATCH by storing the precondition for each key in the session.

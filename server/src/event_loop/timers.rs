@@ -76,7 +76,7 @@ impl EventLoop {
         self.budget().limit_unauthenticated();
         self.budget().resume_unauthenticated(TICK_EVERY);
         if self.sharding.is_some() {
-            shard::update_links(self, now);
+            shard::update(self, now);
         }
         self.update_budget();
         self.expire_memory_waits(waited);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::request_bytes_min;
+use steadfast_core::shard::SlotSet;
 use steadfast_core::state::load::LoadMode;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use tokio::time::sleep;
@@ -19,6 +20,7 @@ use super::keys::KeyPacker;
 use super::later_writes::encode_note;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
 use super::report::{ImportStats, describe_key, display_key};
+use super::shard::ShardFilter;
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
 use crate::commands::find;
@@ -76,6 +78,8 @@ pub struct CopyOptions {
     pub users: Option<BackupUsers>,
     /// Whether the settings of a backup replace those of the target.
     pub applies_settings: bool,
+    /// Whether to leave out the users, settings, queue rules and indexes, which all shards share.
+    pub skips_definitions: bool,
     /// For an undo, the index of the flush. The restored queues are then recorded in the log, so that
     /// a repeated undo does not queue their finished jobs again.
     pub undone_flush: Option<u64>,
@@ -89,6 +93,10 @@ pub struct Copier {
     pub stats: ImportStats,
     options: CopyOptions,
     status: TargetStatus,
+    /// Set if the target is a shard.
+    filter: Option<ShardFilter>,
+    /// Whether [`Self::hold_slots`] has begun the load.
+    holds_slots: bool,
     packer: KeyPacker,
     /// Set if this load chooses when the target evicts.
     evicted_keys: Option<EvictedKeys>,
@@ -114,6 +122,8 @@ impl Copier {
             stats: ImportStats::default(),
             options: CopyOptions::default(),
             status: TargetStatus::default(),
+            filter: None,
+            holds_slots: false,
             packer: KeyPacker::new(LoadMode::Replace, 0),
             evicted_keys: None,
             deferred: Vec::new(),
@@ -223,19 +233,70 @@ impl Copier {
                 self.evicted_keys = Some(EvictedKeys::new(options.has_commands, margin));
             }
             self.stats.unrecorded_queues = options.undone_flush.map(|_| Vec::new());
-            self.stats.target_shard = self.status.shard().map(str::to_owned);
+            self.stats.target_shards = Vec::from_iter(self.status.shard().map(str::to_owned));
+            self.filter = self.status.shard().map(|_| ShardFilter::new(self.status.slots()));
             self.options = options;
             self.evicted_before = self.evicted_keys().await?;
             Ok(())
         })
     }
 
-    /// Begins the load on the target, unless it has begun.
-    pub(super) async fn start(&mut self) -> Result<(), ImportError> {
+    /// Prepares for the next file of the same load. The arguments replace the options of that name.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn begin_file(
+        &mut self,
+        skips_definitions: bool,
+        undone_flush: Option<u64>,
+    ) -> Result<(), ImportError> {
+        self.status().await?; // an earlier file may have changed the settings
+        self.record_queues().await?;
+        self.stats.unrecorded_queues = undone_flush.map(|_| Vec::new());
+        (self.options.skips_definitions, self.options.undone_flush) =
+            (skips_definitions, undone_flush);
+        Ok(())
+    }
+
+    /// Begins the load on a shard, which then moves no slot. Changes no data.
+    ///
+    /// # Errors
+    /// Another load is running, or the shard no longer serves exactly `slots`.
+    pub async fn hold_slots(&mut self, slots: &SlotSet) -> Result<(), ImportError> {
+        self.begin_load().await?;
+        self.holds_slots = true;
+        let is_unchanged = self.status().await?.slots() == *slots
+            && self.filter.as_ref().is_some_and(|filter| filter.slots == *slots);
+        is_unchanged.then_some(()).ok_or(ImportError::SlotsMoving)
+    }
+
+    /// Undoes [`Self::hold_slots`], so that the shard does not warn of an interrupted load.
+    pub async fn release_slots(&mut self) {
+        if std::mem::take(&mut self.holds_slots) {
+            drop(self.query(&[b"LOAD", b"END"]).await); // the load also ends with the connection
+        }
+    }
+
+    /// Keeps the target's idle `timeout` from closing the connection. This method is cancel safe.
+    ///
+    /// # Errors
+    /// The connection fails, or the target refuses a command.
+    pub async fn keep_open(&mut self) -> Result<(), ImportError> {
+        self.target.send(&[b"LOAD", b"STATUS"], &mut self.stats).await?;
+        self.target.finish(&mut self.stats).await
+    }
+
+    /// Begins the load on the target, unless it has begun. Deletes its data if the options say so.
+    ///
+    /// # Errors
+    /// The connection fails, or another load is running.
+    pub async fn start(&mut self) -> Result<(), ImportError> {
         if self.stats.has_started {
             return Ok(());
         }
-        self.begin_load().await?;
+        if !self.holds_slots {
+            self.begin_load().await?;
+        }
         self.stats.has_started = true;
         if self.options.existing == ExistingData::Flush {
             self.query_ok(&[b"LOAD", b"FLUSH"]).await?;
@@ -344,9 +405,22 @@ impl Copier {
         format!("{description} beyond database {last} (raise the setting `databases`)")
     }
 
-    /// Applies all steps of a source to the target, and finishes the import. `on_batch` gets the
-    /// number of bytes that have been read.
+    /// Calls [`Self::apply_all`], and finishes the import.
     pub fn copy<'a>(
+        &'a mut self,
+        batches: Batches,
+        on_notice: &'a dyn Fn(&str),
+        on_batch: &'a dyn Fn(u64, &ImportStats),
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            self.apply_all(batches, on_notice, on_batch).await?;
+            self.finish().await
+        })
+    }
+
+    /// Applies all steps of a source to the target. `on_batch` gets the number of bytes that have
+    /// been read.
+    pub fn apply_all<'a>(
         &'a mut self,
         mut batches: Batches,
         on_notice: &'a dyn Fn(&str),
@@ -361,11 +435,32 @@ impl Copier {
                     if let ImportStep::Notice(text) = &step {
                         on_notice(text);
                     }
-                    self.apply_step(step).await?;
+                    match self.filter {
+                        Some(_) => self.apply_to_shard(&step).await?,
+                        None => self.apply_step(step).await?,
+                    }
                 }
                 on_batch(batches.bytes_read(), &self.stats);
             }
-            self.finish().await
+            self.await_replies().await?;
+            self.check_memory()
+        })
+    }
+
+    /// Applies the part of a step that belongs to the target, which must be a shard.
+    pub fn apply_to_shard<'a>(
+        &'a mut self,
+        step: &'a ImportStep,
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            let filter = self.filter.as_mut().ok_or(ImportError::Protocol)?;
+            for step in filter.select(step, !self.options.skips_definitions)? {
+                self.apply_step(step).await?;
+            }
+            if let ImportStep::Command(_, offset) = step {
+                self.target.record_sent_offset(*offset);
+            }
+            Ok(())
         })
     }
 
@@ -422,7 +517,10 @@ impl Copier {
             }
             RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
-            RdbItem::Shard(name) => self.stats.source_shard = Some(name),
+            RdbItem::Shard(shard) => {
+                self.stats.source_shard = Some(*shard).filter(|it| it.slots != SlotSet::all());
+            }
+            RdbItem::Setting(_) | RdbItem::User(_) if self.options.skips_definitions => {}
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
             // The node that wrote the file may have been above its limit, and so may an equal node.
             RdbItem::DataLimit(bytes) => {
@@ -435,12 +533,13 @@ impl Copier {
             }
             RdbItem::Setting(text) => self.add_setting(&text).await?,
             RdbItem::Definition(line) => match Definition::parse(&line) {
+                // A feed continues the numbers in its stream, which has not arrived yet.
+                Some(Definition::Feed(db, command)) => self.deferred.push((db, command)),
+                _ if self.options.skips_definitions => {}
                 Some(Definition::Index(command) | Definition::IndexAlias(command)) => {
                     self.create_index(&command).await?;
                 }
                 Some(Definition::QueueRule(db, command)) => self.send_in(db, &command).await?,
-                // A feed continues the numbers in its stream, which has not arrived yet.
-                Some(Definition::Feed(db, command)) => self.deferred.push((db, command)),
                 None => {
                     self.stats
                         .record_omitted("unknown definitions".to_owned(), &display_key(&line));
@@ -646,7 +745,7 @@ impl Copier {
 
 /// Returns whether a command that RediSearch has logged leaves all keys unchanged. `name` is in upper
 /// case. Such a command may refer to an index in the RDB file, which the import cannot read.
-fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> bool {
+pub(super) fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> bool {
     let Some(name) = name.strip_prefix(b"FT.") else { return false };
     // The logged form of `FT.CREATE` is `FT._CREATEIFNX`, and the other commands are similar.
     let is = |start: &str| name.strip_prefix(b"_").unwrap_or(name).starts_with(start.as_bytes());

@@ -72,8 +72,15 @@ pub enum ImportError {
          the smallest node more memory"
     )]
     Full(String),
-    #[error("the target node belongs to shard {shard}, which {reason}")]
-    NotForShard { shard: String, reason: String },
+    #[error(
+        "shards cannot run the source's command `{0}`, whose keys are not in one slot. Import an RDB \
+         file instead"
+    )]
+    NotForShards(String),
+    #[error(
+        "slots are moving between the shards. Wait until `steadfast shard status` shows no move"
+    )]
+    SlotsMoving,
     #[error("another client has ended the load with LOAD ABORT, a flush or SWAPDB")]
     Aborted,
 }

@@ -19,7 +19,7 @@ const ARGUMENT_BYTES: usize = 64;
 const BATCHES_WAITING_MAX: usize = 2;
 
 /// One unit of work in an import.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum ImportStep {
     /// An item from an RDB file.
     Item(RdbItem),

@@ -4,8 +4,8 @@
 //!
 //! `files` reads a file once to make a `plan`, which is checked against the `status` of the node. A
 //! thread then reads the source and sends steps through a `feed`. The `copier` turns them into
-//! commands for the `target`, and counts them in a `report`. `past` selects the keys of an undo.
-//! The node's side is `core/src/state/load`.
+//! commands for the `target`, and counts them in a `report`. `past` selects the keys of an undo,
+//! and `shard` those of one shard. The node's side is `core/src/state/load`.
 
 pub mod copier;
 mod error;
@@ -19,6 +19,7 @@ pub mod metadata;
 pub mod past;
 pub mod plan;
 pub mod report;
+pub mod shard;
 pub mod status;
 mod target;
 

@@ -2,6 +2,8 @@
 //! an RDB file, and loaded like a backup. The node decides whether a key is missing, so a concurrent
 //! write is never overwritten.
 
+use std::sync::Arc;
+
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::state::load::{KeyUsage, LoadMode, LoadOutcome};
@@ -88,7 +90,7 @@ fn parse_scan_reply<'r>(reply: &'r Reply<'static>) -> Option<(&'r [u8], Vec<&'r 
 #[derive(Debug)]
 pub struct PastSelection {
     filter: KeyFilter,
-    later: LaterWrites,
+    later: Arc<LaterWrites>,
     protected_patterns: String,
     now_ms: u64,
     idle_seconds: u64,
@@ -98,13 +100,13 @@ impl PastSelection {
     /// `past_ms` is the Unix time of the state, and `now_ms` the current one.
     pub fn new(
         filter: KeyFilter,
-        later: LaterWrites,
+        later: impl Into<Arc<LaterWrites>>,
         target: &TargetStatus,
         (past_ms, now_ms): (u64, u64),
     ) -> Self {
         let protected_patterns = target.text("evict-protect-keys").to_owned();
         let idle_seconds = now_ms.saturating_sub(past_ms) / 1000;
-        Self { filter, later, protected_patterns, now_ms, idle_seconds }
+        Self { filter, later: later.into(), protected_patterns, now_ms, idle_seconds }
     }
 }
 

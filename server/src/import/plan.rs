@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::state::load::{LoadMode, SizeEstimator};
 
@@ -97,11 +96,6 @@ pub struct LoadPlan {
     table_bytes: u64,
     largest_element: u64,
     databases: u64,
-    /// The lowest and the highest slot of the selected keys and feeds.
-    slots: Option<(u16, u16)>,
-    /// Whether the file has a feed that records all keys, which no shard can do.
-    has_unsharded_feed: bool,
-    source_shard: Option<String>,
     source_limit: Option<u64>,
     /// The search indexes that the target has and the file lacks.
     other_indexes: Vec<Argv>,
@@ -129,9 +123,6 @@ impl Planner {
             table_bytes: 0,
             largest_element: 0,
             databases: 0,
-            slots: None,
-            has_unsharded_feed: false,
-            source_shard: None,
             source_limit: None,
             other_indexes: Vec::new(),
             settings: BTreeMap::new(),
@@ -160,26 +151,20 @@ impl Planner {
         match item {
             RdbItem::Key(entry) => self.add_part(entry),
             RdbItem::DataLimit(bytes) => plan.source_limit = Some(*bytes),
-            RdbItem::Shard(name) => plan.source_shard = Some(name.clone()),
             _ if !plan.selection.selects(item) => {}
             RdbItem::Unsupported { db, key, kind } => {
                 plan.passes.entry(self.current.0).or_default();
                 plan.found.record_unsupported(*db, key, kind);
             }
             RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
-            RdbItem::Definition(line) => match Definition::parse(line) {
-                Some(Definition::Index(args)) => {
-                    if let Some(estimator) = &mut self.estimator {
-                        plan.other_indexes.retain(|other| *other != args[1..]);
-                        add_index(estimator, &args[1..]);
-                    }
+            RdbItem::Definition(line) => {
+                if let Some(Definition::Index(args)) = Definition::parse(line)
+                    && let Some(estimator) = &mut self.estimator
+                {
+                    plan.other_indexes.retain(|other| *other != args[1..]);
+                    add_index(estimator, &args[1..]);
                 }
-                Some(Definition::Feed(_, args)) if plan.source_shard.is_some() => {
-                    plan.add_slot(&args[2]);
-                }
-                Some(Definition::Feed(..)) => plan.has_unsharded_feed = true,
-                _ => {}
-            },
+            }
             _ => {}
         }
     }
@@ -201,7 +186,6 @@ impl Planner {
             }
         }
         if entry.part.is_last() {
-            plan.add_slot(&entry.key);
             plan.passes.entry(*pass).or_default().bytes += *bytes;
             plan.databases = plan.databases.max(entry.db.saturating_add(1));
             if is_large || !entry.part.is_first() {
@@ -252,39 +236,6 @@ impl LoadPlan {
             .ok_or(ImportError::TooFewDatabases { needed, available })
     }
 
-    fn add_slot(&mut self, key: &[u8]) {
-        let slot = slot_of(key);
-        let (lowest, highest) = self.slots.unwrap_or((slot, slot));
-        self.slots = Some((lowest.min(slot), highest.max(slot)));
-    }
-
-    /// Returns the name of the shard that wrote the file.
-    pub fn source_shard(&self) -> Option<&str> {
-        self.source_shard.as_deref()
-    }
-
-    /// Checks that the target accepts all selected keys and definitions, if it is a shard.
-    ///
-    /// # Errors
-    /// A key is in another shard's slot, or a definition needs a cluster without shards.
-    pub fn check_shard(&self, target: &TargetStatus) -> Result<(), ImportError> {
-        let Some(shard) = target.shard() else { return Ok(()) };
-        let reason = match (target.slots(), self.slots, self.has_unsharded_feed) {
-            (None, ..) => "has no slots until you run `steadfast shard create`".to_owned(),
-            (Some((first, last)), Some((lowest, highest)), _)
-                if lowest < first || highest > last =>
-            {
-                format!(
-                    "can load only the keys of slots {first}-{last}, but the data has keys in slots \
-                     {lowest}-{highest}"
-                )
-            }
-            (.., true) => "cannot load the feeds of a cluster without shards".to_owned(),
-            _ => return Ok(()),
-        };
-        Err(ImportError::NotForShard { shard: shard.to_owned(), reason })
-    }
-
     /// Returns whether the node that wrote the file had no more memory than the target, and had all
     /// of the target's indexes. That node may have been above its limit, by its last write or by its
     /// pending jobs.
@@ -298,14 +249,30 @@ impl LoadPlan {
     /// # Errors
     /// They do not.
     pub fn check_memory(&self, target: &TargetStatus, keeps_data: bool) -> Result<(), ImportError> {
+        Self::check_total_memory(&[self], target, keeps_data)
+    }
+
+    /// Like [`Self::check_memory`], for a target that gets keys from the files of several shards.
+    ///
+    /// # Errors
+    /// They do not fit.
+    pub fn check_total_memory(
+        plans: &[&Self],
+        target: &TargetStatus,
+        keeps_data: bool,
+    ) -> Result<(), ImportError> {
         let stored_max = target.stored_bytes_max();
-        let available = match (keeps_data, self.is_from_equal_node(target)) {
-            (true, _) => target.free_bytes(),
-            (false, true) => stored_max,
-            (false, false) => target.data_limit(),
+        let plans: Vec<_> = plans.iter().filter(|plan| plan.bytes() > 0).collect();
+        let available = match plans[..] {
+            _ if keeps_data => target.free_bytes(),
+            [only] if only.is_from_equal_node(target) => stored_max,
+            _ => target.data_limit(),
         };
-        let peak = (self.bytes() + self.table_bytes).max(ELEMENT_COPIES_MIN * self.largest_element);
-        let checks = [(self.bytes(), available), (peak, stored_max)];
+        let bytes: u64 = plans.iter().map(|plan| plan.bytes()).sum();
+        let table_bytes: u64 = plans.iter().map(|plan| plan.table_bytes).sum();
+        let largest_element = plans.iter().map(|plan| plan.largest_element).max().unwrap_or(0);
+        let peak = (bytes + table_bytes).max(ELEMENT_COPIES_MIN * largest_element);
+        let checks = [(bytes, available), (peak, stored_max)];
         match checks.into_iter().find(|(needed, available)| needed > available) {
             Some((needed, available)) => Err(ImportError::TooLarge { needed, available }),
             None => Ok(()),

@@ -6,7 +6,7 @@ use std::fmt;
 use steadfast_core::state::load::LoadOutcome;
 
 use super::later_writes::KeyId;
-use crate::redis_format::RdbValueKind;
+use crate::redis_format::{RdbValueKind, ShardSlots};
 
 /// How many of the keys in a list are named.
 const EXAMPLES_MAX: usize = 3;
@@ -54,10 +54,10 @@ pub struct ImportStats {
     pub other_settings: Vec<String>,
     /// Descriptions of skipped metadata. No key or value depends on this metadata.
     pub skipped: BTreeSet<String>,
-    /// The shard that wrote the file.
-    pub source_shard: Option<String>,
-    /// The shard to which the target belongs.
-    pub target_shard: Option<String>,
+    /// The shard that wrote the only file, unless it had all slots.
+    pub source_shard: Option<ShardSlots>,
+    /// The names of the shards that were written to.
+    pub target_shards: Vec<String>,
     /// Whether the node runs without persistence.
     pub is_in_memory_only: bool,
     /// The count and one example for each kind of omitted data.
@@ -77,6 +77,12 @@ impl KeyList {
     fn add(&mut self, name: impl FnOnce() -> String) {
         self.count += 1;
         self.examples.extend((self.examples.len() < EXAMPLES_MAX).then(name));
+    }
+
+    fn extend(&mut self, other: &Self) {
+        self.count += other.count;
+        self.examples.extend_from_slice(&other.examples);
+        self.examples.truncate(EXAMPLES_MAX);
     }
 
     /// Returns the count with `noun` and the examples, or `None` if the list is empty.
@@ -126,7 +132,33 @@ impl ImportStats {
         self.skipped_locks += planned.skipped_locks;
         self.kept += planned.kept;
         self.restored_earlier += planned.restored_earlier;
-        self.unmerged_queues.clone_from(&planned.unmerged_queues);
+        self.unmerged_queues.extend(&planned.unmerged_queues);
+    }
+
+    /// Adds the counts of the same load on another shard.
+    pub fn add(&mut self, other: &Self) {
+        self.add_skipped(other);
+        self.keys += other.keys;
+        self.merged += other.merged;
+        self.deleted += other.deleted;
+        self.unfitting_keys.extend(&other.unfitting_keys);
+        self.unfitting_queues.extend(&other.unfitting_queues);
+        self.libraries = self.libraries.max(other.libraries); // each shard gets a copy
+        self.commands += other.commands;
+        self.has_started |= other.has_started;
+        self.evicted += other.evicted;
+        self.evicted_bytes += other.evicted_bytes;
+        self.ignored_users += other.ignored_users;
+        self.restored_users += other.restored_users;
+        self.other_settings.extend_from_slice(&other.other_settings);
+        self.skipped.extend(other.skipped.iter().cloned());
+        self.source_shard = self.source_shard.take().or_else(|| other.source_shard.clone());
+        self.target_shards.extend_from_slice(&other.target_shards);
+        self.is_in_memory_only |= other.is_in_memory_only;
+        for (description, (count, example)) in &other.omitted {
+            self.omitted.entry(description.clone()).or_insert_with(|| (0, example.clone())).0 +=
+                count;
+        }
     }
 
     /// Returns the name of a key that did not fit, if there is one.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::shard::SlotSet;
 use steadfast_core::state::memory::headroom;
 
 use super::ImportError;
@@ -49,10 +50,9 @@ impl TargetStatus {
         self.0.get("shard").map(String::as_str)
     }
 
-    /// Returns the first and the last slot of the target's shard, if it has any.
-    pub(super) fn slots(&self) -> Option<(u16, u16)> {
-        let (first, last) = self.text("slots").split_once('-')?;
-        first.parse().ok().zip(last.parse().ok())
+    /// Returns the slots that a shard serves.
+    pub fn slots(&self) -> SlotSet {
+        SlotSet::parse(self.text("slots")).unwrap_or_default()
     }
 
     /// Returns the number of keys in all databases.

@@ -21,12 +21,13 @@ const OUTPUT_BYTES: usize = 64 << 10;
 const INPUT_BYTES: usize = 16 << 10;
 /// Errors that abort the import. After any of them, the command either was not applied or has an
 /// unknown outcome, so later commands could produce wrong data.
-const FATAL_ERRORS: [&str; 14] = [
+const FATAL_ERRORS: [&str; 15] = [
     "BUSY",
     "CLUSTERDOWN",
     "LOADING",
     "MASTERDOWN",
     "MISCONF",
+    "MOVED",
     "NOAUTH",
     "NOLOAD",
     "NOPERM",

@@ -266,7 +266,26 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
     if layout.shards().is_empty() {
         warn(
             "shard-without-slots",
-            "this shard has no slots, so commands with keys fail. Run `steadfast shard create`",
+            "this shard has no slots, so commands with keys fail. Run `steadfast shard create`, or \
+             `steadfast shard add`",
+        );
+    }
+    if layout.needs_repair() {
+        warn(
+            "shard-recovering",
+            "this shard was recovered, and serves no key until every other shard has confirmed its \
+             slots. Start or recover the shards that are down",
+        );
+    }
+    let now = node.machine().last_stamp().time.0;
+    if let Some(batch) = layout.outgoing().filter(|batch| now > batch.deadline()) {
+        let target = &layout.shards()[batch.target as usize].name;
+        warn(
+            "shard-move-delayed",
+            &format!(
+                "a move of slots to shard {target} is waiting for that shard, and the slots may be \
+                 unavailable meanwhile. Check that it has a leader"
+            ),
         );
     }
     if !unreachable.is_empty() {

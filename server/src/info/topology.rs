@@ -4,11 +4,8 @@
 //! master with replicas. Every node of a shard accepts reads and writes, so connecting to the leader
 //! only saves a network hop.
 
-use std::ops::Range;
-
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::key_hash::SLOTS;
-use steadfast_core::shard::Layout;
+use steadfast_core::shard::{Layout, SlotSet};
 use steadfast_replication::api::{MemberInfo, Status};
 use steadfast_replication::types::Role;
 
@@ -179,7 +176,7 @@ pub(crate) struct TopologyShard {
     pub(crate) term: u64,
     /// Whether the node that describes the shard serves clients and knows a leader.
     pub(crate) is_available: bool,
-    pub(crate) slots: Range<u16>,
+    pub(crate) slots: SlotSet,
     /// The leader first, then the others by ID.
     pub(crate) nodes: Vec<TopologyNode>,
     /// The version of the shard's definitions, or `None` if no node of it is linked.
@@ -207,7 +204,7 @@ pub(crate) fn local_shard(node: NodeView<'_>, session: &Session) -> TopologyShar
         cluster_id: cluster_id(node),
         term: node.status().term(),
         is_available: is_available(node),
-        slots: layout.map_or(0..SLOTS as u16, Layout::owned_slots),
+        slots: layout.map_or_else(SlotSet::all, Layout::owned_slots),
         version: layout.map(Layout::version),
         linked: nodes.iter().map(|node| node.id).collect(),
         nodes,
@@ -216,7 +213,8 @@ pub(crate) fn local_shard(node: NodeView<'_>, session: &Session) -> TopologyShar
 
 /// Returns the other shard at position `at` of the layout.
 pub(crate) fn other_shard(node: NodeView<'_>, at: usize, uses_tls: bool) -> TopologyShard {
-    let recorded = &node.machine().shard().expect("the caller has a layout").shards()[at];
+    let layout = node.machine().shard().expect("the caller has a layout");
+    let recorded = &layout.shards()[at];
     let ShardView { status, version, linked } = match &node.front.links {
         Some(links) => links.view(at, recorded),
         None => ShardView::from(recorded),
@@ -226,12 +224,12 @@ pub(crate) fn other_shard(node: NodeView<'_>, at: usize, uses_tls: bool) -> Topo
     };
     let mut nodes: Vec<TopologyNode> = status.nodes.iter().filter_map(to_node).collect();
     nodes.first_mut().into_iter().for_each(|first| first.is_leader = true);
-    let (cluster_id, term, slots) = (status.cluster_id, status.term, recorded.slots.clone());
+    let (cluster_id, term, slots) = (status.cluster_id, status.term, layout.slots_of(at));
     let is_available = status.is_available;
     TopologyShard { cluster_id, term, is_available, slots, nodes, version, linked }
 }
 
-/// Returns all shards in the order of their slots. Until slots are assigned, there is only this one.
+/// Returns the shards of [`Layout::members`]. Until slots are assigned, there is only this one.
 pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard> {
     let layout = node.machine().shard().filter(|layout| !layout.shards().is_empty());
     let Some(layout) = layout else { return vec![local_shard(node, session)] };
@@ -239,7 +237,14 @@ pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard
         Some(local) if local == at => local_shard(node, session),
         _ => other_shard(node, at, session.endpoints.is_tls),
     };
-    (0..layout.shards().len()).map(shard).collect()
+    layout.members().map(shard).collect()
+}
+
+/// If this shard is moving slots, returns the name of their target and the slots that have not moved.
+pub(crate) fn open_move(layout: &Layout) -> Option<(&str, SlotSet)> {
+    let plan = layout.plan().filter(|plan| plan.is_running)?;
+    let remaining = SlotSet::parse(&plan.slots)?.intersection(&layout.owned_slots());
+    Some((&layout.shards()[plan.target as usize].name, remaining))
 }
 
 fn is_available(node: NodeView<'_>) -> bool {
@@ -263,6 +268,7 @@ pub(crate) fn shard_status(node: NodeView<'_>) -> shard::Status {
         term: status.term(),
         is_available: is_available(node),
         version: node.machine().shard().map_or(0, Layout::version),
+        map_digest: node.machine().shard().map_or(0, Layout::map_digest),
         nodes: nodes_for(node, None).into_iter().filter_map(to_status).collect(),
     }
 }

@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::TempFile;
 use crate::import::ImportError;
 use crate::import::feed::{Batches, Feed, FeedError};
 use crate::import::files::FileReader;
 use crate::import::plan::{LoadPlan, PlanDetail, Selection};
-use crate::redis_format::{ReadError, RedisFiles};
+use crate::redis_format::{ReadError, RedisFiles, ShardSlots, shard_of};
 
 /// Runs `work` on a new thread, and returns the batches that it produces.
 ///
@@ -27,11 +28,12 @@ pub fn spawn_feed(
 }
 
 /// The files of an import. They stay open, because a node may replace its `dump.rdb` between two
-/// passes.
+/// passes. Clones share their positions, so only one may be read at a time.
+#[derive(Clone)]
 pub struct OpenFiles {
     files: RedisFiles,
     /// Each file, with its size unless it is a pipe.
-    handles: Vec<(File, Option<u64>)>,
+    handles: Vec<(Arc<File>, Option<u64>)>,
 }
 
 struct CountedFile<'a>(&'a File, &'a dyn Fn(u64));
@@ -42,9 +44,9 @@ impl Read for CountedFile<'_> {
     }
 }
 
-fn with_size(file: File) -> (File, Option<u64>) {
+fn with_size(file: File) -> (Arc<File>, Option<u64>) {
     let size = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
-    (file, size)
+    (Arc::new(file), size)
 }
 
 impl OpenFiles {
@@ -69,6 +71,12 @@ impl OpenFiles {
     /// Returns whether the files may contain commands.
     pub const fn has_commands(&self) -> bool {
         self.files.has_commands
+    }
+
+    /// Returns the shard that has written the files, if any. Does not read a pipe.
+    pub fn shard(&self) -> Option<ShardSlots> {
+        self.bytes(None)?;
+        self.with_reader(&|_| (), |reader| shard_of((reader.open)(0).ok()?))
     }
 
     /// Returns about how many bytes are read to make a plan, or to carry out `plan`. Returns `None`
@@ -96,7 +104,7 @@ impl OpenFiles {
 
     fn with_reader<T>(&self, on_read: &dyn Fn(u64), work: impl FnOnce(FileReader<'_>) -> T) -> T {
         let open = |at: usize| -> io::Result<Box<dyn Read>> {
-            let (mut file, size) = (&self.handles[at].0, self.handles[at].1);
+            let (mut file, size) = (&*self.handles[at].0, self.handles[at].1);
             size.map_or(Ok(()), |_| file.rewind())?;
             Ok(Box::new(CountedFile(file, on_read)))
         };

@@ -4,7 +4,7 @@
 //! `rdb`, `value` and `aof` read files, and `convert` translates the value types of Redis 8 and
 //! Valkey 9. `write` and `from_snapshot` write an RDB file. `discovery` finds Redis's files in a
 //! directory, and `known` records which of them this node has written or imported. `guard` keeps
-//! Redis from loading them once they are outdated.
+//! Redis from loading them once they are outdated. `shard` says which slots a file has.
 
 mod aof;
 mod convert;
@@ -15,6 +15,7 @@ mod guard;
 mod input;
 mod known;
 mod rdb;
+mod shard;
 mod split;
 mod value;
 mod version;
@@ -29,8 +30,9 @@ pub(crate) use from_snapshot::SnapshotConverter;
 pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_reserved_name};
-pub(crate) use rdb::is_from_save;
 pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader};
+pub(crate) use rdb::{is_from_save, shard_of};
+pub use shard::{CoverageError, ShardSlots, check_coverage};
 pub use value::RdbValueKind;
 
 pub use from_snapshot::{ExportOptions, ExportedKeys, export_state, write_state};

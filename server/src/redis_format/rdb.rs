@@ -11,6 +11,7 @@ use steadfast_core::state::load::{KeyHeader, KeyUsage};
 
 use super::convert::{ConvertedValue, read_value};
 use super::input::{InputReader, ReadError};
+use super::shard::ShardSlots;
 use super::split::Splitter;
 use super::value::{RdbValueKind, ValueWalker, module_name};
 use super::version::RdbVersion;
@@ -21,7 +22,7 @@ pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
 /// The auxiliary field that holds the limit on the data of the node that wrote the file, in bytes.
 pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
-/// The auxiliary field with the name of the shard that wrote the file.
+/// The auxiliary field with the name and the slots of the shard that wrote the file.
 pub(super) const SHARD: &str = "steadfast-shard";
 /// The auxiliary field that precedes a lock-like key. Its value is one byte, the class of the TTL.
 pub(super) const LOCK: &str = "steadfast-lock";
@@ -110,8 +111,8 @@ pub enum RdbItem {
     FencingToken(Vec<u8>),
     /// The limit on the data of the node that wrote the file, in bytes.
     DataLimit(u64),
-    /// The name of the shard that wrote the file. The file has only the keys of that shard.
-    Shard(String),
+    /// The shard that wrote the file. The file has only the keys of its slots.
+    Shard(Box<ShardSlots>),
     /// A replicated setting from a backup: its name, a space and its value.
     Setting(Vec<u8>),
     /// An ACL user from a backup, in the format of ACL LIST.
@@ -135,6 +136,11 @@ pub(super) fn read_aux_fields<R: Read>(input: &mut InputReader<R>) -> BTreeMap<V
 /// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
 pub(crate) fn is_from_save(file: impl Read) -> bool {
     read_aux_fields(&mut InputReader::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
+}
+
+/// Returns the shard that has written this file, if any.
+pub(crate) fn shard_of(file: impl Read) -> Option<ShardSlots> {
+    ShardSlots::decode(read_aux_fields(&mut InputReader::new(file, 0)).get(SHARD.as_bytes())?)
 }
 
 /// Receives the items of an RDB file. It can end the reading with [`ReadError::Stopped`].
@@ -247,7 +253,10 @@ impl<'a, R: Read> RdbReader<'a, R> {
             Ok("repl-stream-db") => {
                 Some(self.text()?).filter(|db| db != b"0").map(RdbItem::StreamDatabase)
             }
-            Ok(SHARD) => Some(RdbItem::Shard(self.text()?.escape_ascii().to_string())),
+            Ok(SHARD) => {
+                let shard = ShardSlots::decode(&self.text()?).map(Box::new);
+                Some(RdbItem::Shard(shard.ok_or_else(|| self.input.damaged("invalid slots"))?))
+            }
             Ok(FENCING_TOKEN) => Some(RdbItem::FencingToken(self.text()?)),
             Ok(DATA_LIMIT) => {
                 parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)

@@ -9,6 +9,7 @@ use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
 use super::rdb::{DATA_LIMIT, FENCING_TOKEN, LOCK, SAVE_MARKER, SHARD, opcode};
+use super::shard::ShardSlots;
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
 const VERSION: u16 = 10;
@@ -88,7 +89,7 @@ impl RdbWriter {
         let mut file = Self::new(compatibility, state.last_stamp().wall_ms(), out);
         file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
         if let Some(layout) = state.shard() {
-            file.aux_field(SHARD, layout.name().as_bytes(), out);
+            file.aux_field(SHARD, ShardSlots::of(layout).encode().as_bytes(), out);
         }
         match kind {
             RdbFileKind::Save => file.aux_field(SAVE_MARKER, b"yes", out),

@@ -13,6 +13,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
+use steadfast_core::shard::unserved_slot;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
@@ -117,6 +118,7 @@ impl Replica {
             early_messages: &mut self.early_messages,
             running_client: None,
             transactions: &mut self.transactions,
+            refused: &mut self.refused,
             publishes: &mut self.publishes,
             origin: self.raft.origin(),
             observer: &*self.observer,
@@ -152,8 +154,7 @@ impl Replica {
             if self.machine.expired() != expired {
                 sink.record_expiry_latency(started);
             }
-            sink.cx.clients.budget().set_queue_bytes(sink.proposals.memory_bytes());
-            sink.cx.clients.budget().grow_data(self.machine.stored_bytes());
+            sink.update_budget(&self.machine);
             self.observer.applied(index, term, payload, &self.machine);
             if skip.is_some() {
                 continue; // the digests would be wrong if the requests are not cancelled
@@ -172,11 +173,11 @@ impl Replica {
                 sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
             }
         }
-        let effects = (sink.denials, sink.users);
+        let ClientSink { denials, users, .. } = sink;
         self.report_cancellation(was_on_hold);
         self.raft.report_digests(checkpoints, flushes);
         self.record_replay_cost(entries, work);
-        Ok(effects)
+        Ok((denials, users))
     }
 
     /// Returns the monotonic time, and tells the observer how it relates to log time.
@@ -216,6 +217,11 @@ impl Replica {
     pub(crate) fn take_transactions(&mut self) -> Vec<AppliedTransaction> {
         std::mem::take(&mut self.transactions)
     }
+
+    /// Takes the requests that need a redirect, each with its slot.
+    pub(crate) fn take_refused(&mut self) -> Vec<(ReplyTo, u16)> {
+        std::mem::take(&mut self.refused)
+    }
 }
 
 /// Compares the entry that was just applied with the digests that an earlier process has recorded.
@@ -250,6 +256,7 @@ struct ClientSink<'a, 'c> {
     /// The client of the running request. Client ids are unique in the cluster.
     running_client: Option<u64>,
     transactions: &'a mut Vec<AppliedTransaction>,
+    refused: &'a mut Vec<(ReplyTo, u16)>,
     publishes: &'a mut WaitingPublishes,
     origin: Origin,
     observer: &'a dyn Observer,
@@ -276,6 +283,11 @@ struct ClientSink<'a, 'c> {
 }
 
 impl ClientSink<'_, '_> {
+    fn update_budget(&self, machine: &StateMachine) {
+        self.cx.clients.budget().set_queue_bytes(self.proposals.memory_bytes());
+        self.cx.clients.budget().grow_data(machine.stored_bytes());
+    }
+
     /// Records the time spent expiring keys in an entry. Keys expire before the entry's first
     /// command.
     fn record_expiry_latency(&mut self, started: Duration) {
@@ -304,6 +316,17 @@ impl ClientSink<'_, '_> {
         if let Some(reader) = reader {
             self.cx.tracking.record_applied(reader, &tracking_effects.read_keys);
         }
+    }
+
+    /// Sends a reply, unless the event loop must replace it with `MOVED`.
+    #[inline]
+    fn send_or_redirect(&mut self, to: &ReplyTo, reply: &Reply<'_>) {
+        if let Reply::Error(error) = reply
+            && let Some(slot) = unserved_slot(error).filter(|_| self.cx.links.is_some())
+        {
+            return self.refused.push((ReplyTo::new(&to.client, to.ticket), slot));
+        }
+        to.send(self.cx.clients, reply);
     }
 
     /// Sends the reply to a request. Returns the client's ID if the request's reads are tracked.
@@ -353,7 +376,7 @@ impl ClientSink<'_, '_> {
             self.cx.activity.finish(client, &finished, self.now, self.limits);
         }
         client.record_write(self.index);
-        to.send(self.cx.clients, &reply);
+        self.send_or_redirect(&to, &reply);
         self.publishes.record_reply(client);
         if !self.early_messages.is_empty() {
             let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
@@ -451,7 +474,7 @@ impl Sink for ClientSink<'_, '_> {
             reader = to.client.replies.borrow_mut().take_tracked(to.ticket).then_some(to.client.id);
             to.client.record_write(self.index);
             match outcome {
-                Outcome::Reply(reply) => to.send(self.cx.clients, &reply),
+                Outcome::Reply(reply) => self.send_or_redirect(&to, &reply),
                 Outcome::TooLate | Outcome::SessionExpired => to.close_without_reply(),
             }
         }

@@ -101,6 +101,8 @@ pub(crate) struct Replica {
     snapshots: Snapshots,
     /// Applied transactions whose node-local commands have yet to run.
     transactions: Vec<AppliedTransaction>,
+    /// The requests that the state machine has refused because of their slot, each with that slot.
+    refused: Vec<(ReplyTo, u16)>,
     /// Notified when deleted values remain to be freed.
     has_garbage: Rc<Notify>,
 }
@@ -131,6 +133,7 @@ impl Replica {
             resume_sequence: 0,
             snapshots: Snapshots::default(),
             transactions: Vec::new(),
+            refused: Vec::new(),
             has_garbage: Rc::default(),
         }
     }

@@ -32,6 +32,8 @@ pub(crate) struct Startup {
     has_saved: bool,
     /// Whether this node has proposed to make its group a shard.
     has_proposed_shard: bool,
+    /// Whether it has logged that the group has data, and so is not a shard yet.
+    has_reported_data: bool,
     shared_changes: SharedChanges,
 }
 
@@ -91,8 +93,8 @@ impl Startup {
         front.lifecycle.is_serving()
     }
 
-    /// Returns whether the state and `--shard` agree. If they do not, makes an empty group a shard,
-    /// or stops the node.
+    /// Returns whether the node may serve with its `--shard`. Makes an empty group a shard, and stops
+    /// the node if the state belongs to another shard.
     fn is_in_configured_shard(&mut self, replica: &mut Replica, front: &mut Frontend) -> bool {
         let name = &front.env.config().shard.name;
         let error = match replica.machine.shard().map_or("", Layout::name) {
@@ -103,7 +105,15 @@ impl Startup {
             "" if replica.machine.level() < shard::LEVEL => {
                 FatalError::NotAShard("the upgrade of its cluster has not been finalized")
             }
-            "" if self.has_proposed_shard => FatalError::NotAShard("its cluster has data"),
+            "" if self.has_proposed_shard => {
+                if !std::mem::replace(&mut self.has_reported_data, true) {
+                    tracing::info!(
+                        "this cluster has data, so it serves all keys as before. Once all its nodes \
+                         have --shard, `steadfast shard create` makes it the first shard"
+                    );
+                }
+                return true;
+            }
             "" => {
                 let argv = [SHARD, b"NAME", name.as_bytes()];
                 self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);

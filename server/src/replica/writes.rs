@@ -35,8 +35,6 @@ const QUEUE_BYTES_MAX: usize = 1 << 20;
 const LATEST_UNSET: UnixMillis = UnixMillis(0);
 /// The most awaited commands in flight. They bypass the other limits, as internal commands do.
 const AWAITED_MAX: usize = 8;
-/// The client id of an awaited command. Unlike `INTERNAL_CLIENT`, it lets the command evict keys.
-const AWAITED_CLIENT: u64 = u64::MAX;
 
 /// For each sequence number of [`Replica::propose_awaited`], where to send the reply.
 pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Option<Reply<'static>>>>;
@@ -174,7 +172,7 @@ impl Replica {
             && self.check_health().and_then(|()| self.admit_write(Flags::empty())).is_ok();
         can_propose.then(|| {
             let (sender, receiver) = oneshot::channel();
-            let sequence = self.propose_now(caller, AWAITED_CLIENT, latest, db, argv);
+            let sequence = self.propose_now(caller, entry::SHARD_CLIENT, latest, db, argv);
             self.awaited.insert(sequence, sender);
             front.env.request_flush();
             receiver

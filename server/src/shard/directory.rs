@@ -42,8 +42,7 @@ pub(crate) struct ShardView {
 impl From<&Shard> for ShardView {
     /// Describes a shard from its entry in the layout alone.
     fn from(recorded: &Shard) -> Self {
-        let (cluster_id, nodes) =
-            (format!("{:032x}", recorded.cluster_id), decode_nodes(&recorded.nodes));
+        let (cluster_id, nodes) = (recorded.cluster_id.clone(), decode_nodes(&recorded.nodes));
         let status = Status { cluster_id, nodes, ..Status::default() };
         Self { status, version: None, linked: Vec::new() }
     }
@@ -53,6 +52,7 @@ impl From<&Shard> for ShardView {
 pub(super) struct Directory {
     shards: Vec<Shard>,
     local: Option<usize>,
+    others: Vec<usize>,
     /// The last status of each open link, with the link's number.
     reports: BTreeMap<ReportKey, (u64, Status)>,
     /// For each shard, the status that was in use when a link last ended.
@@ -67,6 +67,7 @@ impl Directory {
             // Newly recorded addresses replace those that a link has reported.
             self.last_known.retain(|at, _| self.shards.get(*at) == layout.shards().get(*at));
             (self.shards, self.local) = (layout.shards().to_vec(), layout.local_index());
+            self.others = layout.others().collect();
         }
         has_changed
     }
@@ -77,7 +78,8 @@ impl Directory {
 
     /// The id of the first shard's group identifies the deployment.
     pub(super) fn id_of(&self, shard: usize) -> ShardId {
-        ShardId::new(self.shards[0].cluster_id, self.name_of(shard))
+        let deployment = u128::from_str_radix(&self.shards[0].cluster_id, 16);
+        ShardId::new(deployment.expect("a layout has valid ids"), self.name_of(shard))
     }
 
     pub(super) fn local_id(&self) -> Option<ShardId> {
@@ -86,7 +88,7 @@ impl Directory {
 
     /// Returns the positions of the other shards in the layout.
     pub(super) fn others(&self) -> impl Iterator<Item = usize> {
-        (0..self.shards.len()).filter(|shard| Some(*shard) != self.local)
+        self.others.iter().copied()
     }
 
     pub(super) fn link_count(&self) -> usize {
@@ -129,7 +131,7 @@ impl Directory {
 
     /// A node that is cut off from its shard names itself as the leader, and a former leader that is
     /// paused has an old term.
-    fn best_report(&self, shard: usize) -> Option<&Status> {
+    pub(super) fn best_report(&self, shard: usize) -> Option<&Status> {
         let is_leader = |it: &Status| it.nodes.first().is_some_and(|first| first.id == it.node);
         let reports = self.reports_of(shard).map(|(_, status)| status);
         reports.max_by_key(|it| (it.is_available, it.term, is_leader(it)))
@@ -209,7 +211,7 @@ mod tests {
     #[test]
     fn leader_comes_from_the_available_node_with_the_highest_term() {
         let nodes = encode_nodes(&[node(9)]);
-        let recorded = Shard { name: "b".to_owned(), cluster_id: 1, slots: 0..1, nodes };
+        let recorded = Shard { name: "b".to_owned(), nodes, ..Shard::default() };
         let leader = |directory: &Directory| directory.view(1, &recorded).status.nodes.remove(0);
         let mut directory = Directory::default();
         assert_eq!(leader(&directory), NodeStatus { is_up: false, ..node(9) });

@@ -25,7 +25,7 @@ use super::connection::{
 use super::directory::{Direction, Directory, Link, ShardView};
 use super::outbox::Outbox;
 use super::problems::{Faults, LinkProblems};
-use super::wire::{Body, CHUNK_BYTES, Command, Published, Request, Response, Status};
+use super::wire::{Body, CHUNK_BYTES, Command, Published, Request, RequestFrame, Response, Status};
 use crate::config::{ShardSettings, address};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
@@ -165,6 +165,16 @@ impl Links {
         self.directory.borrow().version_of(shard)
     }
 
+    /// Returns the digest of the slot map of another shard, if a node of it is linked.
+    pub(crate) fn map_digest_of(&self, shard: usize) -> Option<u64> {
+        self.directory.borrow().best_report(shard).map(|status| status.map_digest)
+    }
+
+    /// Makes [`Self::wait_for`] check its condition, because this node's state has changed.
+    pub(crate) fn notify_changed(&self) {
+        self.changed.notify_waiters();
+    }
+
     /// Sends a published message to every linked node, at most once. `free_bytes` is the unused
     /// memory for clients.
     pub(crate) fn publish(&self, channel: &[u8], payload: &[u8], free_bytes: usize) {
@@ -198,9 +208,7 @@ impl Links {
         for (host, port) in addresses {
             let Ok(mut stream) = self.connect(shard, &host, port).await else { continue };
             let unanswered = RequestError::Unanswered(Instant::now());
-            connection::write(&mut stream, Some(Body::Request(request)))
-                .await
-                .or(Err(unanswered))?;
+            connection::write(&mut stream, Some(request.into())).await.or(Err(unanswered))?;
             return match connection::read(&mut stream, &self.input).await {
                 Ok(Some(Body::Response(response))) => Ok(response),
                 _ => Err(unanswered),
@@ -224,8 +232,7 @@ impl Links {
             Some((.., stream)) => stream,
             None => self.connect(shard, &target.1.0, target.1.1).await.ok()?,
         };
-        let request = Request { change: None, search: Some(command.clone()) };
-        connection::write(&mut stream, Some(Body::Request(request))).await.ok()?;
+        connection::write(&mut stream, Some(Request::Search(command.clone()).into())).await.ok()?;
         loop {
             // Another node of the shard may answer sooner than one that misses a heartbeat.
             let frame = within(2 * HEARTBEAT_INTERVAL, connection::read(&mut stream, &self.input));
@@ -312,7 +319,7 @@ impl Links {
             };
             let line = format!(
                 "no link to shard {} at {}: {error}. Messages that are published meanwhile do not \
-                 reach that node. If that whole shard has moved, run `steadfast shard create` again",
+                 reach that node. If all addresses of that shard have changed, run `steadfast shard create` again",
                 self.directory.borrow().name_of(shard),
                 address(&host, port)
             );
@@ -353,18 +360,22 @@ impl Links {
             Some(Body::Status(status)) => {
                 Err(self.serve(stream, link, Some(status), &receiver).await)
             }
-            Some(Body::Request(Request { search: Some(mut command), .. })) => loop {
-                answer_search(&mut stream, &command, &receiver).await?;
-                let next = connection::read(&mut stream, &self.input).await?;
-                let Some(Body::Request(Request { search: Some(next), .. })) = next else {
-                    return Err(unexpected_frame());
-                };
-                command = next;
-            },
-            Some(Body::Request(request)) => {
-                let _permit = match request.change {
-                    None => self.copies.acquire().await.ok(),
-                    Some(_) => None,
+            Some(Body::Request(RequestFrame { kind: Some(Request::Search(mut command)) })) => {
+                loop {
+                    answer_search(&mut stream, &command, &receiver).await?;
+                    let next = connection::read(&mut stream, &self.input).await?;
+                    let Some(Body::Request(RequestFrame { kind: Some(Request::Search(next)) })) =
+                        next
+                    else {
+                        return Err(unexpected_frame());
+                    };
+                    command = next;
+                }
+            }
+            Some(Body::Request(RequestFrame { kind: Some(request) })) => {
+                let _permit = match request {
+                    Request::Definitions(()) => self.copies.acquire().await.ok(),
+                    _ => None,
                 };
                 let Some(response) = receiver.respond(request, accepted).await else {
                     return Ok(());

@@ -29,7 +29,7 @@ pub(super) enum Body {
     Published(Published),
     /// The first frame of a connection that is not a link. Only searches can share one, in turn.
     #[prost(message, tag = "3")]
-    Request(Request),
+    Request(RequestFrame),
     #[prost(message, tag = "4")]
     Response(Response),
 }
@@ -54,6 +54,9 @@ pub(crate) struct Status {
     /// The members. The first is the one that clients are directed to.
     #[prost(message, repeated, tag = "6")]
     pub(crate) nodes: Vec<NodeStatus>,
+    /// The digest of the slot map that the node has applied.
+    #[prost(fixed64, tag = "7")]
+    pub(crate) map_digest: u64,
 }
 
 /// A member of a shard.
@@ -80,17 +83,40 @@ pub(super) struct Published {
     pub(super) payload: Bytes,
 }
 
-/// Asks for a change of the definitions or for the part of a search. With neither, it asks for a
-/// copy of the definitions.
+/// A request of a later release has no kind.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Request {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) change: Option<Command>,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) search: Option<Command>,
+pub(super) struct RequestFrame {
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5")]
+    pub(super) kind: Option<Request>,
 }
 
-/// A command that a client has sent to another shard.
+/// What one shard asks of another.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Request {
+    /// Change the definitions.
+    #[prost(message, tag = "1")]
+    Change(Command),
+    /// Run the shard's part of a search.
+    #[prost(message, tag = "2")]
+    Search(Command),
+    /// Send a copy of the definitions.
+    #[prost(message, tag = "3")]
+    Definitions(()),
+    /// Send the layout.
+    #[prost(message, tag = "4")]
+    Layout(()),
+    /// Log a step of a move, and then send the layout.
+    #[prost(message, tag = "5")]
+    MoveStep(Command),
+}
+
+impl From<Request> for Body {
+    fn from(request: Request) -> Self {
+        Self::Request(RequestFrame { kind: Some(request) })
+    }
+}
+
+/// A command for another shard.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
     /// The ACL user whose permissions the command needs.
@@ -124,9 +150,12 @@ pub(crate) struct Response {
     /// The version of the copy, or a version that includes the change.
     #[prost(uint64, tag = "3")]
     pub(crate) version: u64,
-    /// The copy, or the next bytes of a search's reply.
+    /// The copy, the layout, or the next bytes of a search's reply.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) bytes: Bytes,
+    /// With a layout, a revision that no fencing token of the shard has exceeded.
+    #[prost(uint64, tag = "5")]
+    pub(crate) revision_max: u64,
 }
 
 impl Response {

@@ -110,7 +110,7 @@ pub(crate) enum Command {
     Dev(DevArgs),
     /// Show cluster status, transfer leadership, or change membership.
     Cluster(Box<ClusterArgs>),
-    /// Assign the hash slots to shards, show the status of all shards, or create a feed on each.
+    /// Create, add or remove shards, move slots between them, or show their status.
     Shard(Box<ShardArgs>),
     /// Import data from Redis files or from a running Redis server.
     Import(ImportArgs),

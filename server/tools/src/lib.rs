@@ -78,7 +78,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
 /// For a tool that reads stored data, returns where to keep the part that does not fit into memory.
 fn spill_dir(command: &Command) -> Option<PathBuf> {
     match command {
-        Command::Restore(args) if args.to.is_some() => Some(args.dir.temporary_dir()),
+        Command::Restore(args) if args.to.is_some() => Some(args.dirs()[0].temporary_dir()),
         Command::Export(args) => Some(args.dir.temporary_dir()),
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
         Command::Recover(args) => Some(args.temporary_dir()),

@@ -57,6 +57,9 @@ use crate::stamp::{Stamp, UnixMillis, WallOffset};
 /// The client id of requests that a node issues itself. No real client has this id. These requests
 /// are not rejected when memory is full.
 pub const INTERNAL_CLIENT: u64 = 0;
+/// The client id of requests that a node issues for another shard, or for a move of slots. Unlike
+/// [`INTERNAL_CLIENT`], it lets a command evict keys.
+pub const SHARD_CLIENT: u64 = u64::MAX;
 
 const HEADER_BYTES: usize = 25;
 const PROPOSAL_HEADER_BYTES: usize = 26;

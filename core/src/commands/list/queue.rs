@@ -92,10 +92,11 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 };
 
 fn ack(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    // The key only lets a cluster client choose a node.
-    let (_subcommand, _key) = (args.bytes()?, args.bytes().ok());
+    let (_subcommand, key) = (args.bytes()?, args.bytes().ok());
     args.end()?;
-    Ok(Reply::flag(tx.acknowledge_job()))
+    // The key lets a cluster client choose a shard. After a move, it may hold another job there.
+    let is_other = key.is_some_and(|key| tx.holds_job_in_other_slot(key));
+    Ok(Reply::flag(!is_other && tx.acknowledge_job()))
 }
 
 fn del(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

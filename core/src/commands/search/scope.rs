@@ -3,12 +3,11 @@
 
 use alloc::rc::Rc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::find_index;
 use crate::base::error::Result;
 use crate::base::xxh3::xxh3_128_with_seed;
-use crate::search::parts::Coverage;
-use crate::shard::Layout;
 use crate::txn::View;
 
 /// What a search reads, and what it returns.
@@ -19,14 +18,19 @@ pub enum SearchScope {
     Whole,
     /// The search reads the keys of this shard, and returns its part as a bulk string.
     Part,
-    /// The search reads the parts of all shards, in the order of their slots, and returns the reply.
+    /// The search reads the parts of all shards, and returns the reply.
     Merge(Rc<[Vec<u8>]>),
 }
 
-/// Returns the slots of this shard, and a hash of the index with this name or alias.
-pub(super) fn coverage(view: &View<'_>, index: &[u8]) -> Result<Coverage> {
+/// Returns the slots that a search in this scope must report, if it begins now.
+pub(super) fn searched_slots(view: &View<'_>, scope: &SearchScope) -> Vec<Range<u16>> {
+    let layout = view.shard().filter(|_| matches!(scope, SearchScope::Part));
+    layout.map_or_else(Vec::new, |layout| layout.served_slots().ranges().collect())
+}
+
+/// Returns a hash of the index with this name or alias.
+pub(super) fn definition_hash(view: &View<'_>, index: &[u8]) -> Result<u64> {
     let definition =
         view.meter().temporarily(|| view.index_definition(find_index(view, index)?.0))?;
-    let definition = definition.iter().fold(0, |hash, it| xxh3_128_with_seed(it, hash) as u64);
-    Ok(Coverage { slots: view.shard().map_or(0..0, Layout::owned_slots), definition })
+    Ok(definition.iter().fold(0, |hash, it| xxh3_128_with_seed(it, hash) as u64))
 }

@@ -4,12 +4,13 @@
 use alloc::boxed::Box;
 use alloc::rc::{Rc, Weak};
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::pin::Pin;
 use core::task::Poll;
 
 use super::request::charge_options;
 use super::results::SearchResults;
-use super::scope::{SearchScope, coverage};
+use super::scope::{SearchScope, definition_hash, searched_slots};
 use super::{aggregate, find, find_index, hybrid, info, permissions};
 use crate::base::budget::Budget;
 use crate::base::cost::{EXCESS_MAX, Work};
@@ -18,7 +19,7 @@ use crate::base::meter::Meter;
 use crate::base::reply::Reply;
 use crate::search::execute::{SearchContext, Searcher};
 use crate::search::index::Index;
-use crate::search::parts::check_coverage;
+use crate::search::parts::{Coverage, check_coverage};
 use crate::search::schema::Schema;
 use crate::spec::KeyAccess;
 use crate::spec::args::{Args, keyword};
@@ -65,6 +66,8 @@ pub struct SteppedSearch {
     running: Option<Running>,
     restarts: u32,
     scope: SearchScope,
+    /// The slots that the shard served in the state that the results come from.
+    slots: Vec<Range<u16>>,
 }
 
 struct Running {
@@ -77,7 +80,7 @@ struct Running {
 impl SteppedSearch {
     /// Creates a search that has not begun.
     pub const fn new(scope: SearchScope) -> Self {
-        Self { running: None, restarts: 0, scope }
+        Self { running: None, restarts: 0, scope, slots: Vec::new() }
     }
 
     /// Frees the search's memory. Its next step starts again.
@@ -106,13 +109,16 @@ impl SteppedSearch {
         limits: StepLimits,
     ) -> Result<Option<(SearchResults, SearchOrigin)>> {
         let mut outcome = if argv[0].eq_ignore_ascii_case(b"FT.INFO") {
+            self.slots = searched_slots(view, &self.scope);
             let origin = origin(view, argv, &self.scope)?.1;
             Some((info::run_in_scope(view, Args::new(argv), &self.scope)?, origin))
         } else {
             self.step_query(view, argv, limits)?
         };
         if let (SearchScope::Part, Some((results, _))) = (&self.scope, &mut outcome) {
-            results.set_coverage(&coverage(view, argv[1])?);
+            let (slots, definition) =
+                (core::mem::take(&mut self.slots), definition_hash(view, argv[1])?);
+            results.set_coverage(&Coverage { slots, definition });
         }
         Ok(outcome)
     }
@@ -127,6 +133,9 @@ impl SteppedSearch {
             it.retained_bytes().is_none() || !it.origin.is_current(view, argv[1])
         };
         self.restarts += u32::from(self.running.take_if(is_stale).is_some());
+        if self.running.is_none() {
+            self.slots = searched_slots(view, &self.scope);
+        }
         if self.restarts >= RESTARTS_MAX {
             return run_at_once(view, argv, &self.scope).map(Some);
         }
@@ -141,6 +150,7 @@ impl SteppedSearch {
             // A search that does not pause may also use the memory for applying entries.
             _ if running.budget.reserve(0).is_err() => {
                 drop(running);
+                self.slots = searched_slots(view, &self.scope);
                 run_at_once(view, argv, &self.scope).map(Some)
             }
             Poll::Ready(Err(error)) => Err(error),
@@ -189,7 +199,7 @@ fn origin<'a>(
 ) -> Result<(&'a Index, SearchOrigin)> {
     let (_, index) = find_index(view, argv[1])?;
     if let SearchScope::Merge(parts) = scope {
-        check_coverage(parts, coverage(view, argv[1])?.definition)?;
+        check_coverage(parts, definition_hash(view, argv[1])?)?;
     }
     Ok((index, SearchOrigin { schema: Rc::downgrade(index.schema()), user: view.search_user() }))
 }

@@ -98,7 +98,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "LOAD|FLUSH",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: FLAGS,
+            flags: FLAGS.union(Flags::ALL_SLOTS),
             categories: categories!(WRITE),
             handler: Handler::Write(flush),
             summary: "Deletes all keys, indexes and function libraries before a load.",
@@ -272,9 +272,7 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
         ("capacity", size(state.gateways.min_capacity())),
     ];
     let shard = state.shard().into_iter().flat_map(|layout| {
-        let slots = Some(layout.owned_slots()).filter(|slots| !slots.is_empty());
-        let slots = slots.map_or_else(String::new, |it| format!("{}-{}", it.start, it.end - 1));
-        [("shard", layout.name().to_string()), ("slots", slots)]
+        [("shard", layout.name().to_string()), ("slots", layout.served_slots().to_string())]
     });
     let all = own.into_iter().chain(shard).chain(state.settings().all());
     let all = all.map(|(name, value)| (name, Reply::bulk_owned(value)));

@@ -63,6 +63,10 @@ fn throttle(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     // log time during the import, so use the deadline as an upper bound.
     let deadline = tx.view().key_info(key).and_then(|info| info.expires_at);
     let empty_at = deadline.map_or(empty_at, |at| empty_at.min(i128::from(at.0) * NANOS_PER_MILLI));
+    // A move between shards converts only the deadline, and the other shard's clock may be behind.
+    let moved_at = deadline.filter(|_| tx.view().shard().is_some());
+    let empty_at =
+        moved_at.map_or(empty_at, |at| empty_at.max((i128::from(at.0) - 1) * NANOS_PER_MILLI));
     let empty_at = empty_at.max(now);
     let interval = (i128::from(period) * NANOS_PER_SECOND / i128::from(count)).max(1);
     let limit = i128::from(burst) + 1;

@@ -217,7 +217,7 @@ impl Replicated {
 
     /// Returns the bytes of the keys that the policy may evict. Protected locks and the keys that
     /// match `evict-protect-keys` are included, because they are not counted separately.
-    pub(crate) fn candidate_bytes(&self) -> u64 {
+    pub fn candidate_bytes(&self) -> u64 {
         let queues = self.keyspace.bytes_of(ItemClass::PersistentQueue);
         let kept = match self.settings().policy().candidates {
             Candidates::NoKeys => return 0,

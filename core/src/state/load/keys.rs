@@ -65,7 +65,7 @@ impl<'a> KeyLoader<'a> {
 
     /// Returns whether `key` may be stored here, and not on another shard.
     pub(crate) fn owns(&self, key: &[u8]) -> bool {
-        self.state.shard().is_none_or(|layout| layout.owns(slot_of(key)))
+        self.state.shard().is_none_or(|layout| layout.serves(slot_of(key)))
     }
 
     /// Hints that these keys are stored next.

@@ -41,6 +41,16 @@ impl State {
         });
     }
 
+    /// Stores a key from another shard, which keeps its fencing token.
+    pub(in crate::state) fn put_moved(&mut self, db: usize, key: &[u8], record: Record) {
+        self.local.lazy_free.record_allocation(0, lazy_free::tree_stats(&record.value).nodes);
+        self.work().insert(1 + record.value.entries());
+        self.mutate(|state| {
+            let found = state.prepare_put(db, key);
+            state.put_at(db, key, found, Record { modified_revision: state.revision, ..record });
+        });
+    }
+
     /// Like [`Self::set`], but for a string. `lock_ttl` makes the key lock-like.
     pub(crate) fn set_string(
         &mut self,

@@ -68,8 +68,18 @@ impl State {
     /// reused, even if the log lost unsynced entries or a backup was restored. A revision derived
     /// from the current log time is higher than any revision used before.
     pub(crate) fn raise_revision_to_log_time(&mut self) {
-        let floor = self.stamp.time.0.saturating_sub(REVISION_EPOCH_MS) << REVISION_BITS;
-        self.replicated.revision = self.revision.max(floor);
+        self.replicated.revision = self.revision_max();
+    }
+
+    /// Returns a revision that no fencing token has exceeded so far, even in lost entries.
+    pub fn revision_max(&self) -> u64 {
+        let lead = self.shard().map_or(0, |layout| layout.record().revision_lead);
+        self.revision.max(self.revision_of_log_time().saturating_add(lead))
+    }
+
+    /// Returns the revision that the current log time gives.
+    pub(crate) fn revision_of_log_time(&self) -> u64 {
+        self.stamp.time.0.saturating_sub(REVISION_EPOCH_MS) << REVISION_BITS
     }
 
     /// Advances the revision past the writes that offline recovery skips.

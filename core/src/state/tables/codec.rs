@@ -19,6 +19,17 @@ pub(super) fn split_db(key: &[u8]) -> Option<(usize, &[u8])> {
     Some((usize::from(u16::from_be_bytes(*db)), name))
 }
 
+/// Encodes each item as a field.
+pub(super) fn encode_list<'a>(items: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    items.fold(&mut FieldWriter::default(), FieldWriter::bytes).finish()
+}
+
+/// The inverse of [`encode_list`].
+pub(super) fn decode_list(bytes: &[u8]) -> Vec<&[u8]> {
+    let mut fields = FieldReader::new(bytes);
+    core::iter::from_fn(|| fields.bytes()).collect()
+}
+
 /// Builds the value of a row.
 #[derive(Debug, Default)]
 pub(in crate::state) struct FieldWriter(Vec<u8>);

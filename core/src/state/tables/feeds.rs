@@ -9,11 +9,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::codec::{FieldReader, FieldWriter, key_in_db, split_db};
+use super::codec::{FieldReader, FieldWriter, decode_list, encode_list, key_in_db, split_db};
 use super::{TableId, add_to, can_hold, delete_row, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
+use crate::base::error::{ReplyError, Result};
+use crate::base::key_hash::{hash_tag, slot_of, tag_for_slot};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::NEVER;
 use crate::state::notify::{EventClass, EventClasses};
@@ -28,6 +31,11 @@ const SHARE_DIVISOR: u64 = 4;
 const FEED_BYTES_MIN: u64 = 256 << 10;
 /// The estimated overhead of a buffered entry, in bytes.
 const ENTRY_BYTES: usize = 256;
+
+const KEY_IN_USE: ReplyError = ReplyError::from_static(
+    "ERR the target lacks a feed of the source, and the key for its stream is in use; the slots were \
+     not moved. Create the feed on the target",
+);
 
 /// What a feed records, and how far it has come.
 #[derive(Clone, Copy, Debug)]
@@ -264,6 +272,58 @@ fn put_feed(state: &mut State, feed: &Feed<'_>) {
 /// Deletes the definition of a feed, but not its stream. Returns false if it does not exist.
 pub(crate) fn delete_feed(state: &mut State, db: usize, key: &[u8]) -> bool {
     delete_row(state, TableId::Feeds, &key_in_db(db, key)).is_some()
+}
+
+/// Encodes all feeds for the shard that gets `slots`, and deletes those whose streams move.
+pub(super) fn take_feeds(state: &mut State, slots: &Range<u16>) -> Vec<u8> {
+    let rows = state.tables.get(TableId::Feeds).rows.iter();
+    let list = encode_list(rows.flat_map(|(key, row)| [&key[..], &row.value]));
+    for feed in decode_feeds(&list).iter().filter(|feed| slots.contains(&slot_of(feed.key))) {
+        delete_feed(state, feed.db, feed.key);
+    }
+    list
+}
+
+fn decode_feeds(list: &[u8]) -> Vec<Feed<'_>> {
+    decode_list(list).as_chunks().0.iter().filter_map(|[key, row]| Feed::decode(key, row)).collect()
+}
+
+/// Defines the feeds that [`take_feeds`] has deleted.
+pub(super) fn restore_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) {
+    let feeds = decode_feeds(list).into_iter().filter(|feed| slots.contains(&slot_of(feed.key)));
+    feeds.for_each(|feed| put_feed(state, &feed));
+}
+
+/// Defines each feed from [`take_feeds`] whose events this shard does not record, so that the events
+/// of `slots` are still recorded after they have moved here. Its stream is in one of those slots.
+///
+/// # Errors
+/// The key of a stream is in use. The other feeds are defined.
+pub(super) fn add_missing_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) -> Result<()> {
+    let (feeds, mut result) = (decode_feeds(list), Ok(()));
+    for (at, feed) in feeds.iter().enumerate() {
+        let is_alike = |it: &Feed<'_>| (it.classes, it.pattern) == (feed.classes, feed.pattern);
+        let earlier = feeds[..at].iter().filter(|it| is_alike(it)).count();
+        if all_feeds(state).filter(is_alike).count() > earlier {
+            continue;
+        }
+        let key = key_in_slots(feed.key, slots);
+        if can_hold::<Stream>(state, feed.db, &key) && find_feed(state, feed.db, &key).is_none() {
+            define_feed(state, Feed { key: &key, sequence: 0, last_id: StreamId::MIN, ..*feed });
+        } else {
+            result = Err(KEY_IN_USE);
+        }
+    }
+    result
+}
+
+/// Returns `key` if it is in one of `slots`. Otherwise replaces the hash tag at its end, or adds one.
+fn key_in_slots(key: &[u8], slots: &Range<u16>) -> Vec<u8> {
+    let old_tag = [b"{", hash_tag(key).unwrap_or_default(), b"}"].concat();
+    let name = key.strip_suffix(&old_tag[..]).unwrap_or(key);
+    let tag = [b"{", tag_for_slot(slots.start).as_bytes(), b"}"].concat();
+    let mut keys = [key.to_vec(), [name, &tag].concat()].into_iter();
+    keys.find(|key| slots.contains(&slot_of(key))).unwrap_or_else(|| [&tag, name].concat())
 }
 
 /// Records a published message in the feeds that match its channel.

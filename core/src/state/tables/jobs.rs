@@ -5,11 +5,13 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::codec::{FieldReader, FieldWriter, key_in_db};
+use super::codec::{FieldReader, FieldWriter, decode_list, encode_list, key_in_db};
 use super::queue_rules::{default_dead_letter_key, queue_rule};
 use super::{Row, TableId, add_to, can_hold, deadline_after, delete_row, delete_rows, put_row};
 use crate::base::budget::NAME_COPIES;
+use crate::base::key_hash::slot_of;
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -156,16 +158,30 @@ pub(crate) fn move_job(state: &mut State, row_key: &[u8], owner: Subscriber) -> 
 /// Subtracts the last delivery from the job that `owner` holds but has never received. Must be
 /// called between requests.
 pub(crate) fn cancel_delivery(state: &mut State, owner: Subscriber) {
-    for row_key in jobs_of(state, owner.node, Some(owner.client)) {
-        if let Some(row) = delete_row(state, TableId::PendingJobs, &row_key)
-            && let Some(job) = PendingJob::decode(&row)
-        {
-            state.charge_due_item(bytes_to_return(&row));
-            let deliveries = job.deliveries.saturating_sub(1);
-            put_job(state, &PendingJob { deliveries, ..job }, row.deadline);
-        }
-        state.commit();
+    jobs_of(state, owner.node, Some(owner.client))
+        .iter()
+        .for_each(|job| uncount_delivery(state, job));
+}
+
+/// Subtracts the last delivery from a job that has an owner. Must be called between requests.
+pub(crate) fn uncount_delivery(state: &mut State, row_key: &[u8]) {
+    if pending_job(state, row_key).is_some_and(|job| job.owner != NO_OWNER)
+        && let Some(row) = delete_row(state, TableId::PendingJobs, row_key)
+        && let Some(job) = PendingJob::decode(&row)
+    {
+        state.charge_due_item(bytes_to_return(&row));
+        let deliveries = job.deliveries.saturating_sub(1);
+        put_job(state, &PendingJob { deliveries, ..job }, row.deadline);
     }
+    state.commit();
+}
+
+/// Returns the row keys of the jobs whose queues are in `slots`. The newest job comes first.
+pub(crate) fn jobs_in(state: &Replicated, slots: &Range<u16>) -> Vec<Arc<[u8]>> {
+    let jobs = pending_jobs(state).filter(|job| slots.contains(&slot_of(job.key)));
+    let mut keys: Vec<_> = jobs.map(|job| job.row_key().into()).collect();
+    sort_for_return(&mut keys);
+    keys
 }
 
 /// Takes a job away from its owner and makes it due, so that a later entry returns it.
@@ -228,12 +244,39 @@ fn push_job(state: &mut State, db: usize, key: &[u8], end: ListEnd, element: &[u
 }
 
 fn store_delivery_count(state: &mut State, job: &PendingJob<'_>) {
+    let mut count = FieldWriter::default();
+    count.number(job.deliveries);
+    if state.shard().is_some() {
+        count.number(slot_of(job.key).into());
+    }
+    put_delivery_count(state, &job.count_key(), count.finish());
+}
+
+fn put_delivery_count(state: &mut State, key: &[u8], value: Vec<u8>) {
     let counts = state.tables.get(TableId::Deliveries);
     let oldest = counts.due(NEVER).next().filter(|_| counts.len() >= DELIVERY_COUNTS_MAX).cloned();
     if let Some(oldest) = oldest {
         delete_row(state, TableId::Deliveries, &oldest);
     }
-    let deadline = deadline_after(state, DELIVERY_COUNT_MS);
-    let count = FieldWriter::default().number(job.deliveries).finish();
-    put_row(state, TableId::Deliveries, &job.count_key(), deadline, count);
+    put_row(state, TableId::Deliveries, key, deadline_after(state, DELIVERY_COUNT_MS), value);
+}
+
+/// Removes and encodes the delivery counts of the queues in `slots`.
+pub(super) fn take_delivery_counts(state: &mut State, slots: &Range<u16>) -> Vec<u8> {
+    let rows = state.tables.get(TableId::Deliveries).rows.iter().filter(|(_, row)| {
+        let mut fields = FieldReader::new(&row.value);
+        fields.number().and_then(|_| fields.number()).is_some_and(|it| slots.contains(&(it as u16)))
+    });
+    let list = encode_list(rows.flat_map(|(key, row)| [&key[..], &row.value]));
+    for [key, _] in decode_list(&list).as_chunks().0 {
+        delete_row(state, TableId::Deliveries, key);
+    }
+    list
+}
+
+/// Stores the counts from [`take_delivery_counts`].
+pub(super) fn add_delivery_counts(state: &mut State, list: &[u8]) {
+    for [key, value] in decode_list(list).as_chunks().0 {
+        put_delivery_count(state, key, value.to_vec());
+    }
 }

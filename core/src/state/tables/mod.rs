@@ -1,11 +1,13 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
 //! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, the connections
-//! whose scripts are suspended, the running load, and the layout of the shards.
+//! whose scripts are suspended, the running load, the layout of the shards, and the slots that
+//! are moving between them.
 //!
 //! A row is a key, a value and an optional deadline. This module gives all tables their digest,
 //! memory charge and undo, and snapshots store the rows as they are. The submodules define what the
 //! rows mean.
 
+pub(crate) mod batches;
 pub(super) mod codec;
 pub(crate) mod feeds;
 pub(crate) mod indexes;
@@ -58,10 +60,12 @@ pub(crate) enum TableId {
     IndexCenters,
     /// The layout of the shards, as the only row. The table is empty unless the group is a shard.
     Shards,
+    /// The keys of the slots that are moving to or from this shard.
+    Batches,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -74,6 +78,7 @@ impl TableId {
         Self::IndexAliases,
         Self::IndexCenters,
         Self::Shards,
+        Self::Batches,
     ];
 }
 
@@ -106,7 +111,11 @@ fn row_bytes(table: TableId, key: &[u8], row: &Row) -> usize {
         return 1; // so that an undo can fill the memory exactly as it was
     }
     let copied = if table == TableId::PendingJobs { jobs::bytes_to_return(row) } else { 0 };
-    let decoded = if table == TableId::Shards { shards::decoded_bytes(&row.value) } else { 0 };
+    let decoded = match table {
+        TableId::Shards => shards::decoded_bytes(&row.value),
+        TableId::Batches => batches::reserved_bytes(key, row),
+        _ => 0,
+    };
     ROW_BYTES + key.len() + row.value.len() + reserved_in_advance(copied) + decoded
 }
 
@@ -208,7 +217,7 @@ impl SystemTables {
     /// Adds or replaces a row, or deletes it if `row` is `None`. Returns the previous row.
     pub(crate) fn put(&mut self, id: TableId, key: Arc<[u8]>, row: Option<Row>) -> Option<Row> {
         if id == TableId::Shards {
-            let layout = row.as_ref().and_then(|row| shards::decode_layout(&row.value));
+            let layout = row.as_ref().and_then(|row| Layout::decode(&row.value));
             self.layout = layout.map(Box::new);
         }
         let table = &mut self.tables[id as usize];

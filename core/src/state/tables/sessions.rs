@@ -3,11 +3,13 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::codec::{FieldReader, FieldWriter};
 use super::jobs::{jobs_of, pending_job};
 use super::{ROW_BYTES, Row, TableId, deadline_after, delete_row, put_row};
-use crate::base::error::ReplyError;
+use crate::base::canary::{Canary, is_injected};
+use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
 use crate::state::waiters::RequestSource;
@@ -30,6 +32,8 @@ const VALUE_BYTES_MIN: usize = SMALL_REPLY_BYTES + 24;
 const ERASED_FINGERPRINT_MASK: u64 = 0xFFFF;
 /// A larger reply is never stored.
 const REPLY_BYTES_MAX: usize = 64 << 10;
+/// The kind of a result and the slot of its request share a field. The kind has the lowest bits.
+const KIND_BITS: u32 = 8;
 
 /// The result of a session's last request.
 #[derive(Clone, PartialEq, Debug)]
@@ -68,6 +72,8 @@ pub(crate) struct LastRequest<'a> {
     /// A hash of the request's commands.
     pub(crate) fingerprint: u64,
     pub(crate) result: RequestResult<'a>,
+    /// On a shard, the slot of the request. The result moves with that slot.
+    pub(crate) slot: Option<u16>,
 }
 
 impl LastRequest<'_> {
@@ -91,9 +97,14 @@ pub(crate) fn session_key(user: &[u8], session: &[u8]) -> Vec<u8> {
 
 /// Returns the last request of the session with this [`session_key`].
 pub(crate) fn last_request<'s>(state: &'s Replicated, session: &[u8]) -> Option<LastRequest<'s>> {
-    let mut fields = FieldReader::new(&state.tables.get(TableId::Sessions).get(session)?.value);
-    let (number, fingerprint) = (fields.number()?, fields.number()?);
-    let result = match fields.number()? {
+    decode_request(&state.tables.get(TableId::Sessions).get(session)?.value)
+}
+
+fn decode_request(value: &[u8]) -> Option<LastRequest<'_>> {
+    let mut fields = FieldReader::new(value);
+    let (number, fingerprint, kind) = (fields.number()?, fields.number()?, fields.number()?);
+    let slot = ((kind >> KIND_BITS) as u16).checked_sub(1);
+    let result = match kind % (1 << KIND_BITS) {
         0 => RequestResult::Replied(fields.reply()?),
         1 => RequestResult::ReplyDiscarded,
         2 => RequestResult::Blocked(fields.number()?),
@@ -102,7 +113,7 @@ pub(crate) fn last_request<'s>(state: &'s Replicated, session: &[u8]) -> Option<
         6 => RequestResult::ReplyErased,
         _ => RequestResult::Cancelled,
     };
-    Some(LastRequest { number, fingerprint, result })
+    Some(LastRequest { number, fingerprint, result, slot })
 }
 
 /// Returns the result of a request from `source` that has just produced `reply`. `revision` is
@@ -159,36 +170,91 @@ pub(crate) fn record_request(state: &mut State, session: &[u8], request: &LastRe
 }
 
 fn put_session(state: &mut State, session: &[u8], request: &LastRequest<'_>, mut deadline: u64) {
-    let mut fields = FieldWriter::default();
-    fields.number(request.number).number(request.fingerprint);
     let shortened = match &request.result {
         RequestResult::Replied(reply) if !can_store_reply(state, reply) => {
             Some(RequestResult::shortened(reply))
         }
-        _ => None,
-    };
-    match shortened.as_ref().unwrap_or(&request.result) {
-        RequestResult::Replied(reply) => fields.number(0).reply(reply),
-        RequestResult::ReplyDiscarded => fields.number(1),
         RequestResult::Blocked(waiter) => {
             deadline = NEVER;
-            put_row(
-                state,
-                TableId::BlockedSessions,
-                &waiter.to_be_bytes(),
-                NEVER,
-                session.to_vec(),
-            );
-            fields.number(2).number(*waiter)
+            let (table, key) = (TableId::BlockedSessions, waiter.to_be_bytes());
+            put_row(state, table, &key, NEVER, session.to_vec());
+            None
         }
-        RequestResult::Interrupted => fields.number(3),
-        RequestResult::Cancelled => fields.number(4),
-        RequestResult::JobPopped(job) => fields.number(5).bytes(job),
-        RequestResult::ReplyErased => fields.number(6),
+        _ => None,
     };
-    let mut value = fields.finish();
+    let mut value = encode_request(request, shortened.as_ref().unwrap_or(&request.result));
     value.resize(value.len().max(VALUE_BYTES_MIN), 0);
     put_row(state, TableId::Sessions, session, deadline, value);
+}
+
+/// Encodes `request` with this result.
+fn encode_request(request: &LastRequest<'_>, result: &RequestResult<'_>) -> Vec<u8> {
+    let mut fields = FieldWriter::default();
+    fields.number(request.number).number(request.fingerprint);
+    let slot = request.slot.map_or(0, |slot| u64::from(slot) + 1) << KIND_BITS;
+    match result {
+        RequestResult::Replied(reply) => fields.number(slot).reply(reply),
+        RequestResult::ReplyDiscarded => fields.number(slot | 1),
+        RequestResult::Blocked(waiter) => fields.number(slot | 2).number(*waiter),
+        RequestResult::Interrupted => fields.number(slot | 3),
+        RequestResult::Cancelled => fields.number(slot | 4),
+        RequestResult::JobPopped(job) => fields.number(slot | 5).bytes(job),
+        RequestResult::ReplyErased => fields.number(slot | 6),
+    }
+    .finish()
+}
+
+/// Encodes all sessions for the shard that gets `slots`, whose waiters and jobs must have ended. A
+/// session that last used another slot keeps only its number. Without that, the other shard would
+/// run a delayed attempt of an earlier request.
+///
+/// # Errors
+/// The budget is exceeded.
+pub(super) fn copy_sessions(state: &State, slots: &Range<u16>) -> Result<Vec<u8>> {
+    let mut fields = FieldWriter::default();
+    for (session, row) in &state.tables.get(TableId::Sessions).rows {
+        let Some(request) = decode_request(&row.value) else { continue };
+        // A request from before the group became a shard has no slot.
+        let has_moved = request.slot.is_none_or(|slot| slots.contains(&slot));
+        let result = match &request.result {
+            _ if has_moved && is_injected(Canary::SessionsStayBehind) => continue,
+            _ if !has_moved && is_injected(Canary::SessionNumbersStayBehind) => continue,
+            RequestResult::Blocked(_) | RequestResult::JobPopped(_) => &RequestResult::Interrupted,
+            result if has_moved => result,
+            _ => &RequestResult::Interrupted,
+        };
+        let value = encode_request(&request, result);
+        state.budget().reserve(4 * (session.len() + value.len()))?;
+        fields.bytes(session).bytes(&value).number(row.deadline.saturating_sub(state.stamp.time.0));
+    }
+    Ok(fields.finish())
+}
+
+/// Adds the sessions from [`copy_sessions`] whose requests are later than those of this shard.
+pub(super) fn merge_sessions(state: &mut State, list: &[u8], slots: &Range<u16>, erases: bool) {
+    let mut fields = FieldReader::new(list);
+    while let Some(((session, value), ms_left)) =
+        fields.bytes().zip(fields.bytes()).zip(fields.number())
+    {
+        let deadline = deadline_after(state, ms_left.min(state.settings.once_window_ms()));
+        let Some(request) = decode_request(value) else { continue };
+        // The owner of a slot has the result of its requests. Any other shard has only the number.
+        // A request without a slot may have been blocked when it was last copied.
+        let last = last_request(state, session);
+        let was_open = last
+            .as_ref()
+            .is_some_and(|it| it.slot.is_none() && it.result == RequestResult::Interrupted);
+        let wins_tie = request.slot.map_or(was_open, |slot| slots.contains(&slot));
+        let number = last.map(|last| last.number);
+        if !matches!(request.result, RequestResult::Blocked(_))
+            && (number < Some(request.number) || number == Some(request.number) && wins_tie)
+        {
+            put_session(state, session, &request, deadline);
+            if erases {
+                erase_reply(state, session, deadline, true);
+            }
+        }
+    }
 }
 
 /// Restarts the `once-window` of a session whose last request has ended.
@@ -225,14 +291,15 @@ fn sessions_with_prefix(state: &State, prefix: &[u8]) -> Vec<(Arc<[u8]>, u64)> {
 /// Erases a session's reply. The session keeps its number, so its request does not run again.
 fn erase_reply(state: &mut State, session: &[u8], deadline: u64, includes_job: bool) {
     state.work().insert(1);
-    let Some(LastRequest { number, fingerprint, result }) = last_request(state, session) else {
+    let Some(LastRequest { number, fingerprint, result, slot }) = last_request(state, session)
+    else {
         return;
     };
     if matches!(result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
         || includes_job && matches!(result, RequestResult::JobPopped(_))
     {
         let fingerprint = fingerprint & ERASED_FINGERPRINT_MASK;
-        let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased };
+        let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased, slot };
         put_session(state, session, &erased, deadline);
     }
 }
@@ -249,8 +316,8 @@ pub(crate) fn record_waiter_result<'a>(
     state.commit();
     let last = last_request(state, &row.value)
         .filter(|last| last.result == RequestResult::Blocked(waiter));
-    if let Some(LastRequest { number, fingerprint, .. }) = last {
+    if let Some(LastRequest { number, fingerprint, slot, .. }) = last {
         let result = result(state);
-        record_request(state, &row.value, &LastRequest { number, fingerprint, result });
+        record_request(state, &row.value, &LastRequest { number, fingerprint, result, slot });
     }
 }

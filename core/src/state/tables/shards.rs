@@ -1,10 +1,9 @@
 //! The row that holds a shard's [`Layout`], and the copies of the definitions that all shards share.
 
 use alloc::collections::BTreeSet;
-use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::codec::{FieldReader, FieldWriter};
+use super::codec::{FieldWriter, decode_list, encode_list};
 use super::indexes::{create_index, drop_index, index_definition, index_names};
 use super::{TableId, delete_rows, put_row};
 use crate::acl::Users;
@@ -12,46 +11,33 @@ use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_128;
 use crate::search::schema::Schema;
-use crate::shard::{Layout, Shard};
+use crate::shard::{Layout, LayoutRecord};
 use crate::spec::local_commands::CommandNames;
 use crate::state::settings::Settings;
 use crate::state::{Replicated, State};
 
-/// The estimated memory of a decoded [`Shard`] without its strings, in bytes.
-const SHARD_BYTES: usize = 160;
+/// The estimated memory of an empty [`Layout`], in bytes.
+const LAYOUT_BYTES: usize = 4 << 10;
+/// The most that a range of slots grows by decoding, with the spare capacity of its list.
+const DECODED_BYTES_PER_BYTE: usize = 6;
 /// The tables whose rows are equal on all shards.
 const COPIED_TABLES: [TableId; 2] = [TableId::QueueRules, TableId::IndexAliases];
 
 /// Stores the layout, which makes the group a shard.
 pub(crate) fn put_layout(state: &mut State, layout: &Layout) {
-    let mut fields = FieldWriter::default();
-    fields.bytes(layout.name().as_bytes()).number(layout.version());
-    for Shard { name, cluster_id, slots, nodes } in layout.shards() {
-        fields.bytes(name.as_bytes()).bytes(&cluster_id.to_le_bytes());
-        fields.number(slots.start.into()).number(slots.end.into()).bytes(nodes.as_bytes());
-    }
-    put_row(state, TableId::Shards, b"", NEVER, fields.finish());
+    put_row(state, TableId::Shards, b"", NEVER, layout.encode());
 }
 
-/// The inverse of [`put_layout`].
-pub(super) fn decode_layout(value: &[u8]) -> Option<Layout> {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
-    let (mut fields, mut shards) = (FieldReader::new(value), Vec::new());
-    let (name, version) = (text(fields.bytes()?)?, fields.number()?);
-    while !fields.is_empty() {
-        shards.push(Shard {
-            name: text(fields.bytes()?)?,
-            cluster_id: u128::from_le_bytes(fields.bytes()?.try_into().ok()?),
-            slots: fields.number()?.try_into().ok()?..fields.number()?.try_into().ok()?,
-            nodes: text(fields.bytes()?)?,
-        });
+/// Changes the layout, if the group is a shard.
+pub(crate) fn change_layout(state: &mut State, change: impl FnOnce(&mut LayoutRecord)) {
+    if let Some(layout) = state.shard().map(|layout| layout.with(change)) {
+        put_layout(state, &layout);
     }
-    Some(Layout::new(name, version, shards))
 }
 
 /// Returns an upper bound on the memory of the layout that is decoded from `value`, in bytes.
 pub(super) const fn decoded_bytes(value: &[u8]) -> usize {
-    value.len() + crate::shard::SHARDS_MAX * SHARD_BYTES
+    LAYOUT_BYTES + DECODED_BYTES_PER_BYTE * value.len()
 }
 
 /// A copy of what is the same on all shards: the ACL users, the replicated settings, the queue
@@ -87,21 +73,11 @@ impl Definitions {
     }
 }
 
-fn encode_list<'a>(items: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    items.fold(&mut FieldWriter::default(), FieldWriter::bytes).finish()
-}
-
-fn decode_list(bytes: &[u8]) -> Vec<&[u8]> {
-    let mut fields = FieldReader::new(bytes);
-    core::iter::from_fn(|| fields.bytes()).collect()
-}
-
 /// Raises the version of the definitions. Only the configuration shard may do this.
 pub(crate) fn raise_version(state: &mut State) {
-    let Some(layout) = state.shard() else { return };
     // Log time keeps the versions rising if a recovery has lost the last changes.
-    let layout = layout.with_version((layout.version() + 1).max(state.stamp.time.0));
-    put_layout(state, &layout);
+    let now = state.stamp.time.0;
+    change_layout(state, |layout| layout.version = (layout.version + 1).max(now));
 }
 
 /// Replaces the definitions with those in [`Definitions::bytes`]. Returns `None`, and changes

@@ -293,6 +293,9 @@ fn shards_run_the_demo_and_continue_from_their_directory() {
     assert_eq!(query(&mut first.client(41), "SET foo kept"), "OK");
     assert!(first.output().contains(&format!("http://127.0.0.1:{} (shard b)", b_port + 30)));
     first.wait_for_progress();
+    let mut moved = steadfast(&["shard", "move", "0-8000", "--to", "b", "-p", &b_port.to_string()]);
+    let moved = moved.output().expect("run steadfast");
+    assert!(moved.status.success(), "{moved:?}");
     first.type_command("kill 1", "followed by a shard");
     first.type_command("kill b leader", "of shard b is stopped");
     first.wait_for_progress();

@@ -76,8 +76,12 @@ fn stalled_shard_is_reported_and_does_not_block_maintenance() {
     a.wait_for("shard_nodes", ",to=\"b\"", 1.0);
     a.wait_for("ready", "", 1.0);
     assert_healthy_with(&shards.nodes[0][0], "node 1: no link to or from shard b");
+    assert_eq!(query(&mut client, "CLUSTER MOVESLOTS b 0-9"), "OK");
+    a.wait_for("shard_move_remaining_slots", "", 10.0);
 
     shards.nodes[1][0].signal("CONT");
+    a.wait_for("shard_slots", "", 8182.0);
+    a.wait_for("shard_move_remaining_slots", "", 0.0);
     a.wait_for_no_warning();
 }
 

@@ -1,9 +1,11 @@
 //! `steadfast shard`, and what the other tools do on a shard.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
 use steadfast_core::base::key_hash::slot_of;
 
 use crate::harness::{Node, free_port, query, steadfast, wait_for};
@@ -19,7 +21,7 @@ fn run(node: Option<&Node>, line: &str) -> (i32, String) {
 }
 
 #[track_caller]
-fn check(node: Option<&Node>, line: &str, code: i32, expected: &str) -> String {
+pub(crate) fn check(node: Option<&Node>, line: &str, code: i32, expected: &str) -> String {
     let result = run(node, line);
     assert!(result.0 == code && result.1.contains(expected), "{line}: {result:?}");
     result.1
@@ -73,7 +75,7 @@ fn a_lost_shard_can_be_recovered_but_not_replaced() {
     let mut shards = Shards::start(2, 1, &[]);
     assert_eq!(query(&mut shards.client(1), "SET foo kept"), "OK");
     let (a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
-    check(Some(&a), &format!("backup {dir}/a.rdb"), 0, "only shard a");
+    check(Some(&a), &format!("backup {dir}/a.rdb --one-shard"), 0, "only shard a");
     shards.nodes[1][0].kill();
     wait_for("shard b is reported", || (run(Some(&a), "shard status").0 == 2).then_some(()));
     check(Some(&a), &format!("restore {dir}/a.rdb"), 1, "shard b is not available");
@@ -89,6 +91,119 @@ fn a_lost_shard_can_be_recovered_but_not_replaced() {
 }
 
 #[test]
+fn a_cluster_with_data_grows_and_shrinks() {
+    let shards = Shards::start_without_slots(0, 1, &[]);
+    let secret = shards.dir.path().join("secret");
+    fs::write(&secret, crate::shards::SECRET).expect("write file");
+    let (members, port) = (format!("1=127.0.0.1:{}", free_port()), free_port().to_string());
+    let mut a =
+        Node::start(&shards.dir.path().join("a"), &["--node-id", "1", "--cluster", &members]);
+    assert_eq!(query(&mut a.client(), "MSET foo 1 bar 2"), "OK");
+    let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+    a.client().call(&["FUNCTION", "LOAD", library]).expect("a reply");
+    let secret = secret.to_string_lossy();
+    a.kill_and_restart_with(&[
+        "--shard",
+        "a",
+        "--cluster-port",
+        &port,
+        "--shard-secret-file",
+        &secret,
+    ]);
+    let b = start_b(&shards, "b");
+    let (both, add) =
+        (create(&[("a", &a), ("b", &b)]), format!("shard add b=127.0.0.1:{}", b.port));
+    check(None, &both, 1, "shard a has data");
+    check(None, &create(&[("a", &a)]), 0, "shard a owns slots 0-16383");
+    let feed = check(Some(&a), "shard feed events EVENTS $", 0, "events:{");
+    check(None, &both, 1, "steadfast shard add"); // the Helm chart looks for this text
+    check(Some(&a), &add, 0, "shard b has joined");
+    check(Some(&b), &add, 0, "shard b has joined");
+    assert_eq!(query(&mut b.client(), "FCALL one 0"), "1");
+
+    check(Some(&a), "shard move 0-9 --to b", 1, "slots 0 hold the feeds of shard a");
+    check(Some(&a), "shard rebalance --dry-run", 0, "8192-16383");
+    assert_eq!(query(&mut a.client(), "GET foo"), "1");
+    check(Some(&b), "shard rebalance", 0, "shard b owns slots 8192-16383");
+    assert_eq!(query(&mut b.client(), "GET foo"), "1");
+    check(Some(&a), "shard move 5061,9000 --to b", 0, "shard b owns slots 5061,9000");
+    assert_eq!(query(&mut b.client(), "GET bar"), "2");
+    check(None, &both, 0, "shard b owns slots 5061,8192-16383");
+    let feeds = check(Some(&a), "shard feed events EVENTS $", 0, &feed);
+    assert_eq!(feeds.lines().map(|key| slot_of(key.as_bytes())).collect::<Vec<_>>(), [0, 8192]);
+
+    check(Some(&b), "shard remove a", 1, "is the configuration shard");
+    check(Some(&b), "shard remove b", 0, "shard a owns slots 0-16383");
+    check(Some(&b), "shard remove b", 0, "shard b was removed");
+    assert_eq!(["GET foo", "GET bar"].map(|line| query(&mut a.client(), line)), ["1", "2"]);
+    check(Some(&a), &add, 1, "empty data directories");
+}
+
+#[test]
+fn a_move_that_does_not_fit_needs_eviction() {
+    let shards = Shards::start(2, 1, &["--maxmemory", "1mb", "--maxmemory-policy", "noeviction"]);
+    let (a, value) = (Some(&shards.nodes[0][0]), "v".repeat(10_000));
+    for shard in 0..2 {
+        let mut client = shards.client(shard);
+        for number in 0..70 {
+            let key = shards.key(shard, &number.to_string());
+            assert_eq!(query(&mut client, &format!("SET {key} {value}")), "OK");
+        }
+    }
+    check(a, "shard remove b --evict", 1, "more memory, or delete keys");
+    assert_eq!(query(&mut shards.client(0), "CONFIG SET maxmemory-policy allkeys-lru"), "OK");
+    check(a, "shard remove b", 1, "pass --evict");
+    check(a, "shard status --json", 0, r#""slots":[[8192,16383]]"#);
+    check(a, "shard remove b --evict", 0, "shard b was removed");
+}
+
+/// Starts `line`, and returns once the tool is waiting for an earlier move.
+fn start_waiting(node: &Node, line: &str) -> impl FnOnce(Option<Signal>) -> (i32, String) + use<> {
+    let mut command = steadfast(&line.split(' ').collect::<Vec<_>>());
+    command.args(["-p", &node.port.to_string()]).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut tool = command.spawn().expect("spawn steadfast");
+    let (mut errors, mut text) =
+        (BufReader::new(tool.stderr.take().expect("a pipe")), String::new());
+    errors.read_line(&mut text).expect("read from the pipe");
+    assert!(text.contains("Waiting for that move"), "{text}");
+    move |signal| {
+        signal.into_iter().for_each(|it| kill_process(Pid::from_child(&tool), it).expect("signal"));
+        errors.read_to_string(&mut text).expect("read from the pipe");
+        (tool.wait().expect("wait").code().expect("the tool exits"), text)
+    }
+}
+
+/// The tool can reach shard `b`, but shard `a` cannot, so a move does not end by itself.
+#[test]
+fn a_move_can_stall_be_stopped_and_outlast_the_node_of_its_tool() {
+    let mut shards = Shards::start(2, 3, &[]);
+    let secret = shards.dir.path().join("secret");
+    fs::write(&secret, "the secret of another deployment").expect("write file");
+    for node in &mut shards.nodes[1] {
+        node.kill_and_restart_with(&["--shard-secret-file", &secret.to_string_lossy()]);
+    }
+    shards.nodes[1].iter().for_each(|node| drop(node.client()));
+    let leader = shards.leader(0);
+    let (a, line) = (&shards.nodes[0][leader], "shard move 0-99 --to b");
+    check(Some(a), &format!("{line} --timeout 1"), 1, "has made no progress");
+    check(Some(a), "shard status", 1, "has ended after 0 of 100 slots");
+
+    assert_eq!(query(&mut a.client(), "CLUSTER MOVESLOTS b 0-49"), "OK");
+    check(Some(a), "shard status", 1, "moving 50 slots to shard b");
+    check(Some(a), &format!("{line} --dry-run"), 1, "shard a is moving slots");
+    let (code, text) = start_waiting(a, line)(Some(Signal::INT));
+    assert!(code == 1 && text.contains("the move was stopped"), "{text}");
+
+    assert_eq!(query(&mut a.client(), "CLUSTER MOVESLOTS b 0-49"), "OK");
+    let finish = start_waiting(a, line);
+    shards.nodes[0][leader].kill();
+    shards.nodes[1].iter_mut().for_each(|node| node.kill_and_restart_with(&[]));
+    let (code, text) = finish(None);
+    assert_eq!(code, 0, "{text}");
+    assert_eq!(query(&mut shards.client(1), &format!("SET {} 1", shards.key(0, "k"))), "OK");
+}
+
+#[test]
 fn cli_follows_the_redirect_of_a_subscription() {
     let shards = Shards::start(2, 1, &[]);
     let (port, mut owner) = (shards.nodes[0][0].port.to_string(), shards.client(1));
@@ -100,7 +215,7 @@ fn cli_follows_the_redirect_of_a_subscription() {
 }
 
 #[test]
-fn tools_cover_one_shard_and_refuse_the_data_of_others() {
+fn tools_can_cover_one_shard() {
     let shards = Shards::start(2, 1, &[]);
     let (a, b) = (Some(&shards.nodes[0][0]), Some(&shards.nodes[1][0]));
     let (dir, mut client) = (shards.dir.path().display(), shards.client(1));
@@ -116,42 +231,31 @@ fn tools_cover_one_shard_and_refuse_the_data_of_others() {
     let before = state();
     assert_eq!((&*before[0], &*before[3]), ("3", "2"));
 
-    check(b, &format!("backup {dir}/b.rdb"), 0, "only shard b");
+    check(b, &format!("backup {dir}/b.rdb --one-shard"), 0, "only shard b");
     check(None, &format!("check {dir}/b.rdb"), 0, "only shard b");
     check(b, "cluster status", 0, "only shard b");
     check(b, "cluster finalize-upgrade", 0, "only shard b");
     check(None, &format!("cli --scan -p {}", shards.nodes[1][0].port), 0, "only shard b");
     check(None, &format!("history key bar --dir {dir}/b1"), 1, "belongs to shard a");
 
-    // A cluster without shards can hold the data of all shards, but a shard cannot.
+    // A cluster without shards can hold the data of all shards.
     let whole = Node::start(&shards.dir.path().join("whole"), &[]);
+    drop(whole.client());
     let from = format!("import --from 127.0.0.1:{}", shards.nodes[0][0].port);
     check(Some(&whole), &from, 0, "all 2 primaries");
     assert_eq!(query(&mut whole.client(), "EXISTS foo bar x"), "3");
-    check(Some(&whole), &format!("backup {dir}/whole.rdb"), 0, "5 keys");
-    assert_eq!(query(&mut whole.client(), &format!("FEED DEL {}", feeds[0])), "1");
     check(Some(&whole), &format!("restore {dir}/b.rdb --empty-first"), 0, "only shard b");
-    check(Some(&whole), &format!("backup {dir}/feeds.rdb"), 0, "3 keys");
-    for (line, reason) in [
-        (format!("restore {dir}/feeds.rdb"), "cannot load the feeds"),
-        (format!("restore {dir}/whole.rdb"), "only the keys of slots 8192-16383"),
-        (format!("restore --to latest --dir {dir}/a1 --other-cluster"), "comes from shard a"),
-        (from, "can load only an RDB file"),
-    ] {
-        check(b, &format!("{line} --empty-first"), 1, reason);
-        assert_eq!(state(), before, "{line}");
-    }
-    check(a, &format!("restore {dir}/b.rdb --empty-first"), 1, "comes from shard b");
 
     for line in [&*format!("FEED DEL {}", feeds[1]), "QUEUE DEL jobs*", "DEL foo"] {
         assert_eq!(query(&mut client, line), "1");
     }
     assert_eq!(query(&mut client, "FT.DROPINDEX i"), "OK");
-    check(b, &format!("restore {dir}/b.rdb --empty-first"), 0, "only the keys of shard b");
+    check(a, &format!("restore {dir}/b.rdb --empty-first"), 0, "only shard b");
+    assert_eq!(query(&mut shards.client(0), "GET bar"), "1");
     assert_eq!(state(), before);
     assert_eq!(query(&mut client, "FLUSHALL"), "OK");
     let undo = format!("restore --to before-flush --dir {dir}/b1");
-    check(b, &format!("{undo} --missing-only"), 0, "only the keys of shard b");
+    check(b, &format!("{undo} --missing-only"), 0, "only shard b");
     check(b, &format!("{undo} --empty-first"), 0, "first deleted 3 keys");
     assert_eq!(query(&mut client, "GET foo"), "1");
 }

@@ -102,7 +102,7 @@ fn name_of(shard: usize) -> String {
     char::from(b'a' + shard as u8).to_string()
 }
 
-fn fields(reply: &Reply<'static>) -> BTreeMap<String, Reply<'static>> {
+pub(crate) fn fields(reply: &Reply<'static>) -> BTreeMap<String, Reply<'static>> {
     let Reply::Array(items) = reply else { panic!("not a map: {reply:?}") };
     items.as_chunks().0.iter().map(|[name, value]| (format_reply(name), value.clone())).collect()
 }
@@ -406,7 +406,10 @@ fn flags_must_agree_with_the_data() {
     let mut node = Node::start(&dir.path().join("plain"), &cluster);
     assert_eq!(query(&mut node.client(), "SET k 1"), "OK");
     node.kill();
-    assert!(error("plain", &[&cluster[..], &shard("a")].concat()).contains("its cluster has data"));
+    // A group with data is not changed by the flag alone, so the flag can be removed again.
+    let flagged = Node::start(&dir.path().join("plain"), &[&cluster[..], &shard("a")].concat());
+    assert_eq!(query(&mut flagged.client(), "MGET k other"), "[1 Nil]");
+    drop(flagged);
     node.restart();
     assert_eq!(query(&mut node.client(), "GET k"), "1");
     node.kill();

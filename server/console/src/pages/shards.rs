@@ -5,7 +5,11 @@ use maud::{Markup, html};
 use crate::failure::Result;
 use crate::layout::{empty, section, table};
 use crate::resp::Value;
-use crate::text::{UNKNOWN, count};
+use crate::text::{UNKNOWN, count, plural};
+
+const LISTED_RANGES_MAX: usize = 8;
+/// A range with fewer slots is too narrow for a name in the map.
+const NAMED_SLOTS_MIN: u64 = 256;
 
 /// One shard in the reply to `INSPECT SHARDS`.
 struct Shard<'a> {
@@ -15,22 +19,39 @@ struct Shard<'a> {
     ranges: Vec<[u64; 2]>,
     is_available: bool,
     nodes: &'a [Value],
+    /// The running move, or nil. A node knows only that of its own shard.
+    open_move: &'a Value,
 }
 
 impl<'a> Shard<'a> {
-    fn new(reply: &Value, fields: &'a Value) -> Self {
+    fn new(reply: &'a Value, fields: &'a Value) -> Self {
         let bounds = |range: &[Value; 2]| range.each_ref().map(|it| it.number().unwrap_or(0));
+        let is_own = fields.field("name") == reply.field("name");
         Self {
             name: fields.field("name").text().into_owned(),
-            is_own: fields.field("name") == reply.field("name"),
+            is_own,
             ranges: fields.field("slots").pairs().iter().map(bounds).collect(),
             is_available: has_flag(fields, "available"),
             nodes: fields.field("nodes").items(),
+            open_move: if is_own { reply.field("move") } else { &Value::Nil },
         }
     }
 
     fn nodes_with(&self, flag: &'static str) -> impl Iterator<Item = &'a Value> {
         self.nodes.iter().filter(move |node| has_flag(node, flag))
+    }
+
+    /// Formats the ranges. A shard with many shows only the first ones.
+    fn range_list(&self) -> String {
+        let ranges = self.ranges.iter().take(LISTED_RANGES_MAX).map(|[first, last]| {
+            if first == last { first.to_string() } else { format!("{first}-{last}") }
+        });
+        let list = ranges.collect::<Vec<_>>().join(", ");
+        match self.ranges.len() {
+            0 => "None".to_owned(),
+            1..=LISTED_RANGES_MAX => list,
+            all => format!("{list} and {} more", all - LISTED_RANGES_MAX),
+        }
     }
 
     fn slot_count(&self) -> u64 {
@@ -77,7 +98,7 @@ fn slot_map(shards: &[Shard<'_>]) -> Markup {
                     // The inner element cuts off a name that is wider than its range.
                     svg class=(shard.describe().1) x=(percent(*first)) width=(percent(last + 1 - first)) {
                         rect width="100%" height="100%" {}
-                        text x="50%" y="50%" { (shard.name) }
+                        @if last + 1 - first >= NAMED_SLOTS_MIN { text x="50%" y="50%" { (shard.name) } }
                     }
                 }
             }
@@ -89,10 +110,15 @@ fn shard_table(shards: &[Shard<'_>]) -> Markup {
     let rows = html! {
         @for shard in shards {
             @let (condition, tone) = shard.describe();
-            @let ranges: Vec<_> = shard.ranges.iter().map(|[first, last]| format!("{first}-{last}")).collect();
             tr id={ "shard-" (shard.name) } {
                 th scope="row" { (shard.name) @if shard.is_own { small.muted { " this shard" } } }
-                td { (ranges.join(", ")) " " small.muted { "(" (count(shard.slot_count())) ")" } }
+                td {
+                    (shard.range_list()) " " small.muted { "(" (count(shard.slot_count())) ")" }
+                    @if let Some(remaining) = shard.open_move.field("remaining-slots").number() {
+                        br;
+                        span.state.warn { "Moving " (plural(remaining, "slot", "slots")) " to shard " (shard.open_move.field("target").text()) }
+                    }
+                }
                 td { span class={ "state " (tone) } { (condition) } }
                 td {
                     // A shard without a leader still names a node for its clients.

@@ -322,8 +322,18 @@ impl ReplyQueue {
     }
 
     /// Returns the ticket that the next slot gets.
-    pub(super) fn next_ticket(&self) -> u64 {
+    pub(crate) fn next_ticket(&self) -> u64 {
         self.first + self.slots.len() as u64
+    }
+
+    /// Returns the ticket of the first slot, if there is one.
+    pub(crate) fn first_outstanding(&self) -> Option<u64> {
+        (!self.slots.is_empty()).then_some(self.first)
+    }
+
+    /// Returns the number of requests that were proposed or deferred, and have no reply yet.
+    pub(crate) const fn pending_count(&self) -> usize {
+        self.pending
     }
 
     /// Marks the reads of the request with this ticket as tracked for client-side caching.

@@ -39,6 +39,7 @@ use crate::client::{Client, READ_BYTES};
 use crate::commands::unwrap_once;
 use crate::errors;
 use crate::event_loop::dispatch::is_exec;
+use crate::event_loop::shard::redirects;
 use crate::resp::{Decoded, Decoder, RequestLimits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
 
@@ -225,6 +226,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Poll::Ready(Ok(false)) => self.client.end_input(),
                 Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
                 Poll::Pending => {
+                    self.client.block_state.record_idle(open);
                     self.release_reader();
                     return Poll::Pending;
                 }
@@ -476,7 +478,8 @@ fn run_unless_held(
             (argv, once) = (inner, Some(&id));
         }
     }
-    let is_paused = event_loop.is_command_paused(client, argv);
+    let is_paused = event_loop.is_command_paused(client, argv)
+        || redirects::holds(event_loop, client, argv, once);
     if is_paused {
         client.block_state.pause();
     } else {

@@ -1,11 +1,14 @@
 //! Runs a node as part of a shard: redirects the commands for other shards, keeps the users,
-//! settings, queue rules and indexes equal on all shards, and searches all shards (`search.rs`).
+//! settings, queue rules and indexes equal on all shards, searches all shards (`search.rs`), and
+//! moves slots (`moves.rs`, `redirects.rs`).
 //! `crate::shard` has the links that this uses.
 //!
 //! A change to those definitions takes three steps. The gateway sends it to the configuration
 //! shard, whose log gives it a version. The leader of each other shard sees that version in a
 //! status, fetches a copy and logs it. The gateway replies once every shard reports the version.
 
+mod moves;
+pub(super) mod redirects;
 pub(super) mod search;
 
 use std::cell::Cell;
@@ -19,19 +22,20 @@ use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Principal;
-use steadfast_core::machine::shard::SHARD;
+use steadfast_core::machine::shard::{BATCH_TOO_LARGE, SHARD};
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS};
-use steadfast_core::spec::Flags;
+use steadfast_core::spec::{Flags, flags};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use self::redirects::{Redirects, check_slot};
 use super::dispatch::{CallState, send_reply};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::packed::PackedCommands;
-use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo};
+use crate::client::{Client, ExecPlan, ReadPurpose, ReplySlot, ReplyTo};
 use crate::commands::{ResolvedCommand, find};
 use crate::frontend::Frontend;
 use crate::info::topology;
@@ -74,8 +78,13 @@ const CONFIGURATION_SHARD_UNAVAILABLE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the configuration shard is not available; the command was not applied. See `steadfast \
      shard status`",
 );
+const NOT_LOGGED: ReplyError =
+    ReplyError::from_static("TRYAGAIN the shard cannot log the command now; it was not applied");
 const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
     "UNKNOWN the configuration shard did not answer; the command may have been applied. Repeat it",
+);
+const SHARD_REMOVED: ReplyError = ReplyError::from_static(
+    "CLUSTERDOWN this shard has been removed; the command was not applied. Connect to another shard",
 );
 const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
     "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
@@ -131,9 +140,12 @@ pub(super) struct Sharding {
     /// A connection has at most one job.
     jobs: mpsc::UnboundedSender<(Command, Job, Charge)>,
     charged: Charged,
-    /// The leader, the term, the number of shards and the version in the last status.
-    announced: (u64, u64, usize, u64),
+    /// The leader, the term, the digest of the slot map and the version in the last status.
+    announced: (u64, u64, u64, u64),
     next_status_at: Duration,
+    redirects: Redirects,
+    /// The number of the last batch that this shard is known to have frozen.
+    last_batch: u64,
 }
 
 // ---- routing ----
@@ -146,21 +158,34 @@ pub(super) fn admit(
     found: ResolvedCommand,
     argv: &[&[u8]],
 ) -> Result<(), ReplyError> {
-    if found.flags().contains(Flags::CHANGES_DEFINITIONS) {
-        let is_allowed = !call.in_multi && !node.is_recorded(call, found, argv);
-        return if is_allowed { Ok(()) } else { Err(DEFINITION_NOT_ALLOWED) };
+    const NEEDS_LINKS: Flags = flags!(CHANGES_DEFINITIONS | ALL_SHARDS | PUBLISHES | SUBSCRIBES);
+    if found.flags().intersects(NEEDS_LINKS) {
+        let is_removed = node.machine().shard().is_some_and(Layout::is_removed);
+        if is_removed && found.slot(node.machine(), argv).ok().flatten().is_none() {
+            return Err(SHARD_REMOVED);
+        }
+        if found.flags().contains(Flags::CHANGES_DEFINITIONS) {
+            let is_allowed = !call.in_multi && !node.is_recorded(call, found, argv);
+            return if is_allowed { Ok(()) } else { Err(DEFINITION_NOT_ALLOWED) };
+        }
+        if found.flags().contains(Flags::ALL_SHARDS) && !call.in_multi && node.sharding.is_some() {
+            return if has_joined(node) { Ok(()) } else { Err(NO_SLOTS) };
+        }
     }
-    if found.flags().contains(Flags::ALL_SHARDS) && !call.in_multi && node.sharding.is_some() {
-        return if has_slots(node) { Ok(()) } else { Err(NO_SLOTS) };
-    }
-    match (found.slot(argv)?, call.once) {
+    match (found.slot(node.machine(), argv)?, call.once) {
         (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read(found) => Ok(()),
-        (Some(slot), _) => check_owner(node, call, slot),
+        (Some(slot), _)
+            if redirects::ignores_move(found)
+                && node.machine().shard().is_some_and(|it| it.frozen_slots().contains(&slot)) =>
+        {
+            Ok(())
+        }
+        (Some(slot), _) => check_slot(node, call.client_id, slot),
         // The slot of a transaction is known only in `admit_exec`.
         (None, Some(once)) if !call.in_multi && node.is_recorded(call, found, argv) => {
-            check_owner(node, call, slot_of(once.session))
+            check_slot(node, call.client_id, slot_of(once.session))
         }
-        (None, _) => Ok(()),
+        (None, _) => node.machine().shard().map_or(Ok(()), |it| it.check_all_slots(found.flags())),
     }
 }
 
@@ -174,10 +199,11 @@ pub(super) fn admit_exec(
     call: &CallState<'_>,
     calls: &PackedCommands,
 ) -> Result<(), ReplyError> {
-    let has_key = |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(&argv)) != Ok(None);
+    let has_key =
+        |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(node.machine(), &argv)) != Ok(None);
     match call.once.filter(|_| node.machine().shard().is_some()) {
         Some(once) if !calls.commands().any(has_key) => {
-            check_owner(node, call, slot_of(once.session))
+            check_slot(node, call.client_id, slot_of(once.session))
         }
         _ => Ok(()),
     }
@@ -193,36 +219,23 @@ pub(super) fn admit_settle(
     if node.machine().shard().is_none() || is_injected(Canary::OnceSettledAnywhere) {
         return Ok(());
     }
-    check_owner(node, call, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
-}
-
-#[inline]
-fn check_owner(node: &EventLoop, call: &CallState<'_>, slot: u16) -> Result<(), ReplyError> {
-    match node.machine().shard() {
-        Some(layout) if !layout.owns(slot) => Err(redirect(node, call, layout, slot)),
-        _ => Ok(()),
-    }
-}
-
-#[cold]
-fn redirect(node: &EventLoop, call: &CallState<'_>, layout: &Layout, slot: u16) -> ReplyError {
-    let client = node.front.clients.get(call.client_id);
-    let uses_tls = client.is_some_and(|client| client.session.borrow().endpoints.is_tls);
-    let owner = layout.owner_of(slot).map(|it| topology::other_shard(node.view(), it, uses_tls));
-    let Some(leader) = owner.as_ref().and_then(|owner| owner.nodes.first()) else {
-        return NO_SLOTS;
-    };
-    ReplyError::new(format!("MOVED {slot} {}:{}", leader.host, leader.port))
+    check_slot(node, call.client_id, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
 }
 
 // ---- changes to the definitions ----
 
 /// Returns whether changes to the definitions go to the configuration shard.
 pub(super) fn shares_definitions(node: &EventLoop) -> bool {
-    has_slots(node) && node.sharding.is_some() && !is_injected(Canary::DefinitionsChangedLocally)
+    has_joined(node) && node.sharding.is_some() && !is_injected(Canary::DefinitionsChangedLocally)
 }
 
-fn has_slots(node: &EventLoop) -> bool {
+/// Returns how a node with `--shard` searches. Its group may not be a shard yet.
+pub(super) fn search_purpose(node: &EventLoop) -> ReadPurpose {
+    if has_joined(node) { ReadPurpose::SearchAllShards } else { ReadPurpose::Search }
+}
+
+/// Returns whether this shard has joined a deployment.
+fn has_joined(node: &EventLoop) -> bool {
     node.machine().shard().is_some_and(|layout| !layout.shards().is_empty())
 }
 
@@ -275,9 +288,11 @@ fn submit(node: &EventLoop, command: Command, job: Job) {
     drop(sharding.jobs.send((command, job, charge))); // fails only while the node stops
 }
 
-/// Passes the applied layout and this node's status to the links. Most calls change nothing.
+/// Answers the requests that have waited for a move, and passes the applied layout and this node's
+/// status to the links. Most calls change nothing.
 #[inline(never)]
-pub(super) fn update_links(node: &mut EventLoop, now: Duration) {
+pub(super) fn update(node: &mut EventLoop, now: Duration) {
+    redirects::release(node, now);
     if let Some(argv) = node.startup.take_shared_changes() {
         let (user, argv) = (Principal::INTERNAL.user.to_vec(), argv.into_iter().map(Bytes::from));
         let change = Command { user, argv: argv.collect(), ..Command::default() };
@@ -290,25 +305,48 @@ pub(super) fn update_links(node: &mut EventLoop, now: Duration) {
     let Some(layout) = replica.machine().shard().filter(|_| replica.is_registered()) else {
         return;
     };
+    let last_batch = layout.local_index().map_or(0, |at| layout.last_batch_of(at));
+    let has_new_batch = std::mem::replace(&mut sharding.last_batch, last_batch) != last_batch;
     let status = replica.status();
-    let summary = (status.leader_id(), status.term(), layout.shards().len(), layout.version());
+    let summary = (status.leader_id(), status.term(), layout.map_digest(), layout.version());
+    let is_moving =
+        layout.plan().is_some_and(|plan| plan.is_running) || layout.outgoing().is_some();
+    if (is_moving || layout.needs_repair()) && status.role() == Role::Leader {
+        links.notify_changed();
+    }
     if std::mem::replace(&mut sharding.announced, summary) != summary
         || now >= sharding.next_status_at
     {
         sharding.next_status_at = now + STATUS_INTERVAL;
+        if layout.is_removed() {
+            // They would wait for messages that no longer come.
+            let subscribers = front.clients.iter().filter(|it| it.is_replicated_subscriber());
+            subscribers.for_each(|client| client.replies.borrow_mut().mute_and_close());
+        }
         let (view, layout) = (node.view(), node.machine().shard());
         if let Some((links, layout)) = view.front.links.as_ref().zip(layout) {
             links.update(layout, topology::shard_status(view));
         }
+    }
+    if has_new_batch {
+        // A client may have cached that a key is missing, and only the target will see it created.
+        let (tracking, cx) = node.front.split_tracking(node.replica.machine());
+        tracking.invalidate_all(&cx);
     }
 }
 
 /// Makes the node part of a shard, and starts the tasks that this needs.
 pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links: Links) {
     let (links, (jobs, pending)) = (Rc::new(links), mpsc::unbounded_channel());
-    let (announced, next_status_at, charged): (_, _, Charged) = Default::default();
-    event_loop.borrow_mut().sharding =
-        Some(Sharding { jobs, charged: charged.clone(), announced, next_status_at });
+    let (announced, next_status_at, redirects, charged): (_, _, _, Charged) = Default::default();
+    event_loop.borrow_mut().sharding = Some(Sharding {
+        jobs,
+        charged: charged.clone(),
+        announced,
+        next_status_at,
+        redirects,
+        last_batch: 0,
+    });
     event_loop.borrow_mut().front.links = Some(Rc::clone(&links));
     let node = ShardNode {
         event_loop: Rc::clone(event_loop),
@@ -320,6 +358,8 @@ pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links
     tasks.spawn_local(links.dial_all(node.clone()));
     tasks.spawn_local(node.clone().listen());
     tasks.spawn_local(node.clone().follow_other_shards());
+    tasks.spawn_local(node.clone().follow_layouts());
+    tasks.spawn_local(node.clone().move_slots());
     tasks.spawn_local(node.run_jobs(pending));
 }
 
@@ -458,7 +498,7 @@ impl ShardNode {
     async fn commit(&self, change: &Command, deadline: Instant) -> Result<Response, ReplyError> {
         let _permit = timeout_at(deadline, self.changes.acquire()).await;
         while Instant::now() < deadline {
-            let request = Request { change: Some(change.clone()), search: None };
+            let request = Request::Change(change.clone());
             let outcome = if self.with_layout(Layout::local_index) == Some(CONFIGURATION_SHARD) {
                 let unanswered = RequestError::Unanswered(Instant::now());
                 self.respond(request, self.log_time()).await.ok_or(unanswered)
@@ -489,10 +529,8 @@ impl ShardNode {
                 _ if is_injected(Canary::DefinitionsConfirmedEarly) => true,
                 _ => self.links.version_of(at) >= Some(version),
             };
-            let shards = layout.shards().iter().enumerate();
-            Some(
-                shards.filter(|(at, _)| !has_version(*at)).map(|(_, it)| it.name.clone()).collect(),
-            )
+            let missing = layout.members().filter(|at| !has_version(*at));
+            Some(missing.map(|at| layout.shards()[at].name.clone()).collect())
         })
         .unwrap_or_else(|| vec![self.event_loop.borrow().config().shard.name.clone()])
     }
@@ -500,10 +538,12 @@ impl ShardNode {
     /// Returns whether no other shard has newer definitions, as far as this node can tell. That is
     /// false after a recovery from an old state, when a change would bring back the old definitions.
     fn has_newest_definitions(&self) -> bool {
-        let shards = self.shard_count();
-        match (CONFIGURATION_SHARD + 1..shards).filter_map(|at| self.links.version_of(at)).max() {
+        let shards = self.members();
+        match shards.iter().filter_map(|at| self.links.version_of(*at)).max() {
             Some(newest) => newest <= self.version(),
-            None => shards == 1 || self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT,
+            None => {
+                shards.len() == 1 || self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT
+            }
         }
     }
 
@@ -515,7 +555,7 @@ impl ShardNode {
                     vec![SHARD.into(), "NODES".into(), name.into(), nodes.into()]
                 }
                 Update::Definitions(shard) => {
-                    match self.links.request(shard, Request::default()).await {
+                    match self.links.request(shard, Request::Definitions(())).await {
                         Ok(copy) if copy.version > self.version() => {
                             let version = copy.version.to_string().into();
                             vec![SHARD.into(), "DEFINITIONS".into(), version, copy.bytes]
@@ -544,8 +584,8 @@ impl ShardNode {
             return None;
         }
         self.with_layout(|layout| {
-            let mut others =
-                layout.shards().iter().enumerate().filter(|(_, it)| it.name != layout.name());
+            let others: Vec<_> = layout.others().map(|at| (at, &layout.shards()[at])).collect();
+            let mut others = others.into_iter();
             // Any shard can supply a copy. For equal versions, the configuration shard is preferred.
             let newest = others.clone().rev().max_by_key(|(at, _)| self.links.version_of(*at))?.0;
             if self.links.version_of(newest) > Some(layout.version()) {
@@ -576,15 +616,16 @@ impl ShardNode {
             Some(reply) => timeout(request_timeout, reply).await.ok()?.ok()?,
             None => None,
         };
-        Some(reply.unwrap_or(Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)))
+        Some(reply.unwrap_or(Reply::Error(NOT_LOGGED)))
     }
 
     fn with_layout<T>(&self, read: impl FnOnce(&Layout) -> Option<T>) -> Option<T> {
         self.event_loop.borrow().machine().shard().and_then(read)
     }
 
-    fn shard_count(&self) -> usize {
-        self.with_layout(|layout| Some(layout.shards().len())).unwrap_or(0)
+    /// Returns the positions in the layout of all shards that were not removed.
+    fn members(&self) -> Vec<usize> {
+        self.with_layout(|layout| Some(layout.members().collect())).unwrap_or_default()
     }
 
     fn version(&self) -> u64 {
@@ -608,18 +649,31 @@ impl Receiver for ShardNode {
     }
 
     async fn respond(&self, request: Request, accepted: UnixMillis) -> Option<Response> {
-        let Some(change) = request.change else {
-            let node = self.event_loop.borrow();
-            node.replica.check_health().ok().filter(|()| node.replica.is_registered())?;
-            let copy = node.machine().shared_definitions();
-            return Some(Response::from_copy(copy.version, copy.bytes));
+        let latest = accepted.plus(CHANGE_WINDOW.as_millis() as u64);
+        let is_usable = {
+            let replica = &self.event_loop.borrow().replica;
+            replica.check_health().is_ok() && replica.is_registered()
         };
-        let reply = if self.has_newest_definitions() {
-            self.propose(&change, accepted.plus(CHANGE_WINDOW.as_millis() as u64)).await?
-        } else {
-            Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)
-        };
-        Some(Response::from_reply(&reply, self.version()))
+        match request {
+            Request::Change(change) => {
+                let reply = if self.has_newest_definitions() {
+                    self.propose(&change, latest).await?
+                } else {
+                    Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)
+                };
+                Some(Response::from_reply(&reply, self.version()))
+            }
+            Request::MoveStep(step) if !self.has_room_for(&step) => {
+                self.layout_response(&Reply::Error(BATCH_TOO_LARGE))
+            }
+            Request::MoveStep(step) => self.layout_response(&self.propose(&step, latest).await?),
+            Request::Layout(()) if is_usable => self.layout_response(&Reply::Ok),
+            Request::Definitions(()) if is_usable => {
+                let copy = self.event_loop.borrow().machine().shared_definitions();
+                Some(Response::from_copy(copy.version, copy.bytes))
+            }
+            Request::Layout(()) | Request::Definitions(()) | Request::Search(_) => None,
+        }
     }
 }
 

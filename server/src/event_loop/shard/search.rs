@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::machine::covers_all_slots;
 use steadfast_core::shard::Layout;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::task::JoinSet;
@@ -35,6 +36,9 @@ const TURN_MAX: Duration = Duration::from_millis(500);
 const DEFINITIONS_WAIT: Duration = Duration::from_secs(1);
 /// A search that has waited for its turn until its deadline still asks this many nodes of a shard.
 const ATTEMPTS_MIN: usize = 3;
+/// A search is run at least this often if slots keep moving between its parts. About half of the
+/// time of a move is free of batches.
+const MOVE_ATTEMPTS_MIN: usize = 12;
 /// How often a search checks whether its client is still connected.
 const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -112,7 +116,7 @@ impl ShardNode {
 
     /// Returns whether this shard and all linked shards have this version of the definitions.
     fn all_have_version(&self, version: u64) -> bool {
-        let mut others = (0..self.shard_count()).filter_map(|at| self.links.version_of(at));
+        let mut others = self.members().into_iter().filter_map(|at| self.links.version_of(at));
         self.version() == version && others.all(|other| other == version)
     }
 
@@ -136,14 +140,36 @@ impl ShardNode {
         deadline: Instant,
     ) -> Result<GatheredParts, ReplyError> {
         // Each connection encodes the command, and then copies it into a frame.
-        let (shards, mut connections) =
-            (self.shard_count(), Charge::new(&self.charged.commands, 0));
-        if !self.grow_charge(&mut connections, shards * (LINK_BYTES + 2 * command.argument_bytes()))
-        {
+        let mut connections = Charge::new(&self.charged.commands, 0);
+        let bytes = self.members().len() * (LINK_BYTES + 2 * command.argument_bytes());
+        if !self.grow_charge(&mut connections, bytes) {
             return Err(NO_MEMORY_FOR_QUERY);
         }
+        let mut attempts = 1;
+        loop {
+            // A new shard may lack the index. It is asked only if it may have got its first slots.
+            let has_slots =
+                |at: &usize| self.with_layout(|it| it.slots_of(*at).iter().next()).is_some();
+            let shards = self.members().into_iter().filter(|at| attempts > 1 || has_slots(at));
+            let gathered = self.collect_once(shards.collect(), command, deadline).await?;
+            let is_last = attempts >= MOVE_ATTEMPTS_MIN && Instant::now() >= deadline;
+            if is_last || covers_all_slots(&gathered.parts) {
+                return Ok(gathered);
+            }
+            // The first retry begins when a batch has just ended, if the search is fast.
+            sleep(if attempts > MOVE_ATTEMPTS_MIN { RETRY_PAUSE } else { Duration::ZERO }).await;
+            attempts += 1;
+        }
+    }
+
+    async fn collect_once(
+        &self,
+        shards: Vec<usize>,
+        command: &Rc<Command>,
+        deadline: Instant,
+    ) -> Result<GatheredParts, ReplyError> {
         let (mut tasks, mut parts) = (JoinSet::new(), Vec::new());
-        for shard in 0..shards {
+        for shard in shards {
             let (node, command) = (self.clone(), Rc::clone(command));
             tasks.spawn_local(async move {
                 node.fetch_part(shard, &command, deadline).await.map(|part| (shard, part))

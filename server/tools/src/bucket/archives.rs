@@ -67,15 +67,15 @@ pub(crate) fn find(url: &BucketPath, listing: &Listing) -> io::Result<Vec<Stored
 
 /// Downloads the files that are needed for `point`, or all files, of the newest archive under `url`.
 ///
-/// `target_cluster` is the ID of the cluster into which the state will be restored. A rebuilt cluster
+/// `target_clusters` has the IDs of the Raft groups into which the state will be restored. A rebuilt cluster
 /// may already have archived its empty state, so `latest` prefers the archives of other clusters.
 /// Without a target, `latest` fails if there are several clusters.
 pub(crate) fn download(
     url: &BucketPath,
     point: Option<Point>,
-    target_cluster: Option<u128>,
+    target_clusters: &[u128],
 ) -> Result<BucketDisk, Box<dyn Error>> {
-    let archive = choose(url, point == Some(Point::Latest), target_cluster)?;
+    let archive = choose(url, point == Some(Point::Latest), target_clusters)?;
     let files = files_for(&archive, point);
     archive.check_reads()?;
     let selected = archive.select(&files?);
@@ -87,14 +87,16 @@ pub(crate) fn download(
 fn choose(
     url: &BucketPath,
     is_latest: bool,
-    target_cluster: Option<u128>,
+    target_clusters: &[u128],
 ) -> Result<BucketDisk, Box<dyn Error>> {
-    let avoided = target_cluster.filter(|_| is_latest).map(|id| id as u64);
+    let avoided: Vec<_> =
+        target_clusters.iter().filter(|_| is_latest).map(|id| *id as u64).collect();
     let mut archives = Vec::new();
     for archive in find(url, &url.list()?)? {
         archives.push((end_of(&archive.disk)?, archive));
     }
-    let is_avoided = |archive: &StoredArchive| avoided.is_some() && archive.cluster == avoided;
+    let is_avoided =
+        |archive: &StoredArchive| archive.cluster.is_some_and(|id| avoided.contains(&id));
     let newest = archives.iter().max_by_key(|(end, archive)| (!is_avoided(archive), end.unix_ms));
     let cluster = newest.and_then(|(_, archive)| archive.cluster);
     archives.sort_by_key(|(end, archive)| (archive.cluster == cluster, *end));
@@ -103,7 +105,7 @@ fn choose(
     let describe = |End { index, unix_ms }, archive: &StoredArchive| {
         format!("{}, which ends at entry {index} ({})", archive.disk.folder(), format_time(unix_ms))
     };
-    if is_latest && avoided.is_none() && archives.iter().any(|(_, it)| it.cluster != cluster) {
+    if is_latest && avoided.is_empty() && archives.iter().any(|(_, it)| it.cluster != cluster) {
         let others = archives.iter().rev().map(|(end, other)| describe(*end, other));
         let all: Vec<_> = std::iter::once(describe(end, &chosen)).chain(others).collect();
         return Err(format!(

@@ -167,7 +167,7 @@ fn request_change(leader: &mut Leader, command: &[&str]) -> Result<Option<i64>, 
 }
 
 /// Yields once for each poll, and sleeps between two polls.
-fn polls(timeout: Duration) -> impl Iterator<Item = ()> {
+pub(crate) fn polls(timeout: Duration) -> impl Iterator<Item = ()> {
     let started = Instant::now();
     let later = (1..).take_while(move |count| *count < POLLS_MIN || started.elapsed() < timeout);
     std::iter::once(()).chain(later.map(|_| sleep(POLL_INTERVAL)))

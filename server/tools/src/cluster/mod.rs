@@ -20,6 +20,7 @@ use steadfast_server::resp::Frame;
 
 use args::{ClusterAction, ClusterArgs};
 use error::ClusterError;
+pub(crate) use members::polls;
 
 use crate::client::args::NodeArgs;
 

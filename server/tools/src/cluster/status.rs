@@ -104,6 +104,17 @@ impl GroupStatus {
         responding.map(|(node, _)| (node.id, node.host_port.0.clone(), node.host_port.1))
     }
 
+    /// Returns the ID, the host and the port of each node, whether or not it responds.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (u64, String, u16)> {
+        self.nodes.iter().map(|(node, _)| (node.id, node.host_port.0.clone(), node.host_port.1))
+    }
+
+    /// Returns the message of the health problem `name`, if any node reports it.
+    pub(crate) fn reported_problem(&self, name: &str) -> Option<&str> {
+        let mut problems = reports(&self.nodes).flat_map(|report| &report.problems);
+        problems.find(|problem| problem.name == name).map(|problem| &*problem.message)
+    }
+
     /// Returns a JSON object for each node.
     pub(crate) fn nodes_to_json(&self) -> Vec<Value> {
         let describe = |((node, result), state): (&ProbedNode, &NodeState)| {

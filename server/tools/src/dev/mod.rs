@@ -234,9 +234,10 @@ async fn assign_slots(groups: &[Arc<Supervisor>]) -> Result<(), DevError> {
     });
     let (shards, (sender, result)) = (shards.collect::<Vec<_>>(), oneshot::channel());
     // The runtime would wait for a blocking task after a signal, but does not wait for a thread.
-    thread::Builder::new()
-        .spawn(move || sender.send(create::run(&NodeArgs::default(), &shards, LINK_TIMEOUT)))?;
-    Ok(result.await.map_err(io::Error::other)?.map(drop)?)
+    thread::Builder::new().spawn(move || {
+        sender.send(create::run_if_needed(&NodeArgs::default(), &shards, LINK_TIMEOUT))
+    })?;
+    Ok(result.await.map_err(io::Error::other)??)
 }
 
 fn create_directory(dir: &Path) -> Result<(), DevError> {

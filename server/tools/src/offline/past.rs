@@ -19,6 +19,7 @@ use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };
 use steadfast_server::ports::Process;
+use steadfast_server::redis_format::ShardSlots;
 
 use super::steps::StepDisplay;
 use crate::bucket::{self, BucketPath};
@@ -35,7 +36,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const SPACE_MARGIN_BYTES: u64 = 16 << 20;
 
 /// The flag that names a data directory or an archive.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct DirArgs {
     /// The data directory or the archive. Defaults to the working directory if it is a data
     /// directory, as in the container image, and otherwise to ./data. An archive can be
@@ -46,17 +47,18 @@ pub(crate) struct DirArgs {
     #[arg(skip)]
     point: Option<Point>,
     #[arg(skip)]
-    target_cluster: Option<u128>,
+    target_clusters: Vec<u128>,
 }
 
 impl DirArgs {
     pub(crate) fn new(dir: &Path) -> Self {
-        Self { dir: Some(dir.to_owned()), point: None, target_cluster: None }
+        Self { dir: Some(dir.to_owned()), ..Self::default() }
     }
 
-    /// Names the cluster into which the state will be restored, for choosing an archive in a bucket.
-    pub(crate) fn with_target_cluster(&self, id: u128) -> Self {
-        Self { target_cluster: Some(id), ..self.clone() }
+    /// Names the cluster or the shards into which the state will be restored, for choosing an archive
+    /// in a bucket.
+    pub(crate) fn with_target_clusters(&self, ids: &[u128]) -> Self {
+        Self { target_clusters: ids.to_vec(), ..self.clone() }
     }
 
     pub(crate) fn path(&self) -> PathBuf {
@@ -78,7 +80,7 @@ impl DirArgs {
         let url =
             BucketPath::parse(&self.path()).map_err(|it| HistoryError::Stopped(it.to_string()))?;
         let Some(url) = url else { return Ok(Box::new(self.open()?)) };
-        let disk = bucket::archives::download(&url, self.point, self.target_cluster);
+        let disk = bucket::archives::download(&url, self.point, &self.target_clusters);
         Ok(Box::new(disk.map_err(|error| HistoryError::Stopped(error.to_string()))?))
     }
 
@@ -271,7 +273,7 @@ pub(crate) fn load_with<T>(
 /// If `machine` is the state of a shard, tells the operator that it has only a part of the keys.
 pub(super) fn note_shard(machine: &StateMachine) {
     if let Some(layout) = machine.shard() {
-        print_notice(format!("note: this covers only shard {}", layout.name()));
+        print_notice(format!("note: this state covers only {}", ShardSlots::of(layout)));
     }
 }
 

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
+use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody, SHARD_CLIENT};
+use steadfast_core::machine::shard::MOVE_STEP;
 use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::state::State;
 use steadfast_replication::storage::{Salvage, StoreError};
@@ -60,6 +61,12 @@ pub(crate) enum ReplayError {
         index = .skip.index
     )]
     UnusedSkip { skip: Skip },
+    #[error(
+        "--skip {skip} is refused, because it names a step of a move of slots. Skipping it could lose \
+         keys, or give a slot two owners. Name other requests of the entry, or use --to {}.",
+        .skip.index - 1
+    )]
+    MoveStep { skip: Skip },
 }
 
 impl From<HistoryError> for ReplayError {
@@ -90,6 +97,11 @@ impl Skip {
             && !matches!(request.body, RequestBody::Unblock { .. });
         self.index == index && self.request.map_or(is_command, |wanted| wanted == number)
     }
+}
+
+fn is_move_step(request: &Request<'_>) -> bool {
+    request.client == SHARD_CLIENT
+        && matches!(&request.body, RequestBody::Command(call) if call.arguments().next() == Some(MOVE_STEP))
 }
 
 /// Observes some requests of a replay.
@@ -210,6 +222,7 @@ fn run_with_skips(
         pending: Vec::new(),
         used: BTreeSet::new(),
         lines: Vec::new(),
+        refused: None,
     };
     let (mut rejected_before_skip, mut digest_error) = (None, None);
     replay.expect_end(to);
@@ -228,6 +241,9 @@ fn run_with_skips(
         match if is_checked { replay.step(&mut sink) } else { replay.apply_next(&mut sink) } {
             Err(HistoryError::Digest(error)) => digest_error = Some(error),
             applied => applied?,
+        }
+        if let Some(skip) = sink.refused {
+            return Err(ReplayError::MoveStep { skip });
         }
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
             return Err(ReplayError::UnusedSkip { skip: *unused });
@@ -287,12 +303,22 @@ struct SkippingSink<'a> {
     /// The skips that have matched a request.
     used: BTreeSet<Skip>,
     lines: Vec<String>,
+    /// A skip that has matched a step of a move.
+    refused: Option<Skip>,
 }
 
 impl Sink for SkippingSink<'_> {
     fn should_skip(&mut self, request: &Request<'_>) -> bool {
         let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
         let index = self.current.index.load(Ordering::Relaxed);
+        let target = self.observer.map(RequestObserver::target);
+        let mut skips = self.pending.iter().copied().chain(target);
+        if is_move_step(request)
+            && let Some(skip) = skips.find(|skip| skip.matches(index, number, request))
+        {
+            self.refused = Some(skip);
+            return true;
+        }
         if let Some(observer) =
             self.observer.filter(|it| it.target().matches(index, number, request))
         {

@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
+use steadfast_console::Info;
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{RdbCompatibility, RdbWriter};
@@ -119,6 +120,17 @@ impl Download {
         };
         let count = |field: &str| field.strip_prefix("keys=")?.parse::<u64>().ok();
         Ok(Some(String::from_utf8_lossy(&info).split([':', ',']).filter_map(count).sum()))
+    }
+
+    /// Returns the name of the node's shard, or `None` if it has none or the user may not run INFO.
+    pub(crate) fn shard_name(&mut self, node: &NodeArgs) -> Result<Option<String>, CliError> {
+        let info = self.0.call(&["INFO"]).map_err(unanswered(node))?;
+        let info = Info::parse(&info.lossy_text());
+        let Some(name) = info.get("shard_name") else { return Ok(None) };
+        // A group with data has no layout until it becomes the first shard.
+        let report = self.0.call(&["INSPECT", "SHARDS"])?;
+        let no_layout = [Frame::Bulk(b"layout".to_vec()), Frame::Nil];
+        Ok((!report.list().as_chunks().0.contains(&no_layout)).then(|| name.to_owned()))
     }
 
     /// Tells the node that a backup has been verified and stored, for `INFO` and the console.

@@ -2,18 +2,20 @@
 //! change, and a shard accepts the same layout again, so the command can be repeated.
 
 use std::str::FromStr;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::is_valid_name;
 use steadfast_server::config::{address, parse_address};
 
+use super::deployment::ShardClient;
 use super::error::ShardError;
+use super::moves::describe_slots;
 use super::report::{ShardNode, ShardReport};
 use crate::client::args::NodeArgs;
+use crate::cluster::polls;
+use crate::cluster::status::GroupStatus;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most problems that an error lists. A wrong secret causes one for every node.
 const LISTED_PROBLEMS_MAX: usize = 6;
 
@@ -40,36 +42,67 @@ impl FromStr for NewShard {
 
 /// Assigns the slots, and waits until the shards are connected. Returns the message for the
 /// operator. `options` has the credentials and the TLS options.
-pub(crate) fn run(
+pub(super) fn run(
     options: &NodeArgs,
     shards: &[NewShard],
     timeout: Duration,
 ) -> Result<String, ShardError> {
-    let mut seeds: Vec<ShardNode> = Vec::new();
-    for shard in shards {
-        if seeds.iter().any(|seed| seed.report.name == shard.name) {
-            return Err(ShardError::DuplicateName(shard.name.clone()));
+    let mut clients = connect_all(options, shards, timeout)?;
+    if let Some(client) = clients.iter().find(|client| client.report().is_unsharded) {
+        if clients.len() > 1 {
+            return Err(ShardError::HasData(client.name().to_owned()));
         }
-        seeds.push(connect(options, shard)?);
+        check_members(client)?;
     }
-    let reports: Vec<&ShardReport> = seeds.iter().map(|seed| &seed.report).collect();
+    let reports: Vec<&ShardReport> = clients.iter().map(ShardClient::report).collect();
     reports.iter().try_for_each(|report| check_layout(report, &reports))?;
     check_definitions(&reports)?;
 
+    // A shard whose slots have moved takes only the addresses from this command.
     let mut command = vec!["CLUSTER".to_owned(), "ASSIGN".to_owned()];
-    let mut lines = Vec::new();
     for (at, ShardReport { name, cluster_id, encoded_nodes, .. }) in reports.iter().enumerate() {
         let [first, last] = slots(at, shards.len()).map(|slot| slot.to_string());
-        lines.push(format!("shard {name} owns slots {first}-{last}"));
         command.extend([name.clone(), cluster_id.clone(), first, last, encoded_nodes.clone()]);
     }
-    for seed in &mut seeds {
-        let name = seed.report.name.clone();
-        seed.call(&command).map_err(|source| ShardError::NotAssigned { name, source })?;
+    for client in &mut clients {
+        let assigned = client.attempt(|node| node.call(&command));
+        assigned
+            .map_err(|source| ShardError::NotAssigned { name: client.name().into(), source })?;
     }
-    wait_until_ready(&seeds, timeout)?;
-    lines.push("every running node has the layout, and is connected to the other shards".into());
-    Ok(lines.join("\n"))
+    wait_until_ready(&mut clients, timeout)?;
+    let slots = describe_slots(&clients);
+    Ok(format!("{slots}\nevery running node has the layout, and is connected to the other shards"))
+}
+
+/// Like [`run`], but if every shard has a layout, accepts it whatever has changed since, and only
+/// waits until the shards are connected.
+pub(crate) fn run_if_needed(
+    options: &NodeArgs,
+    shards: &[NewShard],
+    timeout: Duration,
+) -> Result<(), ShardError> {
+    let mut clients = connect_all(options, shards, timeout)?;
+    if clients.iter().any(|client| client.layout().shards().is_empty()) {
+        return run(options, shards, timeout).map(drop);
+    }
+    clients.retain(|client| !client.layout().is_removed());
+    wait_until_ready(&mut clients, timeout)
+}
+
+/// Connects to each shard at its given address.
+pub(super) fn connect_all(
+    options: &NodeArgs,
+    shards: &[NewShard],
+    timeout: Duration,
+) -> Result<Vec<ShardClient>, ShardError> {
+    let mut clients: Vec<ShardClient> = Vec::new();
+    for shard in shards {
+        if clients.iter().any(|client| client.name() == shard.name) {
+            return Err(ShardError::DuplicateName(shard.name.clone()));
+        }
+        clients.push(ShardClient::new(connect(options, shard)?, timeout));
+    }
+    Ok(clients)
 }
 
 fn connect(options: &NodeArgs, shard: &NewShard) -> Result<ShardNode, ShardError> {
@@ -89,14 +122,34 @@ fn slots(at: usize, count: usize) -> [u16; 2] {
     [start(at) as u16, (start(at + 1) - 1) as u16]
 }
 
-/// Checks that `report` has either no layout, or the one that `all` would get.
+/// Checks that every member of a cluster with data runs with the same `--shard`. Any other member
+/// would stop when the cluster becomes a shard.
+fn check_members(client: &ShardClient) -> Result<(), ShardError> {
+    let group = GroupStatus::take(client.args());
+    let problem_of =
+        |(id, host, port)| match ShardNode::connect(&client.args().with_address(host, port)) {
+            Ok(node) if node.report.name == client.name() => None,
+            Ok(node) => Some(format!("node {id} has --shard {}", node.report.name)),
+            Err(error) => Some(format!("node {id} at {error}")),
+        };
+    let problem = match group.members().next() {
+        Some(_) => group.members().find_map(problem_of),
+        None => Some(group.problems().concat()),
+    };
+    let name = client.name().to_owned();
+    problem.map_or(Ok(()), |problem| Err(ShardError::MemberNotReady { name, problem }))
+}
+
+/// Checks that `report` has either no layout, or one that lists the shards `all`. If one of those
+/// has no layout, the slots must also be those that it would get.
 fn check_layout(report: &ShardReport, all: &[&ShardReport]) -> Result<(), ShardError> {
     if report.shards.is_empty() {
         return Ok(());
     }
-    let assigned = report.shards.iter().map(|shard| (&shard.name, shard.slots.clone()));
-    let planned = all.iter().enumerate().map(|(at, it)| (&it.name, vec![slots(at, all.len())]));
-    if !assigned.eq(planned) {
+    let has_same_names = report.shards.iter().map(|it| &it.name).eq(all.iter().map(|it| &it.name));
+    let has_first_slots =
+        || report.shards.iter().enumerate().all(|(at, it)| it.slots == [slots(at, all.len())]);
+    if !has_same_names || all.iter().any(|it| it.shards.is_empty()) && !has_first_slots() {
         let shards = report.shards.iter().map(|it| format!("{} {}", it.name, it.slot_ranges()));
         let layout = shards.collect::<Vec<_>>().join(", ");
         return Err(ShardError::OtherLayout { name: report.name.clone(), layout });
@@ -122,39 +175,39 @@ fn check_definitions(all: &[&ShardReport]) -> Result<(), ShardError> {
     }
 }
 
-fn wait_until_ready(seeds: &[ShardNode], timeout: Duration) -> Result<(), ShardError> {
-    let started = Instant::now();
-    loop {
-        let mut problems = find_problems(seeds);
+/// Waits until every running node has the layout, the definitions and its links.
+pub(super) fn wait_until_ready(
+    shards: &mut [ShardClient],
+    timeout: Duration,
+) -> Result<(), ShardError> {
+    let mut problems = Vec::new();
+    for () in polls(timeout) {
+        problems = find_problems(shards);
         if problems.is_empty() {
             return Ok(());
         }
-        if started.elapsed() >= timeout {
-            if let more @ 1.. = problems.len().saturating_sub(LISTED_PROBLEMS_MAX) {
-                problems.truncate(LISTED_PROBLEMS_MAX);
-                problems.push(format!("and {more} more"));
-            }
-            return Err(ShardError::NotReady { seconds: timeout.as_secs(), problems });
-        }
-        sleep(POLL_INTERVAL);
     }
+    if let more @ 1.. = problems.len().saturating_sub(LISTED_PROBLEMS_MAX) {
+        problems.truncate(LISTED_PROBLEMS_MAX);
+        problems.push(format!("and {more} more"));
+    }
+    Err(ShardError::NotReady { seconds: timeout.as_secs(), problems })
 }
 
 /// Asks every running node for its report, and describes what the nodes still lack.
-fn find_problems(seeds: &[ShardNode]) -> Vec<String> {
+fn find_problems(shards: &mut [ShardClient]) -> Vec<String> {
     let (mut problems, mut nodes) = (Vec::new(), Vec::new());
-    for seed in seeds {
-        let name = &*seed.report.name;
+    for shard in shards {
         // Only a shard's own nodes know which of them are running while the links are down.
-        let report = match ShardNode::connect(&seed.args) {
-            Ok(seed) => seed.report,
-            Err(error) => return vec![format!("shard {name}: {error}")],
-        };
+        if let Err(error) = shard.attempt(|_| Ok(())) {
+            return vec![format!("shard {}: {error}", shard.name())];
+        }
+        let (name, report) = (shard.name(), shard.report());
         let Some(own) = report.shard(name).filter(|it| it.nodes.iter().any(|it| it.is_up)) else {
             return vec![format!("shard {name} does not report its slots and its nodes")];
         };
         for node in own.nodes.iter().filter(|node| node.is_up) {
-            match own.connect_to(node, &seed.args) {
+            match own.connect_to(node, shard.args()) {
                 Ok(connected) => nodes.push(((name, node.id), connected.report)),
                 Err(error) => problems.push(format!("node {} of shard {name}: {error}", node.id)),
             }
@@ -164,6 +217,9 @@ fn find_problems(seeds: &[ShardNode]) -> Vec<String> {
     for ((name, id), report) in &nodes {
         let problem = if report.shards.is_empty() {
             Some("it does not have the layout yet".to_owned())
+        } else if report.layout.needs_repair() {
+            let waiting = "it was recovered, and is waiting for the other shards";
+            report.missing_links(&running).or_else(|| Some(waiting.to_owned()))
         } else {
             let other_definitions = || report.other_definitions(nodes[0].1.definitions_version);
             report.missing_links(&running).or_else(other_definitions)

@@ -1,5 +1,9 @@
 //! Error types for `steadfast shard`.
 
+use std::io;
+
+use steadfast_core::shard::{SHARDS_MAX, SLOT_BYTES_MAX, SlotSet};
+use steadfast_server::import::report::format_bytes;
 use thiserror::Error;
 
 /// A node that could not be reached, or that has rejected a command.
@@ -10,7 +14,20 @@ pub(crate) struct NodeError {
     pub(super) reason: String,
 }
 
-/// An error from creating the shards or their feeds.
+impl NodeError {
+    pub(super) fn no_address() -> Self {
+        let reason = "no client address has been announced".to_owned();
+        Self { address: "an unknown address".to_owned(), reason }
+    }
+
+    /// Returns whether the node has replied with an error that another attempt would also get.
+    pub(super) fn is_rejection(&self) -> bool {
+        let code = self.reason.split(' ').next().unwrap_or_default();
+        ["ERR", "OOM", "NOAUTH", "NOPERM", "WRONGPASS"].contains(&code)
+    }
+}
+
+/// An error from changing the shards or their feeds.
 #[derive(Debug, Error)]
 pub(crate) enum ShardError {
     #[error("cannot get the list of shards from {0}. Nothing was changed")]
@@ -27,8 +44,8 @@ pub(crate) enum ShardError {
     )]
     WrongShard { name: String, address: String, found: String },
     #[error(
-        "shard {name} already has another layout: {layout}. Nothing was changed. Slots cannot be \
-         moved, so list exactly those shards, in that order"
+        "shard {name} already has another layout: {layout}. Nothing was changed. List exactly \
+         those shards, in that order, or add a shard with `steadfast shard add`"
     )]
     OtherLayout { name: String, layout: String },
     #[error(
@@ -45,12 +62,119 @@ pub(crate) enum ShardError {
     )]
     OtherDefinitions { name: String, first: String },
     #[error(
+        "shard {0} has data, so it can only be the first shard of a deployment. Nothing was changed. \
+         Run `steadfast shard create` with only this shard, and add empty shards afterwards"
+    )]
+    HasData(String),
+    #[error(
+        "cannot confirm that every member of the cluster runs with --shard {name}: {problem}. \
+         Nothing was changed. Start all members with that flag and the shard secret"
+    )]
+    MemberNotReady { name: String, problem: String },
+    #[error(
+        "shard {0} was removed from its deployment. Nothing was changed. To use its nodes again, \
+         start them with empty data directories"
+    )]
+    WasRemoved(String),
+    #[error(
+        "the deployment already has another shard named {0}. Nothing was changed. Start the new \
+         nodes with empty data directories and another --shard"
+    )]
+    NameInUse(String),
+    #[error("shard {0} belongs to another deployment. Nothing was changed. Check its address")]
+    OtherDeployment(String),
+    #[error("a deployment can have at most {SHARDS_MAX} shards. Nothing was changed")]
+    TooManyShards,
+    #[error(
+        "shard {0} does not have the layout. Nothing was changed. Repeat the `steadfast shard \
+         create` or `add` that has failed"
+    )]
+    NotJoined(String),
+    #[error(
+        "shard {0} was recovered, and is waiting for the other shards. Nothing was changed. See \
+         `steadfast shard status`"
+    )]
+    Recovering(String),
+    #[error(
+        "there is no shard {0}. Nothing was changed. `steadfast shard status` lists the shards"
+    )]
+    UnknownShard(String),
+    #[error("shard {0} is the configuration shard, which cannot be removed. Nothing was changed")]
+    ConfigurationShard(String),
+    #[error(
+        "shard {0} is moving slots, so a plan would be outdated. Nothing was changed. Try again when \
+         `steadfast shard status` shows no move"
+    )]
+    Moving(String),
+    #[error(
+        "slots {slots} hold the feeds of shard {name}, and move only together with all its other \
+         slots. The move was not started. Leave them out"
+    )]
+    FeedSlots { name: String, slots: SlotSet },
+    #[error(
+        "slots {0} have more than {max} each, which is too much to move. The move was not started. \
+         Delete some of their keys, which CLUSTER GETKEYSINSLOT lists",
+        max = format_bytes(SLOT_BYTES_MAX)
+    )]
+    LargeSlots(SlotSet),
+    #[error(
+        "shard {name} would need about {}, but has room for {}. The move was not started. {}",
+        format_bytes(*.needed),
+        format_bytes(*.limit),
+        if *.fits_by_eviction {
+            "Give it more memory, or pass --evict to let it evict keys"
+        } else {
+            "Give it more memory, or delete keys"
+        }
+    )]
+    NoRoom { name: String, needed: u64, limit: u64, fits_by_eviction: bool },
+    #[error(
+        "shard {name}: {state}. The other slots have stayed. Fix that, and run the same command \
+         again{}",
+        if *.suggests_eviction { ". --evict allows eviction" } else { "" }
+    )]
+    MoveFailed { name: String, state: String, suggests_eviction: bool },
+    #[error(
+        "the move from shard {name} to shard {target} has made no progress for {seconds} s, and was \
+         stopped. {}Check with `steadfast shard status` that shard {target} has a leader and links, \
+         and run the same command again",
+        if .frozen.is_empty() {
+            String::new()
+        } else {
+            format!("Slots {} are unavailable until that shard answers. ", .frozen)
+        }
+    )]
+    Stalled { name: String, target: String, seconds: u64, frozen: SlotSet },
+    #[error(
+        "slots {0} have stayed, and any others have moved. A slot stays if it is too large for one \
+         request or takes too long to load, or if it holds a feed and its shard has other slots. Delete some keys of the large \
+         slots, or give both shards more memory, and run the same command again"
+    )]
+    Stayed(SlotSet),
+    #[error(
+        "the move was stopped. The slots that have moved stay with their new shards. To continue, \
+         run the same command again"
+    )]
+    Interrupted,
+    #[error("cannot handle signals: {0}. The move was not started")]
+    Signals(#[source] io::Error),
+    #[error(
+        "shard {name} has not confirmed a step: {source}. Earlier steps have taken effect, and a \
+         move that has begun continues by itself. Fix that, and run the same command again"
+    )]
+    Unfinished { name: String, source: NodeError },
+    #[error(
+        "shard {name} does not confirm that {expected}. Another command may have changed the layout \
+         meanwhile. See `steadfast shard status`, and run the same command again"
+    )]
+    NotConfirmed { name: String, expected: String },
+    #[error(
         "shard {name} has not confirmed the layout: {source}. Some shards may already have their \
          slots. Run the same command again"
     )]
     NotAssigned { name: String, source: NodeError },
     #[error(
-        "the slots are assigned, but the cluster is not ready after {seconds} s:\n  {}\nFix that, \
+        "the layout is stored, but the cluster is not ready after {seconds} s:\n  {}\nFix that, \
          and run the same command again",
         .problems.join("\n  ")
     )]

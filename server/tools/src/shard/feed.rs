@@ -24,10 +24,15 @@ pub(super) fn run(
     }
     let mut targets = Vec::new();
     for shard in &seed.report.shards {
-        let Some([slot, _]) = shard.slots.first() else { continue };
-        let target = shard.connect(&seed).and_then(ShardNode::synchronize);
         let unavailable = |source| ShardError::Unavailable { name: shard.name.clone(), source };
-        targets.push((target.map_err(unavailable)?, format!("{name}:{{{}}}", tag_for_slot(*slot))));
+        let mut target =
+            shard.connect(&seed).and_then(ShardNode::synchronize).map_err(unavailable)?;
+        // A shard without slots gets the feed together with its first slots.
+        let Some(slot) = target.report.layout.owned_slots().iter().next() else { continue };
+        // Slots may have moved since the shard got its feed.
+        let (prefix, keys) = (format!("{name}:{{"), target.feed_keys().map_err(unavailable)?);
+        let key = keys.into_iter().find(|key| key.starts_with(&prefix) && key.ends_with('}'));
+        targets.push((target, key.unwrap_or_else(|| format!("{prefix}{}}}", tag_for_slot(slot)))));
     }
     let mut created = Vec::new();
     for (mut target, key) in targets {

@@ -1,11 +1,17 @@
 //! `steadfast shard`: administers the shards of a sharded cluster through ordinary client commands.
 //!
-//! `report` asks a node what it knows about the shards. `create`, `status` and `feed` are the
-//! subcommands.
+//! `report` asks a node what it knows about the shards, and `deployment` stays connected to all of
+//! them. `create`, `add`, `moves`, `status` and `feed` are the subcommands. `plan` chooses the slots
+//! to move, and `mover` follows the shards while they move them.
 
+mod add;
 pub(crate) mod create;
+mod deployment;
 mod error;
 mod feed;
+mod mover;
+mod moves;
+mod plan;
 pub(crate) mod report;
 mod status;
 
@@ -13,9 +19,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use steadfast_core::shard::SlotSet;
 
 use create::NewShard;
 pub(crate) use error::ShardError;
+use moves::MoveOptions;
 
 use crate::client::args::NodeArgs;
 use crate::progress::{print_notice, print_result};
@@ -34,7 +42,8 @@ pub(crate) struct ShardArgs {
 #[derive(Debug, Clone, Subcommand)]
 enum ShardAction {
     /// Split the hash slots evenly between new shards, and wait until the shards are connected.
-    /// After a failure, run the same command again.
+    /// A single shard may be an existing cluster with data. After a failure, run the same command
+    /// again.
     Create {
         /// The name of each shard, as in --shard, and the client address of any of its nodes. The
         /// first shard becomes the configuration shard.
@@ -43,6 +52,37 @@ enum ShardAction {
         /// How long to wait for the links between the shards.
         #[arg(long, value_name = "SECONDS", default_value_t = 30)]
         timeout: u64,
+    },
+    /// Add empty shards to the deployment, without slots. After a failure, run the same command
+    /// again.
+    Add {
+        /// The name of each new shard, as in --shard, and the client address of any of its nodes.
+        #[arg(required = true, value_name = "NAME=HOST:PORT")]
+        shards: Vec<NewShard>,
+        /// How long to wait for a shard that is not available, and for the links between the shards.
+        #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+        timeout: u64,
+    },
+    /// Move slots and their keys to a shard, while clients keep running. Ctrl-C stops the move.
+    Move {
+        /// The slots, such as 0-99,200. They may belong to several shards.
+        #[arg(value_parser = moves::parse_slots)]
+        slots: SlotSet,
+        /// The shard that gets the slots.
+        #[arg(long, value_name = "NAME")]
+        to: String,
+        #[command(flatten)]
+        options: MoveOptions,
+    },
+    /// Move the fewest slots that give all shards equally many. Ctrl-C stops the move.
+    Rebalance(MoveOptions),
+    /// Move all slots of a shard to the others, and remove it from the deployment. After a failure,
+    /// run the same command again.
+    Remove {
+        /// The shard to remove. The configuration shard cannot be removed.
+        name: String,
+        #[command(flatten)]
+        options: MoveOptions,
     },
     /// Print the slots and the health of each shard. Exits with 0 if all shards are healthy, 1 if
     /// one is degraded, 2 if one is critical and 3 if the health is unknown.
@@ -69,6 +109,14 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
         ShardAction::Create { shards, timeout } => {
             create::run(&args.node, shards, Duration::from_secs(*timeout))
         }
+        ShardAction::Add { shards, timeout } => {
+            add::run(&args.node, shards, Duration::from_secs(*timeout))
+        }
+        ShardAction::Move { slots, to, options } => {
+            moves::move_slots(&args.node, slots, to, options)
+        }
+        ShardAction::Rebalance(options) => moves::rebalance(&args.node, options),
+        ShardAction::Remove { name, options } => moves::remove(&args.node, name, options),
         ShardAction::Feed { name, definition } => feed::run(&args.node, name, definition),
     };
     match result {
@@ -81,4 +129,15 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Formats rows as aligned columns.
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let lines = rows.iter().map(|row| {
+        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:<0$}", width(at)));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }

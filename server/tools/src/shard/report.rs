@@ -1,5 +1,8 @@
 //! Connects to the nodes of shards, and parses and checks their replies to `INSPECT SHARDS`.
 
+use std::fmt;
+
+use steadfast_core::shard::{Layout, MovePlan, SlotSet};
 use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
 
@@ -18,8 +21,82 @@ pub(super) struct ShardReport {
     pub(super) definitions_version: i64,
     /// The shard's nodes, in the form that `CLUSTER ASSIGN` takes.
     pub(super) encoded_nodes: String,
+    /// Whether the group has data, and has not become a shard yet.
+    pub(super) is_unsharded: bool,
+    /// It lists no shards until this one has joined a deployment.
+    pub(super) layout: Layout,
+    /// The slots that hold the stream of a feed.
+    pub(super) feed_slots: SlotSet,
+    pub(super) memory: Memory,
     /// All shards, beginning with the configuration shard. Empty until the slots are assigned.
     pub(super) shards: Vec<ListedShard>,
+}
+
+/// The memory for the keys of a shard, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Memory {
+    pub(super) used: u64,
+    pub(super) limit: Option<u64>,
+    /// The keys that the eviction policy covers.
+    pub(super) evictable: u64,
+}
+
+impl Memory {
+    /// Estimates how many of `bytes` of this shard's keys cannot be evicted.
+    pub(super) fn kept_of(self, bytes: u64) -> u64 {
+        let kept = u128::from(self.used.saturating_sub(self.evictable));
+        (u128::from(bytes) * kept / u128::from(self.used.max(1))) as u64
+    }
+}
+
+/// How far the last move of a shard has come.
+pub(super) struct MoveState<'a> {
+    pub(super) plan: &'a MovePlan,
+    pub(super) target: &'a str,
+    pub(super) slots: SlotSet,
+    /// The slots of the plan that the source owns.
+    pub(super) remaining: SlotSet,
+    /// Whether the plan is running, or its last batch has not ended.
+    pub(super) is_open: bool,
+}
+
+impl<'a> MoveState<'a> {
+    pub(super) fn of(layout: &'a Layout) -> Option<Self> {
+        let plan = layout.plan()?;
+        let slots = SlotSet::parse(&plan.slots)?;
+        Some(Self {
+            plan,
+            target: &layout.shards()[plan.target as usize].name,
+            remaining: slots.intersection(&layout.owned_slots()),
+            slots,
+            is_open: plan.is_running || layout.outgoing().is_some(),
+        })
+    }
+}
+
+impl fmt::Display for MoveState<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (total, target) = (self.slots.len(), self.target);
+        let moved = total - self.remaining.len();
+        if self.plan.is_running {
+            return write!(
+                f,
+                "it is moving {total} slots to shard {target}, and {moved} have moved"
+            );
+        }
+        if self.is_open {
+            return write!(
+                f,
+                "its move has stopped, and the last batch is waiting for shard {target}"
+            );
+        }
+        write!(f, "its move to shard {target} has ended after {moved} of {total} slots")?;
+        match (&*self.plan.error, &*self.plan.skipped) {
+            ("", "") => Ok(()),
+            ("", skipped) => write!(f, ": slots {skipped} are too large"),
+            (error, _) => write!(f, ": {error}"),
+        }
+    }
 }
 
 /// A shard of the layout.
@@ -52,14 +129,24 @@ impl ShardReport {
     fn parse(reply: &Frame) -> Option<Self> {
         let name = field(reply, "name")?.lossy_text();
         let shards = parse_each(field(reply, "shards")?, ListedShard::parse)?;
+        let encoded = field(reply, "layout")?.text();
+        let layout = Layout::decode(encoded.unwrap_or_default())?;
         // `steadfast recover` gives a group a new ID, but keeps its layout.
-        let assigned_id = shards.iter().find(|it| it.name == name).map(|it| it.cluster_id.clone());
+        let assigned_id = layout.local_index().map(|at| layout.shards()[at].cluster_id.clone());
         Some(Self {
             name,
             cluster_id: assigned_id.unwrap_or(field(reply, "cluster-id")?.lossy_text()),
             definitions_digest: field(reply, "definitions-digest")?.lossy_text(),
             definitions_version: number(field(reply, "definitions-version")?)?,
             encoded_nodes: field(reply, "nodes")?.lossy_text(),
+            is_unsharded: encoded.is_none(),
+            layout,
+            feed_slots: SlotSet::parse(&field(reply, "feed-slots")?.lossy_text())?,
+            memory: Memory {
+                used: number(field(reply, "used-bytes")?)?,
+                limit: number(field(reply, "limit-bytes")?),
+                evictable: number(field(reply, "evictable-bytes")?)?,
+            },
             shards,
         })
     }
@@ -110,10 +197,15 @@ impl ListedShard {
         })
     }
 
-    /// Formats the slots, such as `0-8191`.
+    /// Formats the slots, such as `0-99,200`, or `none`.
     pub(super) fn slot_ranges(&self) -> String {
-        let ranges = self.slots.iter().map(|[first, last]| format!("{first}-{last}"));
-        ranges.collect::<Vec<_>>().join(",")
+        let slots: SlotSet = self.slots.iter().map(|[first, last]| *first..last + 1).collect();
+        if slots.is_empty() { "none".to_owned() } else { slots.to_string() }
+    }
+
+    /// Returns the announced host and port of each node.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (String, u16)> {
+        self.nodes.iter().filter_map(|node| node.host_port.clone())
     }
 
     /// Connects to any node of this shard. `seed` is the node that has sent the list, and is used
@@ -131,7 +223,7 @@ impl ListedShard {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first_error.unwrap_or_else(no_address))
+        Err(first_error.unwrap_or_else(NodeError::no_address))
     }
 
     /// Connects to one node of this shard at its announced address, and checks that the address
@@ -141,7 +233,7 @@ impl ListedShard {
         node: &ListedNode,
         options: &NodeArgs,
     ) -> Result<ShardNode, NodeError> {
-        let (host, port) = node.host_port.clone().ok_or_else(no_address)?;
+        let (host, port) = node.host_port.clone().ok_or_else(NodeError::no_address)?;
         let connected = ShardNode::connect(&options.with_address(host, port))?;
         if connected.report.name != self.name {
             let reason = format!("this address belongs to shard {}", connected.report.name);
@@ -185,9 +277,29 @@ impl ShardNode {
     /// Fetches a report that includes all writes that the shard has acknowledged. Fails if the shard
     /// has no quorum.
     pub(super) fn synchronize(mut self) -> Result<Self, NodeError> {
+        self.refresh()?;
+        Ok(self)
+    }
+
+    /// Like [`Self::synchronize`], but keeps the connection after a failure.
+    pub(super) fn refresh(&mut self) -> Result<(), NodeError> {
         self.call(&["DBSIZE"])?;
         self.report = fetch_report(&self.args, &mut self.connection)?;
-        Ok(self)
+        Ok(())
+    }
+
+    /// Returns the estimated bytes of one or more slots, beginning with `first`.
+    pub(super) fn slot_sizes(&mut self, first: u16) -> Result<Vec<u64>, NodeError> {
+        let sizes = parse_each(&self.call(&["INSPECT", "SLOTS", &first.to_string()])?, number);
+        let unexpected = || node_error(&self.args, "unexpected reply to INSPECT SLOTS".to_owned());
+        sizes.filter(|sizes| !sizes.is_empty()).ok_or_else(unexpected)
+    }
+
+    /// Returns the keys of the feeds in database 0.
+    pub(super) fn feed_keys(&mut self) -> Result<Vec<String>, NodeError> {
+        let reply = self.call(&["FEED", "LIST"])?;
+        let feeds = reply.list().iter().filter(|feed| field(feed, "db") == Some(&Frame::Int(0)));
+        Ok(feeds.filter_map(|feed| field(feed, "key")).map(Frame::lossy_text).collect())
     }
 
     /// Returns the name of a shard to which this node is not connected, or that has no quorum. A
@@ -222,13 +334,8 @@ fn call(
     }
 }
 
-fn node_error(args: &NodeArgs, reason: String) -> NodeError {
+pub(super) fn node_error(args: &NodeArgs, reason: String) -> NodeError {
     NodeError { address: address(&args.host, args.port), reason }
-}
-
-fn no_address() -> NodeError {
-    let reason = "no client address has been announced".to_owned();
-    NodeError { address: "an unknown address".to_owned(), reason }
 }
 
 /// Returns a value of a map, which RESP2 sends as an array of names and values.

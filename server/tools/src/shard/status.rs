@@ -9,10 +9,15 @@ use steadfast_console::Info;
 use steadfast_server::config::address;
 use steadfast_server::import::report::format_bytes;
 
-use super::report::{ListedShard, ShardNode, ShardReport};
+use super::report::{ListedShard, MoveState, ShardNode, ShardReport};
+use super::table;
 use crate::client::args::NodeArgs;
 use crate::cluster::status::{GroupStatus, Health};
 use crate::progress::print_result;
+
+/// The health problems that moves and recoveries cause, and the health of a shard that has one.
+const SLOT_PROBLEMS: [(&str, Health); 2] =
+    [("shard-move-delayed", Health::Degraded), ("shard-recovering", Health::Critical)];
 
 /// The state of one shard.
 struct ShardStatus<'a> {
@@ -35,7 +40,8 @@ pub(super) fn run(node: &NodeArgs, as_json: bool) -> ExitCode {
         Err(error) => (Health::Unknown, vec![format!("cannot get the shards from {error}")]),
         Ok(seed) if shards.is_empty() => {
             let name = &seed.report.name;
-            let problem = format!("shard {name} has no slots. Run `steadfast shard create`");
+            let problem =
+                format!("shard {name} has no slots. Run `steadfast shard create` or `add`");
             (Health::Critical, vec![problem])
         }
         Ok(_) => {
@@ -48,7 +54,14 @@ pub(super) fn run(node: &NodeArgs, as_json: bool) -> ExitCode {
         print_result(json!({ "health": health.name(), "problems": problems, "shards": shards }));
     } else {
         if !shards.is_empty() {
-            print_table(&shards);
+            let header =
+                ["shard", "slots", "health", "leader", "nodes", "keys", "memory", "definitions"];
+            print_result(table(header, shards.iter().map(ShardStatus::to_row)));
+        }
+        for shard in &shards {
+            if let Some(state) = shard.unfinished_move() {
+                print_result(format_args!("shard {}: {state}", shard.listed.name));
+            }
         }
         print_result(format_args!("health: {}", health.name()));
         problems.iter().for_each(print_result);
@@ -100,7 +113,7 @@ impl<'a> ShardStatus<'a> {
             return failed(Health::Critical, problem.to_owned());
         }
         if node.report.shards.is_empty() {
-            let problem = "it does not have the layout. Run `steadfast shard create` again";
+            let problem = "it does not have the layout. Repeat `steadfast shard create` or `add`";
             return failed(Health::Critical, problem.to_owned());
         }
         let info = node.call(&["INFO", "memory", "keyspace"]).ok();
@@ -108,10 +121,17 @@ impl<'a> ShardStatus<'a> {
         let report = |(id, host, port)| {
             Some((id, ShardNode::connect(&node.args.with_address(host, port)).ok()?.report))
         };
+        let (mut health, mut problems) = (group.health(), group.problems().to_vec());
+        for (name, level) in SLOT_PROBLEMS {
+            if let Some(message) = group.reported_problem(name) {
+                problems.push(message.to_owned());
+                health = health.worse(level);
+            }
+        }
         Self {
             listed,
-            health: group.health(),
-            problems: group.problems().to_vec(),
+            health,
+            problems,
             reports: group.responding().filter_map(report).collect(),
             group: Some(group),
             info: info.map(|reply| Info::parse(&reply.lossy_text())),
@@ -134,11 +154,28 @@ impl<'a> ShardStatus<'a> {
         self.reports.iter().map(|(_, report)| report.definitions_version).max()
     }
 
+    /// Returns the shard's last move, unless all its slots have moved.
+    fn unfinished_move(&self) -> Option<MoveState<'_>> {
+        let (_, report) = self.reports.iter().max_by_key(|(id, _)| Some(*id) == self.leader())?;
+        let state = MoveState::of(&report.layout)?;
+        let has_failed = !state.plan.error.is_empty() || !state.plan.skipped.is_empty();
+        (state.is_open || has_failed && !state.remaining.is_empty()).then_some(state)
+    }
+
     fn named_problems(&self) -> impl Iterator<Item = String> {
         self.problems.iter().map(|problem| format!("shard {}: {problem}", self.listed.name))
     }
 
     fn to_json(&self) -> Value {
+        let unfinished_move = self.unfinished_move().map(|state| {
+            json!({
+                "target": state.target,
+                "running": state.is_open,
+                "slots": state.slots.len(),
+                "remaining_slots": state.remaining.len(),
+                "message": state.to_string(),
+            })
+        });
         json!({
             "name": self.listed.name,
             "slots": self.listed.slots,
@@ -147,6 +184,7 @@ impl<'a> ShardStatus<'a> {
             "keys": self.keys(),
             "used_memory": self.used_memory(),
             "definitions_version": self.definitions_version(),
+            "move": unfinished_move,
             "problems": self.problems,
             "nodes": self.group.as_ref().map(GroupStatus::nodes_to_json).unwrap_or_default(),
         })
@@ -167,16 +205,5 @@ impl<'a> ShardStatus<'a> {
             self.definitions_version().map(|version| version.to_string()),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
-    }
-}
-
-fn print_table(shards: &[ShardStatus<'_>]) {
-    let header = ["shard", "slots", "health", "leader", "nodes", "keys", "memory", "definitions"];
-    let rows = std::iter::once(header.map(str::to_owned));
-    let rows: Vec<_> = rows.chain(shards.iter().map(ShardStatus::to_row)).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    for row in &rows {
-        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:<0$}", width(at)));
-        print_result(cells.collect::<Vec<_>>().join("  ").trim_end());
     }
 }

@@ -57,17 +57,19 @@ pub(crate) struct ImportArgs {
 #[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct RestoreArgs {
     /// A file written by `steadfast backup`, which may be `s3://BUCKET/FILE`, or `-` for standard
-    /// input.
-    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dir", "pattern", "db", "missing_only", "with_locks", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
+    /// input. The backup of a sharded cluster is a folder.
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dirs", "pattern", "db", "missing_only", "with_locks", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
     pub(crate) file: Option<PathBuf>,
     /// Bring back the keys as they were at this point of the history in --dir: `latest`,
     /// `before-flush`, the index of an entry, or an RFC 3339 time. Locks and keys that
     /// have expired since are skipped.
     #[arg(long, value_name = "POINT")]
     pub(crate) to: Option<Point>,
-    /// The source for --to.
-    #[command(flatten)]
-    pub(crate) dir: DirArgs,
+    /// With --to: the data directory or the archive, which can be `s3://BUCKET/PATH`. Defaults to the
+    /// working directory if it is a data directory, and otherwise to ./data. To restore all shards,
+    /// pass one --dir for each.
+    #[arg(long = "dir", value_name = "DIR", value_parser = PathKind::LocalOrBucket)]
+    dirs: Vec<PathBuf>,
     /// With --to: restore only the keys that match this glob pattern.
     #[arg(long = "match")]
     pub(crate) pattern: Option<OsString>,
@@ -97,4 +99,12 @@ pub(crate) struct RestoreArgs {
     /// The target node.
     #[command(flatten)]
     pub(crate) target: NodeArgs,
+}
+
+impl RestoreArgs {
+    /// Returns the sources for --to. There is at least one.
+    pub(crate) fn dirs(&self) -> Vec<DirArgs> {
+        let dirs = self.dirs.iter().map(|dir| DirArgs::new(dir));
+        dirs.chain(self.dirs.is_empty().then(DirArgs::default)).collect()
+    }
 }

@@ -1,4 +1,7 @@
 //! `steadfast import PATH` and `steadfast restore FILE`: checks the files, and loads them.
+//!
+//! With shards, there can be several inputs and several targets. An input is read once for each target
+//! that owns some of its slots.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -6,29 +9,118 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use steadfast_core::shard::SlotSet;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData};
+use steadfast_server::import::feed::ImportStep;
 use steadfast_server::import::metadata::BackupUsers;
 use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_server::import::report::ImportStats;
+use steadfast_server::import::shard::{InSlots, check_command};
 use steadfast_server::import::status::TargetStatus;
 use steadfast_server::os::OpenFiles;
-use steadfast_server::redis_format::RedisFiles;
+use steadfast_server::redis_format::{RedisFiles, check_coverage};
 
 use super::args::{ImportArgs, RestoreArgs};
 use super::report::{TransferError, notes, summary};
+use super::targets::{Load, Target};
 use super::{connect, existing_data_policy, import_result};
 use crate::bucket::BucketPath;
 use crate::client::args::NodeArgs;
+use crate::offline::check::shard_files;
 use crate::progress::{Progress, Unit, print_notice};
-use crate::shard::report::ShardNode;
 use crate::signals::StopSignals;
 
 /// The path that stands for standard input.
 const STANDARD_INPUT: &str = "-";
 
+/// The files of one cluster or one shard.
+pub(super) struct Input {
+    pub(super) files: OpenFiles,
+    /// The slots whose keys are taken from these files.
+    pub(super) slots: SlotSet,
+}
+
+impl Input {
+    pub(super) fn new(files: OpenFiles) -> Self {
+        Self { slots: files.shard().map_or_else(SlotSet::all, |shard| shard.slots), files }
+    }
+}
+
+/// The keys that go from one input to one target. The first part also has the definitions.
+pub(super) struct Part {
+    /// The position of the input.
+    pub(super) input: usize,
+    /// The position of the target.
+    pub(super) target: usize,
+    slots: SlotSet,
+}
+
+impl Part {
+    /// Removes the targets that get nothing from `inputs`, and returns the parts for the others.
+    pub(super) fn assign(
+        inputs: &[Input],
+        targets: &mut Vec<Target>,
+        is_emptied: bool,
+    ) -> Result<Vec<Self>, TransferError> {
+        let covered: SlotSet = inputs.iter().flat_map(|input| input.slots.ranges()).collect();
+        targets.retain(|target| !target.slots.intersection(&covered).is_empty());
+        let mut parts = Vec::new();
+        for (at, target) in targets.iter().enumerate() {
+            let uncovered = target.slots.difference(&covered);
+            if is_emptied && target.status.shard().is_some() && !uncovered.is_empty() {
+                return Err(target.explain(TransferError::UncoveredSlots(uncovered)));
+            }
+            for (input, it) in inputs.iter().enumerate() {
+                let slots = it.slots.intersection(&target.slots);
+                if parts.is_empty() || !slots.is_empty() {
+                    parts.push(Self { input, target: at, slots });
+                }
+            }
+        }
+        Some(parts).filter(|parts| !parts.is_empty()).ok_or(TransferError::NoSourceSlots)
+    }
+
+    pub(super) const fn is_first(&self) -> bool {
+        self.input == 0 && self.target == 0
+    }
+
+    /// Verifies the input, and plans the load of the selected items. `target` is `None` if its
+    /// search indexes are dropped first.
+    pub(super) fn plan(
+        &self,
+        inputs: &[Input],
+        mut selection: Box<dyn Selection>,
+        target: Option<&TargetStatus>,
+    ) -> Result<LoadPlan, TransferError> {
+        if self.slots != SlotSet::all() {
+            selection = Box::new(InSlots(self.slots.clone(), selection));
+        }
+        let files = &inputs[self.input].files;
+        with_progress("verifying", files.bytes(None), |on_read| {
+            files.plan(selection, PlanDetail::Sizes(target), on_read)
+        })
+        .map_err(unchanged)
+    }
+}
+
+/// Opens an RDB file, or a folder with the files of all shards.
+pub(super) fn open_backup(path: &Path) -> Result<Vec<Input>, TransferError> {
+    let paths = shard_files(path).map_err(TransferError::Preparation)?;
+    if paths.is_empty() {
+        return Ok(vec![Input::new(open_rdb(path)?)]);
+    }
+    let mut inputs = Vec::new();
+    for file in paths {
+        let files = Some(open_rdb(&file)?).filter(|files| files.shard().is_some());
+        inputs.push(Input::new(files.ok_or_else(|| TransferError::Directory(path.to_owned()))?));
+    }
+    check_coverage(inputs.iter().map(|it| &it.slots)).map_err(TransferError::IncompleteBackup)?;
+    Ok(inputs)
+}
+
 /// Opens an RDB file, which may be in a bucket, or standard input.
-pub(super) fn open_rdb(path: &Path) -> Result<OpenFiles, TransferError> {
+fn open_rdb(path: &Path) -> Result<OpenFiles, TransferError> {
     if let Some(object) = BucketPath::parse(path).map_err(TransferError::Preparation)? {
         let (name, size) = (object.to_string(), object.size().map_err(TransferError::Preparation)?);
         let Some(size) = size else { return Err(TransferError::NoObject(name)) };
@@ -73,12 +165,15 @@ pub(super) async fn import(args: &ImportArgs, path: &Path) -> Result<String, Tra
         ..CopyOptions::default()
     };
     let needs_all = args.empty_first && !args.skip_unsupported;
-    let stats = load(&args.target, files, options, needs_all).await?;
+    let stats = load(&args.target, vec![Input::new(files)], options, needs_all).await?;
     import_result(args, &stats, format!("imported {}", summary(&stats)))
 }
 
 /// Restores everything in a backup.
-pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<String, TransferError> {
+pub(super) async fn restore(
+    args: &RestoreArgs,
+    inputs: Vec<Input>,
+) -> Result<String, TransferError> {
     let users = BackupUsers::new(args.target.user.as_deref().unwrap_or_default());
     let options = CopyOptions {
         existing: if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty },
@@ -86,7 +181,7 @@ pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<Stri
         applies_settings: args.with_settings,
         ..CopyOptions::default()
     };
-    let stats = load(&args.target, files, options, true).await?;
+    let stats = load(&args.target, inputs, options, true).await?;
     let done = format!("restored {}{}", summary(&stats), notes(&stats));
     let done = match stats.other_settings.join(", ") {
         settings if settings.is_empty() => done,
@@ -103,82 +198,107 @@ pub(super) async fn restore(args: &RestoreArgs, files: OpenFiles) -> Result<Stri
     Err(TransferError::IncompleteRestore { done, missing: stats.describe_omitted() })
 }
 
-/// Loads all of `files`. Changes nothing if they are damaged or too large, or if `needs_all` is set
+/// Loads all of `inputs`. Changes nothing if they are damaged or too large, or if `needs_all` is set
 /// and they have unsupported keys. A pipe is checked first only if the target's data is deleted, or
 /// if the target is a shard.
 async fn load(
-    target: &NodeArgs,
-    mut files: OpenFiles,
+    node: &NodeArgs,
+    mut inputs: Vec<Input>,
     mut options: CopyOptions,
     needs_all: bool,
 ) -> Result<ImportStats, TransferError> {
     // Report a wrong address or password before the files are read. Connect again afterwards,
     // because the node may close an idle connection.
-    let existing = options.existing;
-    let mut copier = connect(target).await?;
+    let (existing, mut targets) = (options.existing, Target::find_all(node).await?);
+    let (is_emptied, has_shards) =
+        (existing == ExistingData::Flush, targets[0].status.shard().is_some());
     if let Some(users) = options.users.take() {
-        options.users = Some(users.keeping_passwords(copier.has_default_password().await?));
+        let has_password = connect(node).await?.has_default_password().await?;
+        options.users = Some(users.keeping_passwords(has_password));
     }
-    copier.begin(CopyOptions { existing, ..CopyOptions::default() }).await?;
-    let status = copier.status().await?;
-    if let Some(name) = status.shard() {
-        check_shard_target(target, name, &options)?;
-    }
-    let kept = Some(status).filter(|_| existing != ExistingData::Flush);
-    if (existing == ExistingData::Flush || status.shard().is_some()) && files.bytes(None).is_none()
-    {
-        with_progress("receiving", None, |on_read| files.store_pipes(on_read))
-            .map_err(TransferError::Preparation)?;
-    }
-    let plan = files.bytes(None).map(|_| plan(&files, Box::new(Everything), kept)).transpose()?;
-    copier = connect(target).await?;
-    if let Some(plan) = &plan {
-        let status = copier.status().await?.clone();
-        let status = if options.applies_settings { plan.apply_settings(status) } else { status };
-        if existing != ExistingData::Keep {
-            check_same_shard(plan.source_shard(), &status)?;
+    for input in inputs.iter_mut().filter(|it| it.files.bytes(None).is_none()) {
+        if is_emptied || has_shards {
+            with_progress("receiving", None, |on_read| input.files.store_pipes(on_read))
+                .map_err(TransferError::Preparation)?;
+            *input = Input::new(input.files.clone());
         }
-        plan.check_shard(&status).map_err(unchanged)?;
-        plan.check_memory(&status, existing == ExistingData::Keep).map_err(unchanged)?;
-        if needs_all {
-            plan.check_databases(&status).map_err(unchanged)?;
+    }
+    let parts = Part::assign(&inputs, &mut targets, is_emptied)?;
+    Load::begin(&targets, CopyOptions { existing, ..CopyOptions::default() }).await?;
+    let mut plans = Vec::new();
+    for part in &parts {
+        let kept = Some(&targets[part.target].status).filter(|_| !is_emptied);
+        let size = inputs[part.input].files.bytes(None);
+        plans.push(size.map(|_| part.plan(&inputs, Box::new(Everything), kept)).transpose()?);
+    }
+    if has_shards && options.has_commands {
+        check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;
+    }
+    let applies_settings = options.applies_settings;
+    let mut load = Load::begin(&targets, options).await?;
+    for at in 0..targets.len() {
+        let own = parts.iter().zip(&plans).filter(|(part, _)| part.target == at);
+        let own: Vec<_> = own.filter_map(|(_, plan)| plan.as_ref()).collect();
+        let settings = plans[0].as_ref().filter(|_| applies_settings);
+        load.on(at, async |it| check_target(it, &own, settings, existing, needs_all).await).await?;
+    }
+    let result = copy_all(&mut load, &inputs, parts.iter().zip(plans)).await;
+    let mut stats = load.stats();
+    stats.source_shard.take_if(|_| inputs.len() > 1);
+    result.map_err(|error| error.with_progress(&stats, existing)).map(|()| stats)
+}
+
+/// Checks that shards can run all commands of an append-only file.
+async fn check_commands(files: OpenFiles) -> Result<(), ImportError> {
+    let mut batches = files.read(None)?;
+    while let Some(batch) = batches.recv().await {
+        for step in batch? {
+            if let ImportStep::Command(args, _) = step {
+                check_command(&args)?;
+            }
         }
-        if needs_all && !plan.found().is_complete() {
+    }
+    Ok(())
+}
+
+/// Checks that a target can take the keys of `plans`, once it has the settings of `settings`.
+async fn check_target(
+    copier: &mut Copier,
+    plans: &[&LoadPlan],
+    settings: Option<&LoadPlan>,
+    existing: ExistingData,
+    needs_all: bool,
+) -> Result<(), TransferError> {
+    let status = copier.status().await?.clone();
+    let status = settings.into_iter().fold(status, |status, plan| plan.apply_settings(status));
+    LoadPlan::check_total_memory(plans, &status, existing == ExistingData::Keep)
+        .map_err(unchanged)?;
+    for plan in plans.iter().filter(|_| needs_all) {
+        plan.check_databases(&status).map_err(unchanged)?;
+        if !plan.found().is_complete() {
             return Err(TransferError::Unloadable(plan.found().describe_omitted()));
         }
     }
-    copier.begin(options).await?;
-    copy(&mut copier, files, plan)
-        .await
-        .map_err(|error| error.with_progress(&copier.stats, existing))?;
-    Ok(copier.stats)
+    Ok(())
 }
 
-/// Fails if the load into the shard `name` is known to stop midway.
-fn check_shard_target(
-    target: &NodeArgs,
-    name: &str,
-    options: &CopyOptions,
+async fn copy_all(
+    load: &mut Load<'_>,
+    inputs: &[Input],
+    parts: impl Iterator<Item = (&Part, Option<LoadPlan>)>,
 ) -> Result<(), TransferError> {
-    if options.has_commands {
-        return Err(TransferError::CommandsToShard(name.to_owned()));
-    }
-    // A user who may not run INSPECT learns of a missing shard from the load's own error.
-    let Ok(node) = ShardNode::connect(target) else { return Ok(()) };
-    node.unavailable_shard().map_or(Ok(()), |it| Err(TransferError::ShardUnavailable(it.into())))
-}
-
-/// Fails if the source and the target are shards with different names.
-pub(super) fn check_same_shard(
-    source: Option<&str>,
-    target: &TargetStatus,
-) -> Result<(), TransferError> {
-    match source.zip(target.shard()) {
-        Some((source, target)) if source != target => {
-            Err(TransferError::OtherShard { source_shard: source.into(), target: target.into() })
+    until_signal(async {
+        load.start().await?;
+        for (part, plan) in parts {
+            let work = async |copier: &mut Copier| {
+                copier.begin_file(!part.is_first(), None).await?;
+                copy(copier, &inputs[part.input].files, plan).await
+            };
+            load.on(part.target, work).await?;
         }
-        _ => Ok(()),
-    }
+        load.finish().await
+    })
+    .await
 }
 
 /// Runs `work`, which reports the number of bytes of each read.
@@ -190,26 +310,24 @@ fn with_progress<T>(label: &str, total: Option<u64>, work: impl FnOnce(&dyn Fn(u
     })
 }
 
-/// Verifies the files, and plans the load of the selected items. `target` is `None` if its search
-/// indexes are dropped first.
-pub(super) fn plan(
-    files: &OpenFiles,
-    selection: Box<dyn Selection>,
-    target: Option<&TargetStatus>,
-) -> Result<LoadPlan, TransferError> {
-    with_progress("verifying", files.bytes(None), |on_read| {
-        files.plan(selection, PlanDetail::Sizes(target), on_read)
-    })
-    .map_err(unchanged)
-}
-
-/// Sends the files to the target, until a signal arrives.
-pub(super) async fn copy(
-    copier: &mut Copier,
-    files: OpenFiles,
-    plan: Option<LoadPlan>,
+/// Runs `work` until a signal arrives.
+pub(super) async fn until_signal(
+    work: impl Future<Output = Result<(), TransferError>>,
 ) -> Result<(), TransferError> {
     let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
+    tokio::select! {
+        biased; // handle Ctrl-C first
+        () = signals.recv() => Err(TransferError::Interrupted),
+        result = work => result,
+    }
+}
+
+/// Sends the files to a target.
+pub(super) async fn copy(
+    copier: &mut Copier,
+    files: &OpenFiles,
+    plan: Option<LoadPlan>,
+) -> Result<(), TransferError> {
     let (size, all_passes) = (files.bytes(None), files.bytes(plan.as_ref()));
     let progress = Progress::start("loading", Unit::Bytes, size);
     let scale = size.zip(all_passes).map_or(1.0, |(size, all)| size as f64 / all as f64);
@@ -218,9 +336,5 @@ pub(super) async fn copy(
         progress.set_done((bytes as f64 * scale) as u64);
         progress.set_detail(stats);
     };
-    tokio::select! {
-        biased; // handle Ctrl-C first
-        () = signals.recv() => Err(TransferError::Interrupted),
-        copied = copier.copy(files.read(plan)?, &on_notice, &on_batch) => Ok(copied?),
-    }
+    Ok(copier.apply_all(files.clone().read(plan)?, &on_notice, &on_batch).await?)
 }

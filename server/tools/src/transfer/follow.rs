@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use steadfast_server::config::parse_address;
 use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, CopyOptions};
+use steadfast_server::import::copier::CopyOptions;
 use steadfast_server::import::feed::ImportStep;
 use steadfast_server::os::spawn_feed;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -21,8 +21,8 @@ use super::args::ImportArgs;
 use super::report::{TransferError, summary};
 use super::shards::{CopyReport, Shards};
 use super::source::{Source, SourceError};
-use super::{connect, existing_data_policy, import_result};
-use crate::client::args::{NodeArgs, password};
+use super::targets::{Load, Target};
+use super::{existing_data_policy, import_result};
 use crate::client::tls::TlsArgs;
 use crate::client::uri::ServerUri;
 use crate::progress::{Progress, Unit, print_notice};
@@ -53,21 +53,28 @@ fn source(args: &ImportArgs, from: &str) -> Result<Source, TransferError> {
 pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, TransferError> {
     let source = source(args, from)?;
     let mut signals = StopSignals::listen().map_err(TransferError::Runtime)?;
-    let (shards, mut copier) = tokio::select! {
+    let (shards, targets) = tokio::select! {
         biased; // handle Ctrl-C first
         () = signals.recv() => Err(TransferError::NothingWritten(TransferError::Interrupted.into())),
         prepared = prepare(args, &source) => prepared,
     }?;
+    let (existing, has_commands) = (existing_data_policy(args), shards.refusal().is_none());
+    let options = CopyOptions { existing, has_commands, ..CopyOptions::default() };
+    let mut load = tokio::select! {
+        biased; // handle Ctrl-C first
+        () = signals.recv() => Err(TransferError::NothingWritten(TransferError::Interrupted.into())),
+        load = Load::begin(&targets, options) => load,
+    }?;
     let phase = Cell::new(Phase::Copying);
     let progress = Progress::start("copying", Unit::Items("keys"), shards.total_keys());
-    let writer = Writer { args, shards: &shards, copier: &mut copier, phase: &phase, progress };
+    let writer = Writer { args, shards: &shards, load: &mut load, phase: &phase, progress };
     let result = tokio::select! {
         biased; // handle Ctrl-C first
         () = wait_for_interrupt(&mut signals, &phase) => Err(TransferError::Interrupted),
         ending = writer.run(&source) => ending,
     };
-    let stats = &copier.stats;
-    let ending = result.map_err(|error| error.with_progress(stats, existing_data_policy(args)))?;
+    let stats = &load.stats();
+    let ending = result.map_err(|error| error.with_progress(stats, existing))?;
     let done = match shards.count() {
         1 => format!("copied {}", summary(stats)),
         count => {
@@ -77,42 +84,36 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
     import_result(args, stats, ending.describe(done, args)?)
 }
 
-/// Inspects the source and the target. Changes neither.
+/// Inspects the source and the targets. Changes neither.
 async fn prepare(
     args: &ImportArgs,
     source: &Source,
-) -> Result<(Arc<Shards>, Copier), TransferError> {
-    let (source, emptied) = (source.clone(), args.empty_first.then(|| args.target.clone()));
-    let discovered = spawn_blocking(move || {
-        let shards = Shards::discover(&source)?;
-        if emptied.is_some_and(|target| is_same_cluster(&source, target)) {
-            let text = "it belongs to the same cluster as the target, so --empty-first would \
-                        delete the data that is to be copied. Check -h and -p";
-            return Err(source.import_error(SourceError::Fatal(text.to_owned())));
-        }
-        Ok(shards)
-    });
-    let shards = discovered.await.map_err(|_| TransferError::ReaderEnded)?;
-    let shards = shards.map_err(|error| TransferError::NothingWritten(Box::new(error.into())))?;
-    let mut copier = connect(&args.target).await?;
-    if let Some(name) = copier.status().await?.shard() {
-        return Err(TransferError::CommandsToShard(name.to_owned()));
+) -> Result<(Arc<Shards>, Vec<Target>), TransferError> {
+    let unwritten = |error: ImportError| TransferError::NothingWritten(Box::new(error.into()));
+    let first = source.clone();
+    let shards = spawn_blocking(move || Shards::discover(&first)).await;
+    let shards = shards.map_err(|_| TransferError::ReaderEnded)?.map_err(unwritten)?;
+    let targets = Target::find_all(&args.target).await?;
+    let nodes = targets.iter().map(|target| &target.node).filter(|_| args.empty_first);
+    let (emptied, primary) =
+        (nodes.map(Source::of_node).collect::<Vec<_>>(), shards.first().clone());
+    let is_same = spawn_blocking(move || emptied.iter().any(|it| is_same_cluster(&primary, it)));
+    if is_same.await.map_err(|_| TransferError::ReaderEnded)? {
+        let text = "it belongs to the same cluster as the target, so --empty-first would delete the \
+                    data that is to be copied. Check -h and -p";
+        return Err(unwritten(source.import_error(SourceError::Fatal(text.to_owned()))));
     }
-    let (existing, has_commands) = (existing_data_policy(args), shards.refusal().is_none());
-    copier.begin(CopyOptions { existing, has_commands, ..CopyOptions::default() }).await?;
-    Ok((Arc::new(shards), copier))
+    Ok((Arc::new(shards), targets))
 }
 
 /// Returns whether the source is the target node, or is known to be another node of its cluster.
-fn is_same_cluster(source: &Source, target: NodeArgs) -> bool {
-    let password = password(target.password.as_ref());
-    let target = Source::new((target.host, target.port), target.tls, target.user, password);
+fn is_same_cluster(source: &Source, target: &Source) -> bool {
     let cluster_id = |server: &Source| {
         let info = server.connect().ok()?.info("replication").ok()??;
         info.get("master_replid").map(str::to_owned)
     };
     source.address() == target.address()
-        || cluster_id(source).is_some_and(|id| Some(id) == cluster_id(&target))
+        || cluster_id(source).is_some_and(|id| Some(id) == cluster_id(target))
 }
 
 /// The phase of an import, which decides what Ctrl-C does.
@@ -175,15 +176,15 @@ impl Ending {
 }
 
 /// Writes the steps of a running source to the target.
-struct Writer<'a> {
+struct Writer<'a, 't> {
     args: &'a ImportArgs,
     shards: &'a Arc<Shards>,
-    copier: &'a mut Copier,
+    load: &'a mut Load<'t>,
     phase: &'a Cell<Phase>,
     progress: Progress,
 }
 
-impl Writer<'_> {
+impl Writer<'_, '_> {
     async fn run(mut self, source: &Source) -> Result<Ending, TransferError> {
         let ending = match self.shards.refusal() {
             Some(refusal) => self.copy_once(refusal).await,
@@ -192,7 +193,7 @@ impl Writer<'_> {
         source.stop();
         let ending = ending?;
         self.progress.set_detail("finishing");
-        self.copier.finish().await?;
+        self.load.finish().await?;
         self.check_stats().map(|()| ending)
     }
 
@@ -203,7 +204,7 @@ impl Writer<'_> {
             spawn_feed(move |feed| shards.copy(feed).map(|it| drop(sender.send(it))))?;
         while let Some(batch) = batches.recv().await {
             self.apply_batch(batch?).await?;
-            self.copier.check_target().await?;
+            self.load.check_targets().await?;
             self.check_stats()?;
         }
         report.await.map(Ending::CopiedOnce).map_err(|_| TransferError::ReaderEnded)
@@ -216,23 +217,20 @@ impl Writer<'_> {
         let mut ticker = interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let copier = &mut *self.copier;
             tokio::select! {
                 biased; // a busy source must not delay the checks
                 polled = polls.changed() => polled?,
-                _ = ticker.tick() => copier.check_target().await?,
+                _ = ticker.tick() => self.load.check_targets().await?,
                 batch = batches.recv() => {
                     self.apply_batch(batch.ok_or(TransferError::ReaderEnded)??).await?;
                 }
-                advanced = copier.target.advance(&mut copier.stats), if copier.target.has_pending_replies() => {
-                    advanced?;
-                }
+                advanced = self.load.advance() => advanced?,
             }
             self.check_stats()?;
             if self.phase.get() == Phase::Copying {
                 continue;
             }
-            self.shards.offsets().for_each(|it| it.confirm(self.copier.target.confirmed_offset));
+            self.shards.offsets().for_each(|it| it.confirm(self.load.confirmed_offset()));
             let must_stop = self.args.until_synced || self.phase.get() == Phase::Stopping;
             let is_final = must_stop && polls.are_final();
             match polls.lag(self.shards) {
@@ -251,13 +249,13 @@ impl Writer<'_> {
             match step {
                 ImportStep::Notice(text) => self.progress.notice(text),
                 ImportStep::SnapshotEnd(_) => {
-                    self.copier.apply_step(step).await?;
+                    self.load.apply_step(step).await?;
                     self.start_following();
                 }
-                _ => self.copier.apply_step(step).await?,
+                _ => self.load.apply_step(step).await?,
             }
         }
-        let (stats, is_copying) = (&self.copier.stats, self.phase.get() == Phase::Copying);
+        let (stats, is_copying) = (self.load.stats(), self.phase.get() == Phase::Copying);
         self.progress.set_done(if is_copying { stats.keys } else { stats.commands });
         Ok(())
     }
@@ -270,7 +268,7 @@ impl Writer<'_> {
                  losing writes, stop all writers of the old Redis (or run CLIENT PAUSE 600000 WRITE \
                  on {}), then press Ctrl-C. The import applies the remaining commands before it \
                  exits",
-                self.copier.stats,
+                self.load.stats(),
                 if self.shards.count() == 1 { "it" } else { "each primary" }
             ));
         }
@@ -279,7 +277,7 @@ impl Writer<'_> {
 
     /// Fails if the target lacks data that was sent to it.
     fn check_stats(&self) -> Result<(), TransferError> {
-        let stats = &self.copier.stats;
+        let stats = self.load.stats();
         if stats.evicted > 0 {
             return Err(ImportError::Evicted(stats.evicted).into());
         }

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use steadfast_core::shard::SlotSet;
 use steadfast_server::import::feed::{Feed, ImportStep};
-use steadfast_server::redis_format::RdbItem;
+use steadfast_server::redis_format::{RdbItem, check_coverage};
 
 use super::slots::slot_moves;
 use super::source::SourceError;
@@ -61,14 +62,21 @@ pub(super) struct MergedFeed<'a> {
     selected: Vec<u8>,
     /// The code of the function libraries so far, by name.
     libraries: BTreeMap<String, Vec<u8>>,
-    /// The number of snapshots so far that come from a shard of Steadfast.
-    steadfast_shards: usize,
+    /// The slots of each snapshot so far that comes from a shard of Steadfast.
+    steadfast_shards: Vec<SlotSet>,
 }
 
 impl<'a> MergedFeed<'a> {
     pub(super) fn new(feed: &'a mut Feed) -> Self {
         let (selected, libraries) = (b"0".to_vec(), BTreeMap::new());
-        Self { feed, number: 0, databases: Vec::new(), selected, libraries, steadfast_shards: 0 }
+        Self {
+            feed,
+            number: 0,
+            databases: Vec::new(),
+            selected,
+            libraries,
+            steadfast_shards: Vec::new(),
+        }
     }
 
     /// Adds a shard whose commands will be followed. The next items belong to that shard.
@@ -79,13 +87,13 @@ impl<'a> MergedFeed<'a> {
     /// Adds an item of a shard's data. A library that an earlier shard also has is left out.
     pub(super) fn push_item(&mut self, item: RdbItem) -> Result<(), SourceError> {
         match item {
-            RdbItem::Shard(_) => {
-                self.steadfast_shards += 1;
+            RdbItem::Shard(shard) => {
+                self.steadfast_shards.push(shard.slots);
                 return Ok(());
             }
             // The limit of one shard says nothing about the size of all of them.
-            RdbItem::DataLimit(_) if self.steadfast_shards > 0 => return Ok(()),
-            RdbItem::User(_) if self.steadfast_shards > 1 => return Ok(()), // all have the same
+            RdbItem::DataLimit(_) if !self.steadfast_shards.is_empty() => return Ok(()),
+            RdbItem::User(_) if self.steadfast_shards.len() > 1 => return Ok(()), // all have the same
             _ => {}
         }
         if let (RdbItem::StreamDatabase(db), Some(selected)) = (&item, self.databases.last_mut()) {
@@ -105,6 +113,13 @@ impl<'a> MergedFeed<'a> {
             }
         }
         Ok(self.feed.push(ImportStep::Item(item))?)
+    }
+
+    /// Fails if the snapshots come from shards of Steadfast, and do not have each slot once. The slot
+    /// map does not show a slot that is on its way between two shards.
+    pub(super) fn check_slots(&self) -> Result<(), SourceError> {
+        let shards = &self.steadfast_shards;
+        if shards.is_empty() { Ok(()) } else { check_coverage(shards).map_err(|_| slot_moves()) }
     }
 
     /// Marks the end of the data of all shards. Only commands follow.

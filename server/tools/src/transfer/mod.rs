@@ -12,6 +12,7 @@ mod scan;
 mod shards;
 mod slots;
 mod source;
+mod targets;
 
 use std::io;
 use std::process::ExitCode;
@@ -49,7 +50,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     match (args.to, &args.file) {
         (Some(point), _) => run(restore_past::run(args, point)),
         (None, file) => run(async {
-            files::restore(args, files::open_rdb(file.as_ref().expect("clap requires a file"))?)
+            files::restore(args, files::open_backup(file.as_ref().expect("clap requires a file"))?)
                 .await
         }),
     }

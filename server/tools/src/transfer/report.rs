@@ -4,13 +4,15 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use steadfast_core::shard::SlotSet;
 use steadfast_server::history::HistoryError;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::ExistingData;
 use steadfast_server::import::report::{ImportStats, counted};
-use steadfast_server::redis_format::FilesError;
+use steadfast_server::redis_format::{CoverageError, FilesError};
 use thiserror::Error;
 
+use super::source::SourceError;
 use crate::client::io_error_message;
 
 /// An error from `steadfast import` or `restore`. `done` describes the data that was written.
@@ -27,22 +29,42 @@ pub(super) enum TransferError {
          on an empty node. Nothing was changed"
     )]
     KeepWithCommands,
+    #[error("shard {0}: {1}")]
+    OnShard(String, #[source] Box<Self>),
     #[error(
-        "the target node belongs to shard {0}, and a shard can load only an RDB file with keys of \
-         its own slots. Nothing was changed. Import into a cluster without shards, or copy the keys \
-         with a cluster client"
-    )]
-    CommandsToShard(String),
-    #[error(
-        "the data comes from shard {source_shard}, but the target node belongs to shard {target}. \
-         Nothing was changed. Check -h and -p"
-    )]
-    OtherShard { source_shard: String, target: String },
-    #[error(
-        "shard {0} is not available, but all shards must confirm the users and queue rules of a \
-         backup. Nothing was changed. Check `steadfast shard status`"
+        "shard {0} is not available, but a restore or an import needs all shards. Nothing was \
+         changed. Check `steadfast shard status`"
     )]
     ShardUnavailable(String),
+    #[error("cannot list the target's shards: {0}. Nothing was changed")]
+    NoShardList(#[source] SourceError),
+    #[error(
+        "the target's shards do not serve each slot once: {0}. Nothing was changed. Wait until \
+         `steadfast shard status` shows healthy shards and no move"
+    )]
+    NotServed(#[source] CoverageError),
+    #[error(
+        "the backup is not complete: {0}. Nothing was changed. To restore one shard's part of it, \
+         name that shard's file"
+    )]
+    IncompleteBackup(#[source] CoverageError),
+    #[error(
+        "the states of the shards do not fit together: {0}. Nothing was changed. Pass one --dir for \
+         each shard that had slots, and a point at which none was moving. A single --dir restores \
+         only the slots of its shard"
+    )]
+    IncompleteHistory(#[source] CoverageError),
+    #[error("cannot combine the histories in --dir: {0}. Nothing was changed")]
+    Histories(&'static str),
+    #[error("--dir {}: {}. Nothing was changed", .0.display(), .1)]
+    InDir(PathBuf, #[source] HistoryError),
+    #[error("the data comes from a shard that had no slots. Nothing was changed")]
+    NoSourceSlots,
+    #[error(
+        "--empty-first would also delete the keys of slots {0}, which the data does not cover. \
+         Nothing was changed. Restore the data of all shards, or keep the existing keys"
+    )]
+    UncoveredSlots(SlotSet),
     #[error("cannot reach the target node {address}: {}. Nothing was changed", io_error_message(.source))]
     Connect { address: String, source: io::Error },
     #[error(transparent)]
@@ -168,13 +190,12 @@ pub(super) fn notes(stats: &ImportStats) -> String {
              them too";
         notes = format!("{notes}. {} {text}", stats.ignored_users);
     }
-    match (&stats.target_shard, &stats.source_shard) {
-        (Some(name), _) => {
-            let text = "but all shards share their users, queue rules and settings";
-            notes = format!("{notes}. This covers only the keys of shard {name}, {text}");
-        }
-        (None, Some(name)) => notes = format!("{notes}. The file covers only shard {name}"),
-        (None, None) => {}
+    if let Some(shard) = &stats.source_shard {
+        notes = format!("{notes}. The data covers only {shard}");
+    }
+    if !stats.target_shards.is_empty() {
+        let noun = if stats.target_shards.len() == 1 { "shard" } else { "shards" };
+        notes = format!("{notes}. The keys belong to {noun} {}", stats.target_shards.join(", "));
     }
     if !stats.skipped.is_empty() {
         let skipped: Vec<&str> = stats.skipped.iter().map(String::as_str).collect();

@@ -2,91 +2,224 @@
 //! commands, so the log is never rewound, and the restore can itself be undone.
 //!
 //! The state goes into a temporary RDB file and is freed before the first key is sent, because the
-//! node may need the same memory.
+//! node may need the same memory. With shards, each has its own history, state and file.
 
 use std::io::{self, BufWriter};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_core::shard::Layout;
+use steadfast_core::shard::{Layout, SlotSet};
 use steadfast_core::state::load::LoadMode;
 use steadfast_replication::ports::Clock;
-use steadfast_server::history::Point;
+use steadfast_server::history::{Point, Position};
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::later_writes::LaterWrites;
 use steadfast_server::import::past::{KeyFilter, PastSelection, dry_run};
 use steadfast_server::import::plan::LoadPlan;
 use steadfast_server::import::report::{ImportStats, counted};
 use steadfast_server::os::{OpenFiles, SystemClock, TempFile};
-use steadfast_server::redis_format::{ExportOptions, export_state};
+use steadfast_server::redis_format::{ExportOptions, check_coverage, export_state};
 
 use super::args::RestoreArgs;
+use super::files::{self, Input, Part};
 use super::report::{TransferError, notes};
-use super::{connect, files};
-use crate::offline::past;
+use super::targets::{Load, Target};
+use crate::offline::past::{self, DirArgs};
 use crate::progress::{Progress, Unit, print_notice};
 
+/// What is known about the state in an [`Input`].
+struct Origin {
+    cluster_id: u128,
+    layout: Option<Layout>,
+    position: Position,
+    unix_ms: u64,
+    flushed_databases: Option<Vec<usize>>,
+    later: Arc<LaterWrites>,
+}
+
+const fn is_undo(point: Point) -> bool {
+    matches!(point, Point::BeforeFlush | Point::BeforeFlushAt(_))
+}
+
 pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, TransferError> {
-    let is_undo = matches!(point, Point::BeforeFlush | Point::BeforeFlushAt(_));
-    let mode = match (args.missing_only, is_undo) {
+    let mode = match (args.missing_only, is_undo(point)) {
         (false, _) => LoadMode::Replace,
         (true, false) => LoadMode::Keep,
         (true, true) => LoadMode::Merge,
     };
-    // The node may close an idle connection, so this one is not kept during the replay.
-    let target = connect(&args.target).await?.status().await?.clone();
-    let (dir, db) = (args.dir.with_target_cluster(target.cluster_id()), args.db.map(usize::from));
-    let (past, later) = past::load_with(&dir, point, db, |history, past| match mode {
-        LoadMode::Merge => LaterWrites::read(history, past),
-        LoadMode::Replace | LoadMode::Keep => LaterWrites::default(),
-    })?;
-    files::check_same_shard(past.machine.shard().map(Layout::name), &target)?;
+    // The node may close an idle connection, so none is kept during the replay.
+    let mut targets = Target::find_all(&args.target).await?;
+    let ids: Vec<_> = targets.iter().map(|target| target.status.cluster_id()).collect();
+    let (origins, inputs) = read_all(args, point, mode, &ids)?;
+    let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // After a flush, the wrong target may be empty too.
-    let is_foreign = past.machine.cluster_id() != target.cluster_id();
-    if is_foreign && !args.other_cluster && (is_undo || target.keys() > 0) {
+    let is_foreign = origins.iter().all(|origin| !ids.contains(&origin.cluster_id));
+    let is_empty = targets.iter().all(|target| target.status.keys() == 0);
+    if is_foreign && !args.other_cluster && (is_undo(point) || !is_empty) {
         return Err(TransferError::OtherCluster);
-    }
-    if let Some(index) = later.first_missing() {
-        print_notice(format!(
-            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
-             gap come back, and so do the jobs that an undo restored during it"
-        ));
     }
     let mut filter = KeyFilter {
         pattern: args.pattern.clone().map(OsStringExt::into_vec).filter(|it| it != b"*"),
-        databases: db.map(|db| vec![db]).or(past.flushed_databases),
+        databases: args
+            .db
+            .map(|db| vec![db.into()])
+            .or_else(|| origins[0].flushed_databases.clone()),
         restores_locks: args.with_locks,
     };
-    let (past_ms, dir) = (past.machine.last_stamp().wall_ms(), dir.temporary_dir());
-    let file = export(past.machine, &dir).map_err(TransferError::Preparation)?;
-
     let is_whole = filter.pattern.is_none() && filter.databases.is_none();
     // A new cluster that replaces a lost one gets the whole state.
-    match is_foreign && is_whole && (target.keys() == 0 || args.empty_first) {
+    match is_foreign && is_whole && (is_empty || args.empty_first) {
         true if args.dry_run => filter.restores_locks = true,
-        true => return files::restore(args, file).await,
+        true => return files::restore(args, inputs).await,
         false if args.with_settings => return Err(TransferError::SettingsWithKeys),
         false if is_foreign => {
             print_notice("note: users, functions, queue rules and feeds are not restored");
         }
         false => {}
     }
-    let selection =
-        PastSelection::new(filter.clone(), later, &target, (past_ms, SystemClock.wall_ms()));
-    let plan = files::plan(&file, Box::new(selection), Some(&target))?;
-    plan.check_shard(&target).map_err(files::unchanged)?;
-    plan.check_databases(&target).map_err(files::unchanged)?;
-    let mut copier = connect(&args.target).await?;
-    let options = CopyOptions {
-        existing: ExistingData::Keep,
-        when_full: WhenFull::SkipKeys,
-        undone_flush: (mode == LoadMode::Merge && !is_foreign).then_some(past.position.index + 1),
-        ..CopyOptions::default()
+    let mut steps = Vec::new();
+    for part in parts {
+        let (origin, target) = (&origins[part.input], &targets[part.target]);
+        let times = (origin.unix_ms, SystemClock.wall_ms());
+        let selection =
+            PastSelection::new(filter.clone(), Arc::clone(&origin.later), &target.status, times);
+        let plan = part.plan(&inputs, Box::new(selection), Some(&target.status))?;
+        plan.check_databases(&target.status).map_err(files::unchanged)?;
+        let undone_flush =
+            (mode == LoadMode::Merge && !is_foreign).then_some(origin.position.index + 1);
+        if undone_flush.is_some() && plan.bytes() > 0 {
+            warn_if_moved(origin, target);
+        }
+        steps.push((part, plan, undone_flush));
+    }
+    let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
+    let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
+    let mut load = Load::begin(&targets, options).await?;
+    let result =
+        files::until_signal(write_keys(args, &mut load, &inputs, steps, &filter, mode)).await;
+    let mut stats = load.stats();
+    let point = match (&origins[..], &inputs[..]) {
+        ([origin], [input]) => {
+            stats.source_shard = input.files.shard().filter(|it| it.slots != SlotSet::all());
+            origin.position.argument()
+        }
+        _ => point.to_string(),
     };
-    copier.begin(options).await.map_err(files::unchanged)?;
-    let result = write_keys(args, &mut copier, (file, plan), &filter, mode).await;
-    report(args, &copier.stats, result, past.position.argument())
+    report(args, &stats, result, point)
+}
+
+/// Exports the state at `point` of each history, in the order in which the shards have joined.
+/// `clusters` are the IDs of the targets.
+fn read_all(
+    args: &RestoreArgs,
+    point: Point,
+    mode: LoadMode,
+    clusters: &[u128],
+) -> Result<(Vec<Origin>, Vec<Input>), TransferError> {
+    let (dirs, mut states) = (args.dirs(), Vec::new());
+    if dirs.len() > 1 && matches!(point, Point::Index(_) | Point::BeforeFlushAt(_)) {
+        let text = "each shard numbers its own entries, so use a time, `latest` or `before-flush`";
+        return Err(TransferError::Histories(text));
+    }
+    for dir in &dirs {
+        let state = read(&dir.with_target_clusters(clusters), point, args.db, mode);
+        states.push(state.map_err(|error| match error {
+            TransferError::History(it) if dirs.len() > 1 => TransferError::InDir(dir.path(), it),
+            error => error,
+        })?);
+    }
+    // The definitions come from the first state. A flush drops the indexes on the first shard.
+    states.sort_by_key(|(origin, _)| origin.layout.as_ref().and_then(Layout::local_index));
+    let (origins, mut inputs): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+    if origins.len() > 1 {
+        let layouts = check_histories(&origins, args.db.is_some())?;
+        // If a slot has moved between two flushes, either state may have its keys.
+        if !is_undo(point) {
+            keep_highest_epochs(&layouts, &mut inputs);
+        }
+        let slots = inputs.iter().map(|input| &input.slots);
+        check_coverage(slots).map_err(TransferError::IncompleteHistory)?;
+    }
+    Ok((origins, inputs))
+}
+
+fn read(
+    dir: &DirArgs,
+    point: Point,
+    db: Option<u16>,
+    mode: LoadMode,
+) -> Result<(Origin, Input), TransferError> {
+    let (past, later) =
+        past::load_with(dir, point, db.map(usize::from), |history, past| match mode {
+            LoadMode::Merge => LaterWrites::read(history, past),
+            LoadMode::Replace | LoadMode::Keep => LaterWrites::default(),
+        })?;
+    if let Some(index) = later.first_missing() {
+        print_notice(format!(
+            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
+             gap come back, and so do the jobs that an undo restored during it"
+        ));
+    }
+    let origin = Origin {
+        cluster_id: past.machine.cluster_id(),
+        layout: past.machine.shard().cloned(),
+        position: past.position,
+        unix_ms: past.machine.last_stamp().wall_ms(),
+        flushed_databases: past.flushed_databases,
+        later: Arc::new(later),
+    };
+    let files = export(past.machine, &dir.temporary_dir()).map_err(TransferError::Preparation)?;
+    Ok((origin, Input::new(files)))
+}
+
+/// Checks that several states belong to different shards of one deployment, and returns their layouts.
+fn check_histories(origins: &[Origin], has_db: bool) -> Result<Vec<&Layout>, TransferError> {
+    let layouts: Vec<_> = origins.iter().filter_map(|origin| origin.layout.as_ref()).collect();
+    let deployment = |layout: &Layout| layout.shards().first().map(|it| it.cluster_id.clone());
+    let is_same =
+        |it: &&Layout| deployment(it).is_some() && deployment(it) == deployment(layouts[0]);
+    Err(TransferError::Histories(
+        if layouts.len() < origins.len() || !layouts.iter().all(is_same) {
+            "at that point, they did not all belong to shards of the same cluster"
+        } else if layouts.windows(2).any(|pair| pair[0].local_index() == pair[1].local_index()) {
+            "two of them belong to the same shard"
+        } else if !has_db
+            && origins.iter().any(|it| it.flushed_databases != origins[0].flushed_databases)
+        {
+            "their last flushes emptied different databases. Add --db, or undo one shard at a time"
+        } else {
+            return Ok(layouts);
+        },
+    ))
+}
+
+/// Takes each slot only from its latest owner. The states are not from exactly the same moment, so
+/// both the source and the target of a move can have its slots.
+fn keep_highest_epochs(layouts: &[&Layout], inputs: &mut [Input]) {
+    for slot in SlotSet::all().iter() {
+        let epoch = |at: usize| layouts[at].epoch_of(slot).0;
+        let highest =
+            (0..inputs.len()).filter(|at| inputs[*at].slots.contains(slot)).map(epoch).max();
+        for (_, input) in inputs.iter_mut().enumerate().filter(|(at, _)| Some(epoch(*at)) < highest)
+        {
+            input.slots.set(slot..slot + 1, false);
+        }
+    }
+}
+
+/// An undo learns about later writes only from the history that has the flush.
+fn warn_if_moved(origin: &Origin, target: &Target) {
+    if let (Some(layout), Some(name)) = (&origin.layout, target.status.shard())
+        && origin.cluster_id != target.status.cluster_id()
+    {
+        print_notice(format!(
+            "warning: slots have moved from shard {} to shard {name} since the flush. Keys that \
+             clients deleted there come back, and a repeated undo queues their jobs again",
+            layout.name()
+        ));
+    }
 }
 
 /// Writes a state to a temporary file in `dir`, and frees it.
@@ -100,26 +233,39 @@ fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
     Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
 
+/// Each of `steps` has a part, its plan, and the index of the flush that it undoes.
 async fn write_keys(
     args: &RestoreArgs,
-    copier: &mut Copier,
-    (file, mut plan): (OpenFiles, LoadPlan),
+    load: &mut Load<'_>,
+    inputs: &[Input],
+    steps: Vec<(Part, LoadPlan, Option<u64>)>,
     filter: &KeyFilter,
     mode: LoadMode,
 ) -> Result<(), TransferError> {
-    copier.stats.add_skipped(plan.found());
-    if args.empty_first {
-        filter.delete_keys(copier, args.dry_run).await?;
-    }
-    let target = copier.status().await?;
     if !args.dry_run {
-        plan.limit_to_free_memory(mode, target);
-        return files::copy(copier, file, Some(plan)).await;
+        load.start().await?;
     }
-    if let Err(shortage) = plan.check_memory(target, !args.empty_first) {
-        print_notice(format!("warning: keys may be left out, because {shortage}"));
+    for at in (0..load.targets.len()).filter(|_| args.empty_first) {
+        load.on(at, async |it| Ok(filter.delete_keys(it, args.dry_run).await?)).await?;
     }
-    Ok(dry_run(copier, file.read(Some(plan))?, mode).await?)
+    for (part, mut plan, undone_flush) in steps {
+        let file = &inputs[part.input].files;
+        let work = async |copier: &mut Copier| {
+            copier.begin_file(!part.is_first(), undone_flush).await?;
+            copier.stats.add_skipped(plan.found());
+            let target = copier.status().await?;
+            if !args.dry_run {
+                plan.limit_to_free_memory(mode, target);
+                return files::copy(copier, file, Some(plan)).await;
+            }
+            if let Err(shortage) = plan.check_memory(target, !args.empty_first) {
+                print_notice(format!("warning: keys may be left out, because {shortage}"));
+            }
+            Ok(dry_run(copier, file.clone().read(Some(plan))?, mode).await?)
+        };
+        load.on(part.target, work).await?;
+    }
+    if args.dry_run { Ok(()) } else { load.finish().await }
 }
 
 fn report(

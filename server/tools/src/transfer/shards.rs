@@ -66,6 +66,10 @@ impl Shards {
         self.slots.as_ref().map_or(Ok(()), |slots| slots.check_unchanged(client))
     }
 
+    pub(super) fn first(&self) -> &Source {
+        &self.primaries[0].0
+    }
+
     pub(super) const fn count(&self) -> usize {
         self.primaries.len()
     }
@@ -96,6 +100,7 @@ impl Shards {
             }
             Ok(())
         })?;
+        feed.check_slots().map_err(|error| self.first().feed_error(error))?;
         if let Some(slots) = &self.slots {
             self.try_for_each(|source| slots.check_unchanged(&mut source.connect()?))?;
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use steadfast_server::resp::Frame;
 
 use super::source::{Source, SourceClient, SourceError};
+use crate::client::args::NodeArgs;
 
 /// The reply to CLUSTER SLOTS, without the replicas.
 pub(super) struct SlotMap {
@@ -95,6 +96,19 @@ impl SlotMap {
             None => Ok(()),
         }
     }
+}
+
+/// Returns a node of each shard that has slots. `node` is a node of any shard of Steadfast.
+pub(super) fn shard_nodes(node: &NodeArgs) -> Result<Vec<NodeArgs>, SourceError> {
+    let map = SlotMap::query(&mut Source::of_node(node).connect()?)?;
+    if map.owners.is_empty() {
+        let text = "there are no slots until you run `steadfast shard create`";
+        return Err(SourceError::Fatal(text.to_owned()));
+    }
+    let with_address = |(host, port): (Option<String>, u16)| {
+        node.with_address(host.unwrap_or_else(|| node.host.clone()), port)
+    };
+    Ok(map.addresses.into_values().map(with_address).collect())
 }
 
 /// Returns the error for a cluster that is being resharded.

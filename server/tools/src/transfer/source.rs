@@ -11,6 +11,7 @@ use steadfast_server::import::feed::FeedError;
 use steadfast_server::redis_format::ReadError;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
+use crate::client::args::{NodeArgs, password};
 use crate::client::tls::TlsArgs;
 use crate::client::{ConnectError, Connection, Endpoint, Stream, is_no_password_error};
 
@@ -127,6 +128,12 @@ impl Source {
         let endpoint = Endpoint::tcp(host, port, tls, Some(CONNECT_TIMEOUT));
         let user = user.filter(|user| !user.is_empty());
         Self { endpoint, user, password, is_stopped: Arc::default() }
+    }
+
+    /// Returns the node that the connection options name.
+    pub(super) fn of_node(node: &NodeArgs) -> Self {
+        let password = password(node.password.as_ref());
+        Self::new((node.host.clone(), node.port), node.tls.clone(), node.user.clone(), password)
     }
 
     /// Returns another node of the same cluster. Without `host`, the node is on the same host.

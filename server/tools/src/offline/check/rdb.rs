@@ -2,20 +2,22 @@
 
 use std::io::Read;
 
-use steadfast_server::redis_format::{InputReader, RdbEntry, RdbItem, RdbReader, ReadError};
+use steadfast_server::redis_format::{
+    InputReader, RdbEntry, RdbItem, RdbReader, ReadError, ShardSlots,
+};
 
 /// What an intact RDB file holds.
 #[derive(Debug, Default)]
 pub(crate) struct RdbSummary {
     pub(crate) keys: u64,
-    /// The name of the shard that has written the file.
-    shard: Option<String>,
+    /// The shard that has written the file.
+    pub(crate) shard: Option<ShardSlots>,
 }
 
 impl RdbSummary {
     /// For the file of a shard, returns a sentence that names the shard and starts with a period.
     pub(crate) fn shard_note(&self) -> String {
-        self.shard.as_ref().map(|name| format!(". It covers only shard {name}")).unwrap_or_default()
+        self.shard.as_ref().map(|shard| format!(". It covers only {shard}")).unwrap_or_default()
     }
 }
 
@@ -33,8 +35,8 @@ pub(crate) fn verify_rdb(
         false
     };
     RdbReader::new(&mut input)?.read_selected(&mut count_and_skip, &mut |item| {
-        if let RdbItem::Shard(name) = item {
-            shard = Some(name);
+        if let RdbItem::Shard(found) = item {
+            shard = Some(*found);
         }
         Ok(())
     })?;

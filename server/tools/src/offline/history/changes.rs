@@ -1,12 +1,14 @@
 //! Finds the changes to one key, or the flushes, during a replay, and the request that made each.
 //!
 //! The state machine reports the key names that a request has touched, in any database. The key's
-//! revision then tells whether the key in the selected database has changed.
+//! revision then tells whether the key in the selected database has changed. A key that leaves or
+//! arrives with its slot has not changed, so only the move of the slot is reported.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{Outcome, Sink};
 use steadfast_core::state::State;
@@ -22,6 +24,9 @@ const SHOWN_ARGUMENTS_WITHOUT_VALUES: usize = 1;
 /// The number of blocked requests that are remembered. A request that is cancelled without a reply
 /// is never reported as served.
 const BLOCKED_MAX: usize = 100_000;
+
+/// How the event of a move of the key's slot begins.
+const MOVED: &str = "moved with its slot";
 
 /// What to look for.
 #[derive(Clone, Copy)]
@@ -54,6 +59,11 @@ pub(super) struct Change {
 }
 
 impl Change {
+    /// Returns whether the key's slot has moved to or from another shard.
+    pub(super) fn is_move(&self) -> bool {
+        self.event.starts_with(MOVED)
+    }
+
     /// Returns whether the request names FLUSHDB.
     pub(super) fn is_flushdb(&self) -> bool {
         self.author.as_ref().is_some_and(|it| it.command.to_uppercase().contains("FLUSHDB"))
@@ -76,6 +86,10 @@ struct Observed {
     revision: Option<u64>,
     flushed_keys: FlushedKeys,
     evicted_keys: u64,
+    /// Whether the key would be in this state if it existed.
+    is_served: bool,
+    /// The position of the shard that owns the key's slot, or that is sending it to this one.
+    owner: Option<usize>,
 }
 
 impl Observed {
@@ -85,7 +99,14 @@ impl Observed {
             Subject::Flushes => None,
         };
         let evicted_keys = state.statistics().evicted_keys;
-        Self { revision, flushed_keys: state.stats().flushed(), evicted_keys }
+        let (mut is_served, mut owner) = (true, None);
+        if let (Subject::Key { key, .. }, Some(layout)) = (subject, state.shard()) {
+            let slot = slot_of(key);
+            let incoming = layout.incoming().filter(|batch| batch.slots().contains(&slot));
+            is_served = layout.serves(slot);
+            owner = incoming.map(|batch| batch.source as usize).or_else(|| layout.owner_of(slot));
+        }
+        Self { revision, flushed_keys: state.stats().flushed(), evicted_keys, is_served, owner }
     }
 }
 
@@ -127,6 +148,26 @@ impl<'a> ChangeRecorder<'a> {
         }
     }
 
+    /// Records a move of the key's slot. Ignores how the key is removed or stored for a move.
+    fn follow_slot(&mut self, state: &State) {
+        let Some(layout) = state.shard() else { return };
+        let (before, now) = (self.before, Observed::of(self.subject, state));
+        let direction = match (before.owner, now.owner) {
+            (old, new) if old == new => None,
+            (old, Some(new)) if old == layout.local_index() => Some(("to", new)),
+            (Some(old), new) if new == layout.local_index() => Some(("from", old)),
+            _ => None,
+        };
+        if let Some((direction, shard)) = direction {
+            let event = format!("{MOVED} {direction} shard {}", layout.shards()[shard].name);
+            self.changes.push((event, None, Vec::new()));
+        }
+        self.before.owner = now.owner;
+        if !before.is_served || !now.is_served {
+            (self.before.revision, self.before.is_served) = (now.revision, now.is_served);
+        }
+    }
+
     /// Returns the changes in the entry that has just been applied to `state`.
     pub(super) fn finish_entry(&mut self, state: &State) -> Vec<Change> {
         self.flushed_count = 0;
@@ -158,6 +199,7 @@ impl Sink for ChangeRecorder<'_> {
     }
 
     fn keys_touched(&mut self, client: Option<u64>, _: &TrackedKeys, state: &State) {
+        self.follow_slot(state);
         let now = Observed::of(self.subject, state);
         let before = std::mem::replace(&mut self.before, now);
         let removed = now.flushed_keys.since(before.flushed_keys).unwrap_or_default();
@@ -184,6 +226,10 @@ impl Sink for ChangeRecorder<'_> {
         };
         self.unblocked = client.filter(|_| by_request.is_none()).map(|it| (it, event.is_some()));
         self.changes.extend(event.map(|event| (event, by_request.cloned(), databases)));
+    }
+
+    fn request_finished(&mut self, state: &State) {
+        self.follow_slot(state);
     }
 
     fn reply(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {

@@ -137,7 +137,9 @@ fn key(history: &History<'_>, display: &StepDisplay, args: &KeyArgs) -> Result<(
         parts.push(since.max(range.first) + 1..=range.last);
     }
     let subject = Subject::Key { db, key: args.key.as_bytes() };
+    let mut has_moved = false;
     let layout = for_each_change(history, parts, subject, !args.no_values, |change| {
+        has_moved |= change.is_move();
         let line = if args.json { serde_json::to_string(change)? } else { change.to_string() };
         display.suspend(|| print(&line))
     })?;
@@ -146,11 +148,14 @@ fn key(history: &History<'_>, display: &StepDisplay, args: &KeyArgs) -> Result<(
         && Some(owner) != layout.local_index()
     {
         let (name, owner) = (layout.name(), &layout.shards()[owner].name);
-        return Err(format!(
+        let text = format!(
             "this is the history of shard {name}, but the key belongs to shard {owner}. Pass the \
              directory of a node of that shard"
-        )
-        .into());
+        );
+        if !has_moved {
+            return Err(text.into());
+        }
+        display.suspend(|| print_notice(format!("note: {text} to see the later changes")));
     }
     check_complete(history.is_damaged())
 }

@@ -21,7 +21,7 @@ use crate::progress::{Progress, Unit};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const OTHER_COPIES: &str = "Deleted data may remain in the node's RDB file (replace it with SAVE, or \
-     delete it), on the other nodes of a cluster (purge each of them), in backups and archives, in \
+     delete it), on the other nodes of a cluster and of its other shards (purge each of them), in backups and archives, in \
      feeds, in the text of cached scripts (SCRIPT FLUSH), in the key names of ACL LOG, and in the \
      free blocks of the disk";
 
@@ -61,7 +61,10 @@ pub(super) fn run(args: &PurgeArgs) -> Result<String, Box<dyn Error>> {
         count => format!(" {count} pending job(s) remain until they are acknowledged."),
     };
     let shard = info.get("shard_name").map(|name| {
-        format!(" This is a node of shard {name}, so purge the nodes of the other shards too.")
+        format!(
+            " This is a node of shard {name}, so purge the nodes of all shards: a shard's history \
+             also has the keys of the slots that have left it."
+        )
     });
     let shard = shard.unwrap_or_default();
     Ok(format!(

@@ -175,9 +175,10 @@ fn finish(
             "Wrote {dir}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {dir}`."
         ),
         Some(name) => println!(
-            "Wrote {dir}: the new node 1 of shard {name}. This covers only shard {name}, which keeps its slots. Keep the shard's \
-             old nodes stopped, and start it with the shard secret and `steadfast server --dir {dir} --shard {name} --node-id 1 \
-             --cluster 1=HOST:PORT`."
+            "Wrote {dir}: the new node 1 of shard {name}. This covers only shard {name}. Keep the shard's old nodes stopped, and \
+             start it with the shard secret and `steadfast server --dir {dir} --shard {name} --node-id 1 --cluster 1=HOST:PORT`.\n\
+             The shard serves once it has reached all other shards. It then deletes the keys of the slots that have left it \
+             since entry {to}. The slots that have arrived since then are empty."
         ),
     }
     drop(machine); // takes a while, and a signal must no longer report a failure

@@ -25,6 +25,7 @@ use crate::progress::print_result;
 const STARTED: &str = "started ";
 const FINISHED: &str = "finished";
 const EXCEEDED: &str = "exceeded ";
+const MOVE_STEP: &str = "move step";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 /// A node has about this much memory for what its limits do not count.
 const UNCOUNTED_BYTES: u64 = 32 << 20;
@@ -43,6 +44,7 @@ pub(super) fn check(args: &RecoverArgs, source: &Path, skip: Skip) -> Result<Str
     let events = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
         return Err(match events.lines().find_map(|line| line.strip_prefix(STARTED)) {
+            _ if events.lines().last() == Some(MOVE_STEP) => ReplayError::MoveStep { skip }.into(),
             Some(request) => RecoverError::NeedlessSkip { skip, request: request.to_owned() },
             None => ReplayError::UnusedSkip { skip }.into(),
         });
@@ -83,7 +85,11 @@ pub(super) fn run(dir: &Path, skips: &BTreeSet<Skip>, target: Skip) -> Result<()
             watched.running().iter().for_each(RunningRequest::exit_if_over_limit);
         }
     });
-    replay_observed(&log, target.index, skips, Some(&*trial)).map(drop)
+    match replay_observed(&log, target.index, skips, Some(&*trial)) {
+        Err(ReplayError::MoveStep { skip }) if skip == target => print_result(MOVE_STEP),
+        result => drop(result?),
+    }
+    Ok(())
 }
 
 struct Trial {

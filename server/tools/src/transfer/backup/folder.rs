@@ -1,16 +1,22 @@
 //! A folder of backups that are named after their times, and the deletion of the old ones. Files
-//! with other names are never touched.
+//! with other names are never touched. The backup of a sharded cluster is itself a folder.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
 use chrono::{DateTime, NaiveDateTime};
+use steadfast_server::os::TempFile;
 
-use crate::bucket::BucketPath;
+use crate::bucket::{BucketPath, IfExists};
+use crate::offline::check::is_shard_file;
 use crate::progress::print_result;
 
 const NAME_FORMAT: &str = "backup-%Y%m%dT%H%M%S%.3fZ.rdb";
+/// An empty file that is in the backup of a sharded cluster until all other files are.
+const INCOMPLETE: &str = "incomplete";
+/// The end of the name of an incomplete file.
+const PARTIAL: &str = ".part";
 
 /// A local directory or a folder in a bucket.
 pub(super) struct Folder<'a> {
@@ -34,7 +40,7 @@ fn time_of(name: &str) -> Option<u64> {
 /// killed processes left before it. That backup stays, so that the operator can go back that far.
 fn expired(mut names: Vec<String>, oldest_ms: u64) -> Vec<String> {
     let base = names.iter().filter_map(|name| time_of(name)).filter(|it| *it <= oldest_ms).max();
-    names.retain(|name| time_of(name.trim_end_matches(".part")).is_some_and(|it| Some(it) < base));
+    names.retain(|name| time_of(name.trim_end_matches(PARTIAL)).is_some_and(|it| Some(it) < base));
     names
 }
 
@@ -57,16 +63,18 @@ impl<'a> Folder<'a> {
 
     /// Returns the time of the newest backup that was taken by `now_ms`.
     pub(super) fn newest(&self, now_ms: u64) -> io::Result<Option<u64>> {
-        Ok(self.names()?.iter().filter_map(|name| time_of(name)).filter(|it| *it <= now_ms).max())
+        Ok(self.backups()?.iter().filter_map(|name| time_of(name)).filter(|it| *it <= now_ms).max())
     }
 
     /// Deletes the backups that are not needed to go back by `keep` from `now_ms`.
     pub(super) fn trim(&self, now_ms: u64, keep: Duration) -> io::Result<()> {
-        for name in expired(self.names()?, now_ms.saturating_sub(keep.as_millis() as u64)) {
-            let path = self.path.join(&name);
-            let deleted = match &self.bucket {
-                Some(folder) => folder.join(&name).delete(),
-                None => fs::remove_file(&path),
+        let (_, folders) = self.list()?;
+        for name in expired(self.backups()?, now_ms.saturating_sub(keep.as_millis() as u64)) {
+            let folder = folders.iter().find(|it| *it == name.trim_end_matches(PARTIAL));
+            let path = self.path.join(folder.unwrap_or(&name));
+            let deleted = match folder {
+                Some(_) => Folder::open(&path).and_then(|folder| folder.delete_shards()),
+                None => self.delete(&name),
             };
             let shown = path.display();
             deleted.map_err(|error| io::Error::other(format!("cannot delete {shown}: {error}")))?;
@@ -75,13 +83,70 @@ impl<'a> Folder<'a> {
         Ok(())
     }
 
-    fn names(&self) -> io::Result<Vec<String>> {
-        match &self.bucket {
-            Some(folder) => Ok(folder.list()?.objects.into_keys().collect()),
-            None => fs::read_dir(self.path)?
-                .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-                .collect(),
+    /// Marks this folder as an incomplete backup of shards. It must be empty, or be such a backup.
+    pub(super) fn begin_shards(&self) -> io::Result<()> {
+        let (files, _) = self.list()?;
+        if !files.is_empty() && !files.iter().any(|name| name == INCOMPLETE) {
+            return Err(io::Error::other(format!(
+                "{} is not empty. No backup was made. Name a new folder, or add a slash to the path",
+                self.path.display()
+            )));
         }
+        self.mark_and_clear()
+    }
+
+    /// Marks the backup of shards in this folder as complete.
+    pub(super) fn end_shards(&self) -> io::Result<()> {
+        self.delete(INCOMPLETE)
+    }
+
+    /// Deletes the backup of shards in this folder, and the directory if nothing else is in it.
+    pub(super) fn delete_shards(&self) -> io::Result<()> {
+        self.mark_and_clear()?;
+        self.delete(INCOMPLETE)?;
+        let _ = fs::remove_dir(self.path); // it may have other files, or be in a bucket
+        Ok(())
+    }
+
+    fn mark_and_clear(&self) -> io::Result<()> {
+        match &self.bucket {
+            Some(folder) => folder.join(INCOMPLETE).upload(&TempFile::new()?, IfExists::Replace)?,
+            None => fs::write(self.path.join(INCOMPLETE), "")?,
+        }
+        let mut files = self.list()?.0;
+        files.retain(|name| is_shard_file(name.trim_end_matches(PARTIAL)));
+        files.iter().try_for_each(|name| self.delete(name))
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        match &self.bucket {
+            Some(folder) => folder.join(name).delete(),
+            None => fs::remove_file(self.path.join(name)),
+        }
+    }
+
+    /// Returns the names of the files and of the backups of shards. An incomplete backup of shards is
+    /// named like a partial file.
+    fn backups(&self) -> io::Result<Vec<String>> {
+        let (mut names, folders) = self.list()?;
+        for name in folders.into_iter().filter(|name| time_of(name).is_some()) {
+            let (files, _) = Folder::open(&self.path.join(&name))?.list()?;
+            let suffix = if files.iter().any(|it| it == INCOMPLETE) { PARTIAL } else { "" };
+            names.extend((!files.is_empty()).then(|| name + suffix));
+        }
+        Ok(names)
+    }
+
+    /// Returns the names of the files, and those of the folders.
+    fn list(&self) -> io::Result<(Vec<String>, Vec<String>)> {
+        if let Some(folder) = &self.bucket {
+            let listing = folder.list()?;
+            return Ok((listing.objects.into_keys().collect(), listing.folders));
+        }
+        let names = fs::read_dir(self.path)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect::<io::Result<Vec<_>>>()?;
+        Ok(names.into_iter().partition(|name| !self.path.join(name).is_dir()))
     }
 }
 

@@ -2,6 +2,7 @@
 //! It can do so on a schedule.
 
 mod folder;
+mod shards;
 
 use std::error::Error;
 use std::io::{self, IsTerminal, PipeWriter, Write};
@@ -35,7 +36,8 @@ const END_BYTES: usize = 9;
 pub(crate) struct BackupArgs {
     /// The file to write, `s3://BUCKET/FILE`, or - for standard output. An existing file is replaced
     /// only when the new one is complete. With --every, --keep or a final slash, this is a folder,
-    /// in which each backup is named after its time.
+    /// in which each backup is named after its time. The backup of a sharded cluster is a new
+    /// folder, with one file for each shard.
     #[arg(value_parser = PathKind::LocalOrBucket)]
     file: PathBuf,
     /// Keep running, and take a backup at this interval, such as 6h.
@@ -44,6 +46,9 @@ pub(crate) struct BackupArgs {
     /// After each good backup, delete those that are not needed to go back this far, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep: Option<Duration>,
+    /// In a sharded cluster, write one file with only the keys of this node's shard.
+    #[arg(long)]
+    one_shard: bool,
     #[command(flatten)]
     metrics: MetricsArgs,
     /// The node to back up.
@@ -62,7 +67,7 @@ fn run_as_requested(args: &BackupArgs) -> Result<(), Box<dyn Error>> {
     let is_folder = args.file.to_string_lossy().ends_with('/')
         || split_bucket_url(&args.file).is_some_and(|(_, key)| key.is_empty());
     if !is_folder && args.every.is_none() && args.keep.is_none() {
-        return back_up(&args.node, &args.file);
+        return back_up(args, &args.file);
     }
     if args.file.as_os_str() == "-" {
         return Err("--every and --keep need a folder, not standard output".into());
@@ -72,7 +77,7 @@ fn run_as_requested(args: &BackupArgs) -> Result<(), Box<dyn Error>> {
         return repeat(args, &folder, Schedule::start("backup", interval, &args.metrics)?);
     }
     let now_ms = SystemClock.wall_ms();
-    back_up(&args.node, &folder.file_at(now_ms))?;
+    back_up(args, &folder.file_at(now_ms))?;
     Ok(args.keep.map_or(Ok(()), |keep| folder.trim(now_ms, keep))?)
 }
 
@@ -94,7 +99,7 @@ fn repeat(
     let (mut count, mut last_result) = (0, Ok(()));
     while schedule.wait() {
         let now_ms = SystemClock.wall_ms();
-        last_result = back_up(&args.node, &folder.file_at(now_ms));
+        last_result = back_up(args, &folder.file_at(now_ms));
         if let Err(error) = &last_result {
             schedule.record_failure(error);
             continue;
@@ -109,7 +114,7 @@ fn repeat(
     last_result
 }
 
-fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
+fn back_up(args: &BackupArgs, file: &Path) -> Result<(), Box<dyn Error>> {
     if file.as_os_str() == "-" && io::stdout().is_terminal() {
         return Err(
             "standard output is a terminal, which would damage the data. No backup was made. \
@@ -117,21 +122,43 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
                 .into(),
         );
     }
-    let object = BucketPath::parse(file)?;
+    BucketPath::parse(file)?; // reports missing credentials before the node is asked
     let _guard = on_stop_signal(|signal| {
         print_notice("steadfast: stopped before the backup was complete.");
         signal.exit();
     })?;
+    let node = &args.node;
     let mut download = Download::connect(node)?;
+    if !args.one_shard && download.shard_name(node)?.is_some() {
+        drop(download);
+        return shards::back_up(node, file);
+    }
+    let (summary, bytes) = write_file(download, node, file, args.one_shard)?;
+    let name = if file.as_os_str() == "-" { Path::new("standard output") } else { file };
+    let print = if is_stream(file) { print_notice } else { print_result };
+    let (keys, note) = (counted(summary.keys, "key"), summary.shard_note());
+    print(format!("wrote {keys} to {}, {bytes} bytes{note}", name.display()));
+    let _ = Download::report_stored(node); // the backup is good even if the node has stopped
+    Ok(())
+}
+
+/// Downloads the data of one node to `file`. Returns its summary and its size in bytes.
+fn write_file(
+    mut download: Download,
+    node: &NodeArgs,
+    file: &Path,
+    accepts_shard: bool,
+) -> Result<(RdbSummary, u64), Box<dyn Error>> {
     let (total, mut summary) = (download.count_keys(node)?, RdbSummary::default());
     let mut write = |out: &mut dyn Write| {
         let progress = Progress::start("backing up", Unit::Items("keys"), total);
-        let copied = copy_verified(out, &progress, |out| download.copy_to(out, file));
+        let copied =
+            copy_verified(out, &progress, accepts_shard, |out| download.copy_to(out, file));
         let bytes;
         (summary, bytes) = copied?;
         Ok(bytes)
     };
-    let bytes = if let Some(object) = object {
+    let bytes = if let Some(object) = BucketPath::parse(file)? {
         // A slow upload must not make the node keep its snapshot and the connection.
         let mut copy = TempFile::new()?;
         let bytes = write(&mut copy)?;
@@ -141,12 +168,7 @@ fn back_up(node: &NodeArgs, file: &Path) -> Result<(), Box<dyn Error>> {
     } else {
         save(file, write)?
     };
-    let name = if file.as_os_str() == "-" { Path::new("standard output") } else { file };
-    let print = if is_stream(file) { print_notice } else { print_result };
-    let (keys, note) = (counted(summary.keys, "key"), summary.shard_note());
-    print(format!("wrote {keys} to {}, {bytes} bytes{note}", name.display()));
-    let _ = Download::report_stored(node); // the backup is good even if the node has stopped
-    Ok(())
+    Ok((summary, bytes))
 }
 
 /// Passes an RDB file to its destination and to the thread that verifies it. The end of the file is
@@ -178,6 +200,7 @@ impl Write for Tee<'_> {
 fn copy_verified(
     out: &mut dyn Write,
     progress: &Progress,
+    accepts_shard: bool,
     copy: impl FnOnce(&mut dyn Write) -> Result<u64, CliError>,
 ) -> Result<(RdbSummary, u64), CliError> {
     let failed =
@@ -196,6 +219,12 @@ fn copy_verified(
                  node's log, or back up another node"
             ))
         })?;
+        if !accepts_shard && summary.shard.is_some() {
+            return Err(CliError::failed(
+                "the node has only the keys of its shard. No backup was made. Allow the user INFO and \
+                 CLUSTER SLOTS, so that all shards can be found, or add --one-shard",
+            ));
+        }
         tee.out.write_all(&tee.held).and_then(|()| tee.out.flush()).map_err(failed)?;
         Ok((summary, bytes))
     })
@@ -212,7 +241,7 @@ mod tests {
         for stored in [checksum, checksum ^ 1] {
             let (file, mut out) = ([&body[..], &stored.to_le_bytes()].concat(), Vec::new());
             let progress = Progress::start("backing up", Unit::Bytes, None);
-            let result = copy_verified(&mut out, &progress, |out| {
+            let result = copy_verified(&mut out, &progress, false, |out| {
                 file.chunks(5).for_each(|chunk| out.write_all(chunk).expect("a Vec has room"));
                 Ok(0)
             });

@@ -1,0 +1,604 @@
+//! Moves a batch of slots from a source shard S to a target shard T. The leader of S proposes each
+//! step in the log of S or of T. Every step can be repeated or arrive late, so any leader can continue.
+//!
+//! | Step | Log | Effect |
+//! |---|---|---|
+//! | `FREEZE` | S | Stops serving the next slots of the plan, and turns their keys into a batch |
+//! | `STAGE` | T | Stores a part of the batch. After the last, tries to load it and reserves its memory |
+//! | `COMMIT` or `ABORT` | S | Decides. The first one counts. `ABORT` loads the batch back |
+//! | `ACTIVATE` or `DISCARD` | T | Loads the batch and serves its slots, or deletes it |
+//! | `FINISH` | S | Deletes the batch. After `COMMIT`, redirects clients to T |
+//!
+//! A slot never has two owners: T starts only after `COMMIT`, and S resumes only after `ABORT`. A
+//! shard that may have forgotten a step serves nothing until `REPAIR`. docs/decisions/sharding.md
+//! has the reasons.
+
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::{LOAD_RUNNING, NOT_A_SHARD, parse_number};
+use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::{DUE_WORK_MAX, INSTRUCTIONS_PER_SECOND};
+use crate::base::error::{ReplyError, Result};
+use crate::base::key_hash::slot_of;
+use crate::base::reply::Reply;
+use crate::commands::resolve;
+use crate::entry::RequestBody;
+use crate::keyspace::Location;
+use crate::machine::blocking::finish_waiter;
+use crate::machine::jobs::return_and_report;
+use crate::machine::reports::{gather_deliveries, is_local_node};
+use crate::machine::{Executor, Outcome, Sink};
+use crate::shard::{
+    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet, not_served,
+};
+use crate::state::State;
+use crate::state::load::LoadPhase;
+use crate::state::pubsub::SubscriptionKind;
+use crate::state::tables::batches::{
+    LoadPurpose, Side, delete_batch, force_load, load_slots, parts, put_batch, put_part,
+    take_slots, used_databases,
+};
+use crate::state::tables::feeds::{all_feeds, delete_feed};
+use crate::state::tables::jobs::{jobs_in, uncount_delivery};
+use crate::state::tables::load::current_load;
+use crate::state::tables::shards::change_layout;
+
+/// The name of the steps, which need the client id `SHARD_CLIENT`. `batch` is [`Batch::to_bytes`].
+///
+/// * On the source: `FREEZE`, `COMMIT number`, `ABORT number error` and `FINISH number`.
+/// * On the target: `STAGE batch offset bytes`, `ACTIVATE batch` and `DISCARD source number`.
+/// * `REPAIR revision number` takes the highest `revision_max` of the other shards, and the number of
+///   the batch that the source of the incoming batch is sending, or 0.
+pub const MOVE_STEP: &[u8] = b"MOVESTEP";
+
+/// The limits on the bytes of keys in a batch of several slots: the first one, and the highest one.
+const BATCH_BYTES: [u64; 2] = [16 << 10, 512 << 10];
+/// A batch is sized so that `FREEZE` takes about 2 ms. The target's steps take a few times as long.
+const FREEZE_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
+const BATCH_SLOTS_MAX: usize = 1024;
+/// A move ends after the target has not accepted this many batches in a row in time.
+const TIMEOUTS_MAX: u32 = 8;
+const ERROR_BYTES_MAX: usize = 512;
+
+/// The reply to `STAGE` if the batch needs too much memory or work for one request.
+pub const BATCH_TOO_LARGE: ReplyError =
+    ReplyError::from_static("OOM the batch is too large for one request; it was not moved");
+/// The reply to `ACTIVATE` if the target has lost the batch in a recovery.
+pub const UNKNOWN_BATCH: ReplyError =
+    ReplyError::from_static("TRYAGAIN the target does not have the batch. Stage it again");
+const TARGET_BUSY: ReplyError = ReplyError::from_static(
+    "TRYAGAIN the target is busy with another batch, or lacks a part of this one",
+);
+const REPAIRING: ReplyError =
+    ReplyError::from_static("TRYAGAIN the shard was recovered, and is repairing its layout");
+const BATCH_ENDED: ReplyError = ReplyError::from_static("TRYAGAIN the batch has already ended");
+const TARGET_FULL: ReplyError = ReplyError::from_static(
+    "OOM the target has no room for more keys. Give it more memory, delete keys, or allow eviction",
+);
+const TARGET_REMOVED: ReplyError = ReplyError::from_static("ERR the target has been removed");
+const TOO_SLOW: &str = "the target has repeatedly not accepted a batch in time. Check its health, \
+                        its disks and the network between the shards";
+const INVALID_TARGET: ReplyError = ReplyError::from_static(
+    "ERR the target is not another shard of this deployment; no slot was moved",
+);
+const NOT_OWNED: ReplyError =
+    ReplyError::from_static("ERR this shard does not own all of these slots; no slot was moved");
+const ALREADY_MOVING: ReplyError = ReplyError::from_static(
+    "ERR this shard is already moving slots; the new move was not started. See `steadfast shard status`",
+);
+
+/// Implements `CLUSTER MOVESLOTS target slots [EVICT]`. An empty list of slots stops the move.
+pub(super) fn with_plan(layout: &Layout, arguments: &[&[u8]]) -> Result<Layout> {
+    let (target, slots, may_evict) = match arguments {
+        [target, slots] => (target, slots, false),
+        [target, slots, option] if option.eq_ignore_ascii_case(b"EVICT") => (target, slots, true),
+        _ => return Err(ReplyError::SYNTAX),
+    };
+    let slots =
+        core::str::from_utf8(slots).ok().and_then(SlotSet::parse).ok_or(ReplyError::SYNTAX)?;
+    let running = layout.plan().filter(|plan| plan.is_running);
+    if slots.is_empty() {
+        return Ok(layout.with(|record| {
+            if let Some(plan) = record.plan.as_mut().filter(|plan| plan.is_running) {
+                plan.stop("it was stopped");
+            }
+        }));
+    }
+    layout.check_not_repairing()?;
+    let target = layout.position_of(target).filter(|at| layout.others().any(|it| it == *at));
+    let target = target.ok_or(INVALID_TARGET)? as u32;
+    if running.is_some() || layout.outgoing().is_some() {
+        return Err(ALREADY_MOVING);
+    }
+    if !slots.difference(layout.served_slots()).is_empty() {
+        return Err(NOT_OWNED);
+    }
+    let (slots, batch_bytes_max) = (alloc::format!("{slots}"), BATCH_BYTES[0]);
+    let plan = MovePlan {
+        target,
+        slots,
+        may_evict,
+        is_running: true,
+        batch_bytes_max,
+        ..MovePlan::default()
+    };
+    Ok(layout.with(|record| record.plan = Some(plan)))
+}
+
+/// Checks that no load is running, because it may have postponed the deadlines of keys.
+pub(super) fn check_no_load(state: &State) -> Result<()> {
+    let is_active = current_load(state)
+        .is_some_and(|load| load.phase != LoadPhase::Interrupted || load.postponed_from.is_some());
+    if is_active { Err(LOAD_RUNNING) } else { Ok(()) }
+}
+
+/// Stops a recovered shard from serving, because it may have forgotten that it gave slots away.
+pub(in crate::machine) fn begin_repair(state: &mut State) {
+    if state.shard().is_some_and(|layout| layout.others().next().is_some()) {
+        change_layout(state, |layout| layout.needs_repair = true);
+        state.commit();
+    }
+}
+
+fn change_plan(state: &mut State, change: impl FnOnce(&mut MovePlan)) {
+    change_layout(state, |layout| layout.plan.as_mut().map_or((), change));
+}
+
+impl Executor<'_> {
+    /// Runs a [`MOVE_STEP`] command between two requests. Returns `None` for any other request.
+    #[cold]
+    pub(in crate::machine) fn move_step(
+        &mut self,
+        body: &RequestBody<'_>,
+    ) -> Option<Reply<'static>> {
+        let RequestBody::Command(call) = body else { return None };
+        let mut arguments = call.arguments();
+        arguments.next().filter(|name| *name == MOVE_STEP)?;
+        let result = self.run_step(&arguments.take(5).collect::<Vec<_>>());
+        self.state.commit();
+        gather_deliveries(self.state, self.sink);
+        Some(result.map_or_else(Reply::Error, |()| Reply::Ok))
+    }
+
+    fn run_step(&mut self, arguments: &[&[u8]]) -> Result<()> {
+        let layout = &self.state.shard().ok_or(NOT_A_SHARD)?.clone();
+        let batch = |bytes| Batch::from_bytes(bytes).ok_or(ReplyError::SYNTAX);
+        let outgoing = |number: &[u8], phases: &[BatchPhase]| {
+            let is_current = |it: &Batch| Ok(it.number) == parse_number(number);
+            layout.outgoing().filter(|it| is_current(it) && phases.contains(&it.phase()))
+        };
+        match arguments {
+            [b"DISCARD", source, number] => {
+                discard(self.state, layout, parse_number(source)?, parse_number(number)?);
+            }
+            [b"REPAIR", revision, number] if layout.needs_repair() => {
+                self.repair(parse_number(revision)?, parse_number(number)?);
+            }
+            _ if layout.needs_repair() => return Err(REPAIRING),
+            [b"FREEZE"] => self.freeze(layout),
+            [b"STAGE", named, offset, bytes] => {
+                self.stage(layout, batch(named)?, parse_number(offset)?, bytes)?;
+            }
+            [b"COMMIT", number] => match outgoing(number, &[BatchPhase::Frozen]) {
+                Some(batch) if self.state.stamp.time.0 > batch.deadline() => {
+                    self.abort(batch, b"TRYAGAIN");
+                }
+                Some(batch) => set_phase(self.state, batch, BatchPhase::Committed),
+                None => {}
+            },
+            [b"ABORT", number, error] => {
+                let phases = [BatchPhase::Frozen, BatchPhase::Committed];
+                let count = 1 + usize::from(is_injected(Canary::BatchAbortedAfterCommit));
+                if let Some(batch) = outgoing(number, &phases[..count]) {
+                    self.abort(batch, error);
+                }
+            }
+            [b"ACTIVATE", named] => {
+                let named = batch(named)?;
+                match incoming(layout, &named).filter(|it| it.phase() == BatchPhase::Staged) {
+                    Some(batch) => self.activate(batch),
+                    None if has_arrived(layout, &named) => {}
+                    None => return Err(UNKNOWN_BATCH),
+                }
+            }
+            [b"FINISH", number] => {
+                if let Some(batch) = outgoing(number, &[BatchPhase::Committed, BatchPhase::Aborted])
+                {
+                    finish(self.state, batch, self.sink);
+                }
+            }
+            [b"REPAIR", _, _] => {}
+            _ => return Err(ReplyError::SYNTAX),
+        }
+        Ok(())
+    }
+
+    /// Runs `step` within the budget of a request, and commits it or rolls it back.
+    ///
+    /// # Errors
+    /// `step` has failed, or the error is [`BATCH_TOO_LARGE`].
+    fn within_budget(&mut self, mut step: impl FnMut(&mut State) -> Result<()>) -> Result<()> {
+        let outcome = self.atomically(None, |executor| {
+            let start = executor.state.savepoint();
+            let outcome = step(executor.state);
+            if outcome.is_err() && !executor.state.budget().is_exceeded() {
+                executor.state.roll_back_to(start);
+            }
+            Ok(outcome)
+        });
+        outcome.unwrap_or(Err(BATCH_TOO_LARGE))
+    }
+
+    fn freeze(&mut self, layout: &Layout) {
+        let plan = layout.plan().filter(|it| it.is_running && layout.outgoing().is_none());
+        let Some((plan, source)) = plan.zip(layout.local_index()) else { return };
+        let Some((slots, bytes)) = next_slots(self.state, layout, plan) else {
+            return change_plan(self.state, |plan| plan.stop(""));
+        };
+        let now = self.state.stamp.time.0;
+        let batch = Batch {
+            // Log time keeps the numbers rising if a recovery has lost the last batches.
+            number: layout.last_batch_of(source).saturating_add(1).max(now),
+            source: source as u32,
+            target: plan.target,
+            start: slots.start.into(),
+            end: slots.end.into(),
+            epoch: layout.epoch_of(slots.start).0,
+            frozen_at: now,
+            may_evict: plan.may_evict,
+            ..Batch::default()
+        };
+        let result = check_no_load(self.state).and_then(|()| {
+            if layout.shards()[plan.target as usize].is_removed {
+                return Err(TARGET_REMOVED);
+            }
+            if bytes > SLOT_BYTES_MAX || !release_clients(self.state, &slots, self.sink) {
+                return Err(BATCH_TOO_LARGE);
+            }
+            self.within_budget(|state| take_batch(state, batch, bytes))
+        });
+        if let Err(error) = result {
+            change_plan(self.state, |plan| record_failure(plan, slots, error.text()));
+        }
+    }
+
+    fn stage(&mut self, layout: &Layout, named: Batch, offset: u64, bytes: &[u8]) -> Result<()> {
+        let (source, is_target) =
+            (named.source as usize, layout.local_index() == Some(named.target as usize));
+        if layout.is_removed() {
+            return Err(TARGET_REMOVED);
+        }
+        let mut batch = match incoming(layout, &named) {
+            _ if !is_target || layout.others().all(|it| it != source) => return Err(TARGET_BUSY),
+            Some(batch) if batch.phase() == BatchPhase::Staged => return Ok(()),
+            Some(batch) => batch,
+            None if layout.incoming().is_some() => return Err(TARGET_BUSY),
+            None if has_arrived(layout, &named) => return Ok(()),
+            None if named.number <= layout.last_batch_of(source)
+                && !is_injected(Canary::BatchStagedAfterDiscard) =>
+            {
+                return Err(BATCH_ENDED);
+            }
+            None => Batch { received_at: self.state.stamp.time.0, ..named },
+        };
+        let stored = parts(self.state, Side::Incoming);
+        let received: u64 = stored.iter().map(|part| part.len() as u64).sum();
+        if offset < received && !is_injected(Canary::BatchPartStoredTwice) {
+            return Ok(());
+        }
+        if offset > received
+            || named.slots().any(|slot| layout.owner_of(slot) == layout.local_index())
+        {
+            return Err(TARGET_BUSY);
+        }
+        let is_last = received + bytes.len() as u64 >= batch.length;
+        batch.set_phase(if is_last { BatchPhase::Staged } else { BatchPhase::Receiving });
+        self.within_budget(|state| {
+            state.budget().reserve(bytes.len() + if is_last { received as usize } else { 0 })?;
+            change_layout(state, |layout| layout.incoming = Some(batch));
+            if !is_last {
+                put_part(state, Side::Incoming, received, bytes.to_vec());
+                return Ok(());
+            }
+            let whole = stored.iter().map(|part| &part[..]).chain([bytes]).collect::<Vec<_>>();
+            try_batch(state, &batch, whole.concat())
+        })?;
+        if is_last && is_injected(Canary::BatchActivatedEarly) {
+            self.activate(batch);
+        }
+        Ok(())
+    }
+
+    /// Replaces a stored batch with its keys. This cannot fail.
+    fn load(&mut self, side: Side, batch: &Batch, purpose: LoadPurpose) {
+        let Some(bytes) = parts(self.state, side).pop() else { return };
+        // A rollback would keep the reservation, and the keys would need their memory twice.
+        delete_batch(self.state, side);
+        self.state.commit();
+        let loaded = self.within_budget(|state| {
+            state.budget().reserve(bytes.len())?;
+            load_slots(state, &bytes, &batch.slots(), purpose)
+        });
+        if loaded.is_err() {
+            self.memory.release_local_memory_for(self.state, batch.memory_bytes, self.sink);
+            force_load(self.state, &bytes, &batch.slots(), purpose);
+            self.state.commit();
+        }
+    }
+
+    fn abort(&mut self, batch: Batch, error: &[u8]) {
+        self.load(Side::Outgoing, &batch, LoadPurpose::Abort);
+        set_phase(self.state, batch, BatchPhase::Aborted);
+        change_plan(self.state, |plan| record_failure(plan, batch.slots(), error));
+    }
+
+    fn activate(&mut self, batch: Batch) {
+        self.load(Side::Incoming, &batch, LoadPurpose::Activate(time_shift(&batch)));
+        raise_revision(self.state, 0); // records what the batch has raised
+        change_layout(self.state, |layout| {
+            layout.transfer(&batch);
+            layout.raise_batch_number(batch.source as usize, batch.number);
+            (layout.incoming, layout.watch_revision_min) = (None, layout.sent_revision);
+        });
+        self.state.commit();
+    }
+
+    /// Makes the keys agree with the layout, into which those of all other shards have been merged.
+    /// Those shards no longer accept this shard's earlier batches. If there are many keys to delete,
+    /// the step must be repeated.
+    fn repair(&mut self, revision: u64, open_number: u64) {
+        raise_revision(self.state, revision);
+        change_layout(self.state, LayoutRecord::take_lost_slots);
+        self.state.commit();
+        let Some(layout) = &self.state.shard().cloned() else { return };
+        match layout.incoming() {
+            Some(batch) if batch.phase() == BatchPhase::Staged && has_arrived(layout, &batch) => {
+                self.activate(batch);
+            }
+            Some(batch) if batch.number != open_number || layout.record().has_ended(&batch) => {
+                delete_batch(self.state, Side::Incoming);
+                change_layout(self.state, |layout| layout.incoming = None);
+                self.state.commit();
+            }
+            _ => {}
+        }
+        let owned = layout.owned_slots();
+        if let Some(batch) = layout.outgoing() {
+            // A slot that has left and returned keeps its old keys, like all slots of this state.
+            if batch.slots().any(|slot| owned.contains(slot)) {
+                self.load(Side::Outgoing, &batch, LoadPurpose::Abort);
+            }
+            delete_batch(self.state, Side::Outgoing);
+            change_layout(self.state, |layout| layout.outgoing = None);
+            self.state.commit();
+        }
+        let mut foreign =
+            SlotSet::all().difference(&owned).ranges().collect::<Vec<_>>().into_iter();
+        let start = self.state.work().mark();
+        if foreign.all(|slots| delete_slots(self.state, &slots, start, self.sink)) {
+            let revision = next_revision(self.state);
+            change_layout(self.state, |layout| {
+                (layout.needs_repair, layout.watch_revision_min) = (false, revision);
+                layout.sent_revision = revision;
+            });
+            change_plan(self.state, |plan| plan.stop("the shard was recovered"));
+        }
+    }
+}
+
+/// Returns the incoming batch, if it is the one that a step names.
+fn incoming(layout: &Layout, named: &Batch) -> Option<Batch> {
+    layout.incoming().filter(|it| (it.source, it.number) == (named.source, named.number))
+}
+
+/// Returns whether the target of a batch is known to have activated it.
+fn has_arrived(layout: &Layout, batch: &Batch) -> bool {
+    layout.epoch_of(batch.slots().start).0 > batch.epoch
+}
+
+fn set_phase(state: &mut State, mut batch: Batch, phase: BatchPhase) {
+    batch.set_phase(phase);
+    change_layout(state, |layout| layout.outgoing = Some(batch));
+}
+
+/// Returns what the target adds to the source's log times. The two can differ by hours. The target
+/// has read its clock after the source, so no lock ends early.
+fn time_shift(batch: &Batch) -> i64 {
+    let shift = batch.received_at.wrapping_sub(batch.frozen_at) as i64;
+    if is_injected(Canary::MoveKeepsTimes) { 0 } else { shift }
+}
+
+/// Raises the revision to at least `floor`, and records how far it is ahead of log time. Otherwise a
+/// recovery would reuse fencing tokens.
+pub(super) fn raise_revision(state: &mut State, floor: u64) {
+    state.raise_revision(floor.min(i64::MAX as u64));
+    let lead = state.revision.saturating_sub(state.revision_of_log_time());
+    change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
+}
+
+/// Returns a revision that is higher than that of any earlier `WATCH`, and no higher than that of a
+/// later one.
+fn next_revision(state: &mut State) -> u64 {
+    state.raise_revision(state.revision.saturating_add(1));
+    state.revision
+}
+
+/// Chooses the next batch of a plan. Returns its slots and the bytes of their keys, which are counted
+/// only until they exceed [`SLOT_BYTES_MAX`].
+fn next_slots(state: &State, layout: &Layout, plan: &MovePlan) -> Option<(Range<u16>, u64)> {
+    let remaining = plan.wanted_slots().intersection(layout.served_slots());
+    // A feed records this shard, so its stream leaves only when the shard has no other slots.
+    let is_last = remaining == *layout.served_slots();
+    let range = remaining.difference(&state.feed_slots()).ranges().next();
+    let range = range.or_else(|| remaining.ranges().next().filter(|_| is_last))?;
+    let (databases, end) = (used_databases(state), range.end.min(layout.epoch_of(range.start).1));
+    let (mut slots, mut total) = (range.start..range.start, 0);
+    for slot in (range.start..end).take(if plan.batch_bytes_max == 0 { 1 } else { BATCH_SLOTS_MAX })
+    {
+        let limit = if slots.is_empty() { SLOT_BYTES_MAX } else { plan.batch_bytes_max };
+        let mut items = databases.iter().flat_map(|db| state.keyspace.items(*db, slot));
+        match items
+            .try_fold(total, |sum, item| Some(sum + item.used_bytes()).filter(|it| *it <= limit))
+        {
+            None if slots.is_empty() => return Some((slot..slot + 1, u64::MAX)),
+            Some(sum) if sum <= limit => (slots.end, total) = (slot + 1, sum),
+            _ => break,
+        }
+    }
+    Some((slots, total))
+}
+
+/// Redirects the commands that are blocked on `slots`, and returns their pending jobs without counting
+/// the delivery. Both belong to connections of this shard. Returns false if a job has no list to
+/// return to.
+fn release_clients(state: &mut State, slots: &Range<u16>, sink: &mut dyn Sink) -> bool {
+    let waiters = state.waiters.iter().filter_map(|(number, waiter)| {
+        // A command that blocked before the group became a shard can have keys in several slots.
+        let argv: Vec<&[u8]> = waiter.argv.iter().map(|argument| &**argument).collect();
+        let slot =
+            resolve(&argv).ok()?.keys.extract(&argv).map(slot_of).find(|it| slots.contains(it));
+        Some((number, slot.filter(|_| !is_injected(Canary::WaiterSurvivesMove))?))
+    });
+    for (number, slot) in waiters.collect::<Vec<_>>() {
+        finish_waiter(state, number, Some(Outcome::Reply(Reply::Error(not_served(slot)))), sink);
+    }
+    if is_injected(Canary::JobsStayBehind) {
+        return true;
+    }
+    for job in jobs_in(state, slots) {
+        uncount_delivery(state, &job);
+        return_and_report(state, &job, sink);
+    }
+    jobs_in(state, slots).is_empty()
+}
+
+/// Replaces the keys of a batch's slots with the batch. `key_bytes` is the size of those keys.
+fn take_batch(state: &mut State, batch: Batch, key_bytes: u64) -> Result<()> {
+    let (start, before) = (state.work().mark(), state.charged_bytes());
+    let (bytes, keys) = take_slots(state, &batch.slots())?;
+    let instructions = state.work().instructions_since(start).max(1);
+    let (length, memory_bytes) = (bytes.len() as u64, before.saturating_sub(state.charged_bytes()));
+    let work_ms = instructions / (INSTRUCTIONS_PER_SECOND / 1000);
+    put_batch(state, Side::Outgoing, bytes, memory_bytes);
+    change_layout(state, |layout| {
+        layout.outgoing = Some(Batch { length, keys, memory_bytes, work_ms, ..batch });
+        layout.raise_batch_number(batch.source as usize, batch.number);
+    });
+    // Indexes can make a byte a hundred times as expensive.
+    let affordable = key_bytes.saturating_mul(FREEZE_INSTRUCTIONS) / instructions;
+    change_plan(state, |plan| {
+        let next = affordable.min(2 * plan.batch_bytes_max.max(key_bytes));
+        plan.batch_bytes_max =
+            if keys > 0 { next } else { plan.batch_bytes_max }.clamp(1, BATCH_BYTES[1]);
+    });
+    Ok(())
+}
+
+/// Loads a whole batch and rolls that back. If its keys fit, stores it and reserves their memory.
+fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> Result<()> {
+    check_no_load(state)?;
+    delete_batch(state, Side::Incoming);
+    let (start, before, was_full) = (state.savepoint(), state.stored_bytes(), state.is_full());
+    load_slots(state, &bytes, &batch.slots(), LoadPurpose::Stage(time_shift(batch)))?;
+    let memory_bytes = state.stored_bytes().saturating_sub(before);
+    let exceeds_limit = state.memory_limit().is_some_and(|limit| state.used_bytes() > limit);
+    // With eviction, the batch is admitted like a write, and the leader makes room afterwards.
+    let is_too_much = if batch.may_evict && state.evicts() { was_full } else { exceeds_limit };
+    if is_too_much && batch.keys > 0 && !is_injected(Canary::BatchMemoryUnchecked) {
+        return Err(TARGET_FULL);
+    }
+    state.roll_back_to(start);
+    put_batch(state, Side::Incoming, bytes, memory_bytes);
+    Ok(())
+}
+
+/// Decides how a plan continues after the batch of `slots` has failed with this error reply.
+fn record_failure(plan: &mut MovePlan, slots: Range<u16>, error: &[u8]) {
+    if error == BATCH_TOO_LARGE.text() && slots.len() == 1 {
+        plan.skip(slots);
+    } else if error == BATCH_TOO_LARGE.text() {
+        plan.batch_bytes_max = 0;
+    } else if error.starts_with(b"TRYAGAIN") {
+        (plan.timeouts, plan.batch_bytes_max) = (plan.timeouts + 1, plan.batch_bytes_max / 2);
+        if plan.timeouts >= TIMEOUTS_MAX {
+            plan.stop(TOO_SLOW);
+        }
+    } else {
+        let text = String::from_utf8_lossy(&error[..error.len().min(ERROR_BYTES_MAX)]);
+        plan.stop(text.split_once(' ').map_or(&text, |(_code, text)| text));
+    }
+}
+
+/// Ends the batches of `source` up to `number`, so that no late step can bring one back.
+fn discard(state: &mut State, layout: &Layout, source: u64, number: u64) {
+    let is_ended = |it: Batch| u64::from(it.source) == source && it.number <= number;
+    // Until a repair has decided, the batch may be the only copy of keys that this shard had activated.
+    if layout.incoming().is_some_and(is_ended) && !layout.needs_repair() {
+        delete_batch(state, Side::Incoming);
+        change_layout(state, |layout| layout.incoming = None);
+    }
+    change_layout(state, |layout| layout.raise_batch_number(source as usize, number));
+}
+
+/// Ends a batch on its source, after the target has activated or discarded it.
+fn finish(state: &mut State, batch: Batch, sink: &mut dyn Sink) {
+    delete_batch(state, Side::Outgoing);
+    change_layout(state, |layout| layout.outgoing = None);
+    if batch.phase() == BatchPhase::Committed {
+        let revision = next_revision(state);
+        change_layout(state, |layout| {
+            layout.transfer(&batch);
+            layout.sent_revision = revision;
+            if let Some(plan) = &mut layout.plan {
+                plan.moved_keys = plan.moved_keys.saturating_add(batch.keys);
+                plan.moved_bytes = plan.moved_bytes.saturating_add(batch.memory_bytes);
+                plan.timeouts = 0;
+            }
+        });
+        end_subscriptions(state, &batch.slots(), sink);
+    }
+}
+
+/// Ends the subscriptions to the shard channels of `slots`, and tells the clients as Redis does.
+fn end_subscriptions(state: &mut State, slots: &Range<u16>, sink: &mut dyn Sink) {
+    let ended = state.subscriptions.of_shard_channels(|name| slots.contains(&slot_of(name)));
+    for (channel, subscriber) in ended {
+        state.change_subscriptions(|all| all.remove(SubscriptionKind::Shard, &channel, subscriber));
+        state.commit();
+        if is_local_node(state, subscriber.node, sink) {
+            let count = Reply::Int(state.subscriptions.counts_of(subscriber).shards as i64);
+            let message = vec![Reply::bulk(b"sunsubscribe"), Reply::bulk(&channel), count];
+            sink.message(subscriber, &Reply::Push(message));
+        }
+    }
+}
+
+/// Deletes everything in `slots`, which another shard serves. Returns false if the work since the mark
+/// `start` has reached its limit first.
+fn delete_slots(state: &mut State, slots: &Range<u16>, start: u64, sink: &mut dyn Sink) -> bool {
+    state.commit();
+    let feeds = all_feeds(state).filter(|feed| slots.contains(&slot_of(feed.key)));
+    for (db, key) in feeds.map(|feed| (feed.db, feed.key.to_vec())).collect::<Vec<_>>() {
+        delete_feed(state, db, &key);
+        state.commit();
+    }
+    release_clients(state, slots, sink);
+    end_subscriptions(state, slots, sink);
+    for db in used_databases(state) {
+        for slot in slots.clone() {
+            let count = state.keyspace.items(db, slot).len();
+            for position in (0..count).rev() {
+                state.work().insert(1);
+                state.remove(Location { db, slot, position });
+                state.commit();
+                if !state.work().is_below(start, DUE_WORK_MAX) {
+                    return false;
+                }
+            }
+        }
+    }
+    true
+}

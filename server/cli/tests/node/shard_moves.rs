@@ -1,0 +1,219 @@
+//! What clients see while slots move. The steps of a move are tested in
+//! `core/tests/machine/shard_moves.rs`, and faults at each step in the simulator.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, thread};
+
+use redis::Commands as _;
+use redis::cluster::ClusterClient;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::shard::{Layout, tag_for_slot};
+
+use crate::harness::{Client, format_reply, next_reply, query, wait_for};
+use crate::shards::{Shards, fields};
+
+fn layout(client: &mut Client) -> Layout {
+    let Ok(Reply::Array(fields)) = client.call(&["INSPECT", "SHARDS"]) else { panic!("no map") };
+    match fields.iter().skip_while(|field| **field != Reply::bulk(b"layout")).nth(1) {
+        Some(Reply::Bulk(bytes)) => Layout::decode(bytes).expect("the layout is valid"),
+        other => panic!("no layout: {other:?}"),
+    }
+}
+
+fn wait_for_move(source: &mut Client) {
+    let plan = wait_for("the move has ended", || {
+        let layout = layout(source);
+        layout.plan().cloned().filter(|plan| !plan.is_running && layout.outgoing().is_none())
+    });
+    assert_eq!((&*plan.error, &*plan.skipped), ("", ""));
+}
+
+fn move_slots(source: &mut Client, arguments: &str) {
+    assert_eq!(query(source, &format!("CLUSTER MOVESLOTS {arguments}")), "OK");
+    wait_for_move(source);
+}
+
+/// Sends a command to the first shard, and follows its redirects.
+fn route(shards: &Shards, clients: &mut [Client; 2], line: &str) -> String {
+    let mut shard = 0;
+    loop {
+        let reply = query(&mut clients[shard], line);
+        let Some(address) = reply.strip_prefix("-MOVED ") else { return reply };
+        shard = usize::from(address.ends_with(&format!(":{}", shards.nodes[1][0].port)));
+    }
+}
+
+#[test]
+fn clients_see_only_redirects_and_searches_stay_complete() {
+    const KEYS: u16 = 200;
+    let (shards, is_done) = (Shards::start(2, 1, &[]), AtomicBool::new(false));
+    let key = |number: u16| format!("doc:{{{}}}", tag_for_slot(number % KEYS * 40));
+    let (mut a, mut b) = (shards.client(0), shards.client(1));
+    assert_eq!(query(&mut a, "FT.CREATE i SCHEMA n NUMERIC"), "OK");
+    for number in 0..KEYS {
+        assert_eq!(
+            query(&mut a, &format!("HSET {} n 0 text {}", key(number), "x".repeat(9000))),
+            "2"
+        );
+    }
+    let write = |mut clients: [Client; 2]| {
+        for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            let (key, count) = (key((number % u32::from(KEYS)) as u16), number / u32::from(KEYS));
+            let lines = [
+                format!("HDEL {key} absent"),
+                format!("HGET {key} n"),
+                format!("HINCRBY {key} n 1"),
+            ];
+            let replies = lines.map(|line| route(&shards, &mut clients, &line));
+            assert_eq!(replies, [0, count, count + 1].map(|it| it.to_string()));
+        }
+    };
+    let search = |mut client: Client| {
+        while !is_done.load(Ordering::Relaxed) {
+            assert_eq!(query(&mut client, "FT.SEARCH i * LIMIT 0 0"), format!("[{KEYS}]"));
+        }
+    };
+    let write_with_redis_rs = || {
+        let client = ClusterClient::new([format!("redis://127.0.0.1:{}", shards.nodes[0][0].port)]);
+        let mut connection = client.and_then(|it| it.get_connection()).expect("connect to cluster");
+        for number in (0..u16::MAX).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            assert_eq!(connection.hincr(key(number), "m", 1), Ok(number / KEYS + 1));
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(write_with_redis_rs);
+        scope.spawn(|| write([0, 1].map(|shard| shards.client(shard))));
+        scope.spawn(|| search(shards.client(1)));
+        let moves = scope.spawn(|| {
+            move_slots(&mut a, "b 0-7999");
+            move_slots(&mut b, "a 0-3999");
+        });
+        let result = moves.join();
+        is_done.store(true, Ordering::Relaxed);
+        result.expect("both moves succeed");
+    });
+    assert_eq!([query(&mut a, "DBSIZE"), query(&mut b, "DBSIZE")], ["100", "100"]);
+    assert!(query(&mut b, "CLUSTER NODES").contains(" 4000-7999 8192-16383\n"));
+}
+
+#[test]
+fn blocked_clients_and_subscribers_are_sent_to_the_new_owner() {
+    let shards = Shards::start(2, 1, &[]);
+    let ([mut a, mut worker, mut subscriber], key) =
+        ([0; 3].map(|_| shards.client(0)), shards.key(0, "k"));
+    worker.send(&["BLPOP", &key, "0"]).unwrap();
+    query(&mut subscriber, &format!("SSUBSCRIBE {key}"));
+    wait_for("the worker is blocked", || {
+        shards.nodes[0][0].info("blocked_clients").filter(|it| it == "1")
+    });
+    move_slots(&mut a, "b 0");
+    assert_eq!(next_reply(&mut worker), format!("-MOVED 0 127.0.0.1:{}", shards.nodes[1][0].port));
+    assert_eq!(next_reply(&mut subscriber), format!("[sunsubscribe {key} 0]"));
+    assert_eq!([query(&mut worker, "PING"), query(&mut subscriber, "PING")], ["PONG"; 2]);
+}
+
+#[test]
+fn source_serves_again_while_the_target_is_frozen() {
+    let shards = Shards::start(2, 1, &[]);
+    let (mut a, key) = (shards.client(0), shards.key(0, "k"));
+    assert_eq!(query(&mut a, &format!("SET {key} kept")), "OK");
+    let (mut worker, list) = (shards.client(0), shards.key(0, "list"));
+    worker.send_raw(format!("BLPOP {list} 0\r\nRPUSH {list} later\r\n").as_bytes()).unwrap();
+    wait_for("the worker is blocked", || {
+        shards.nodes[0][0].info("blocked_clients").filter(|it| it == "1")
+    });
+    shards.nodes[1][0].pause();
+    assert_eq!(query(&mut a, "CLUSTER MOVESLOTS b 0"), "OK");
+    wait_for("the batch is frozen", || layout(&mut a).outgoing());
+    wait_for("the batch is aborted", || {
+        (query(&mut a, &format!("GET {key}")) == "kept").then_some(())
+    });
+    // The second command must not overtake the retry of the first.
+    let moved = format!("-MOVED 0 127.0.0.1:{}", shards.nodes[0][0].port);
+    assert_eq!([next_reply(&mut worker), next_reply(&mut worker)], [&*moved; 2]);
+    wait_for("a retry is served", || {
+        (query(&mut worker, &format!("LLEN {list}")) == "0").then_some(())
+    });
+    shards.nodes[1][0].signal("CONT");
+    wait_for_move(&mut a);
+    assert_eq!(query(&mut shards.client(1), &format!("GET {key}")), "kept");
+}
+
+#[test]
+fn shard_that_starts_from_an_old_copy_gives_up_the_slots_that_have_moved() {
+    let mut shards = Shards::start(2, 1, &[]);
+    let (key, [dir, copy]) =
+        (shards.key(0, "k"), ["a1", "copy"].map(|it| shards.dir.path().join(it)));
+    assert_eq!(query(&mut shards.client(0), &format!("SET {key} old")), "OK");
+    shards.nodes[0][0].kill();
+    assert!(
+        std::process::Command::new("cp").arg("-R").args([&dir, &copy]).status().unwrap().success()
+    );
+    shards.nodes[0][0].restart();
+    move_slots(&mut shards.client(0), "b 0");
+
+    shards.nodes[0][0].kill();
+    fs::remove_dir_all(&dir).and_then(|()| fs::rename(&copy, &dir)).unwrap();
+    shards.nodes[0][0].restart();
+    let mut a = shards.client(0);
+    wait_for("the shard is repaired", || {
+        query(&mut a, &format!("GET {key}")).starts_with("-MOVED").then_some(())
+    });
+    assert_eq!([query(&mut a, "DBSIZE"), query(&mut a, "SET bar 1")], ["0", "OK"]);
+}
+
+#[test]
+fn removed_shard_sends_its_clients_away() {
+    let shards = Shards::start(2, 1, &[]);
+    let (mut b, mut subscriber) = (shards.client(1), shards.client(1));
+    query(&mut subscriber, "SUBSCRIBE news");
+    move_slots(&mut b, "a 8192-16383");
+    assert_eq!(query(&mut b, "CLUSTER LEAVE"), "OK");
+    subscriber.assert_closed();
+    for line in ["SUBSCRIBE news", "PUBLISH news 1", "FT.SEARCH i *", "ACL SETUSER bob"] {
+        assert!(
+            query(&mut b, line).starts_with("-CLUSTERDOWN this shard has been removed"),
+            "{line}"
+        );
+    }
+    assert!(query(&mut b, "GET foo").starts_with("-MOVED"));
+}
+
+#[test]
+fn client_that_has_cached_a_missing_key_is_told_about_the_move() {
+    let shards = Shards::start(2, 1, &[]);
+    let (mut reader, mut listener) = (shards.client(0), shards.client(0));
+    let id = query(&mut listener, "CLIENT ID");
+    query(&mut listener, "SUBSCRIBE __redis__:invalidate");
+    assert_eq!(query(&mut reader, &format!("CLIENT TRACKING on REDIRECT {id}")), "OK");
+    assert_eq!(query(&mut reader, &format!("GET {}", shards.key(0, "missing"))), "Nil");
+    move_slots(&mut reader, "b 0");
+    assert!(next_reply(&mut listener).starts_with("[message __redis__:invalidate"));
+}
+
+/// The new shard has no index until it has joined, and no search may depend on that.
+#[test]
+fn searches_work_while_a_shard_is_added() {
+    let shards = Shards::start_without_slots(2, 1, &[]);
+    let (mut a, mut b) = (shards.client(0), shards.client(1));
+    let describe = |client: &mut Client| {
+        let own = fields(&client.call(&["INSPECT", "SHARDS"]).unwrap());
+        ["cluster-id", "nodes"].map(|name| format_reply(&own[name]))
+    };
+    let ([id, nodes], [new_id, new_nodes]) = (describe(&mut a), describe(&mut b));
+    assert_eq!(query(&mut a, &format!("CLUSTER ASSIGN a {id} 0 16383 {nodes}")), "OK");
+    assert_eq!(query(&mut a, "FT.CREATE i SCHEMA n NUMERIC"), "OK");
+    assert_eq!(query(&mut a, &format!("HSET {{{}}} n 1", tag_for_slot(16383))), "1");
+    let sizes = query(&mut a, "INSPECT SLOTS 16382");
+    assert!(sizes.starts_with("[0 ") && sizes != "[0 0]", "{sizes}");
+
+    assert_eq!(query(&mut a, &format!("CLUSTER ADDSHARD b {new_id} {new_nodes}")), "OK");
+    assert_eq!(query(&mut a, "FT.SEARCH i * LIMIT 0 0"), "[1]");
+    assert_eq!(query(&mut b, "CLUSTER MERGE nonsense"), "-ERR syntax error");
+    let bytes = layout(&mut a).encode();
+    let header = format!("*3\r\n$7\r\nCLUSTER\r\n$5\r\nMERGE\r\n${}\r\n", bytes.len());
+    b.send_raw(&[header.as_bytes(), &bytes, b"\r\n"].concat()).unwrap();
+    assert_eq!(next_reply(&mut b), "OK");
+    move_slots(&mut a, "b 16383");
+    assert_eq!([query(&mut a, "FT.SEARCH i * LIMIT 0 0"), query(&mut b, "DBSIZE")], ["[1]", "1"]);
+}

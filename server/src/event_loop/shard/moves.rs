@@ -1,0 +1,280 @@
+//! What the leader of a shard does about slots: it proposes the steps of a move
+//! (`core/src/machine/shard/moves.rs`), repairs the layout after a recovery, and learns where the
+//! slots of other shards have moved.
+//!
+//! The next step depends only on the applied layout, so a new leader continues where the last one
+//! has stopped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::reply::Reply;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::Principal;
+use steadfast_core::machine::shard::{BATCH_TOO_LARGE, MOVE_STEP, SHARD, UNKNOWN_BATCH};
+use steadfast_core::shard::{Batch, BatchPhase, Layout, SlotSet};
+use steadfast_replication::types::Role;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{RETRY_PAUSE, ShardNode, UPDATE_RETRY_PAUSE, is_temporary};
+use crate::shard::{Command, Receiver, Request, Response};
+
+/// The most bytes of a batch in one step.
+const PART_BYTES: usize = 1 << 20;
+/// A batch that may take longer than this many milliseconds is not tried again if it is late.
+const REPEATED_MS_MAX: u64 = 5000;
+/// The longest pause between two batches.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+const NO_ANSWER: ReplyError = ReplyError::from_static("TRYAGAIN the shard has not answered");
+
+/// What a leader must do next.
+enum Work {
+    Repair,
+    Freeze,
+    /// Continue with the outgoing batch.
+    Send(Batch),
+}
+
+fn internal<const N: usize>(name: &'static [u8], arguments: [Bytes; N]) -> Command {
+    let argv = [name.into()].into_iter().chain(arguments).collect();
+    Command { user: Principal::INTERNAL.user.to_vec(), argv, ..Command::default() }
+}
+
+fn number(number: u64) -> Bytes {
+    number.to_string().into()
+}
+
+impl ShardNode {
+    /// While this node leads, runs the moves and the repairs of its shard.
+    pub(super) async fn move_slots(self) {
+        let mut frozen_at = Instant::now();
+        loop {
+            let result = match self.links.wait_for(|| self.next_work()).await {
+                Work::Repair => self.repair().await,
+                Work::Freeze => {
+                    frozen_at = Instant::now();
+                    self.log(internal(MOVE_STEP, ["FREEZE".into()])).await
+                }
+                Work::Send(batch) if batch.phase() == BatchPhase::Frozen => {
+                    self.decide(batch).await
+                }
+                Work::Send(batch) => {
+                    let result = self.finish(batch).await;
+                    // Scans, flushes and searches need a time in which no batch is on its way.
+                    sleep(frozen_at.elapsed().min(PAUSE_MAX)).await;
+                    result
+                }
+            };
+            if result.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        let replica = &self.event_loop.borrow().replica;
+        replica.status().role() == Role::Leader && replica.is_registered()
+    }
+
+    fn next_work(&self) -> Option<Work> {
+        self.is_leader().then_some(())?;
+        self.with_layout(|layout| {
+            if layout.needs_repair() {
+                return Some(Work::Repair);
+            }
+            if let Some(batch) = layout.outgoing() {
+                return Some(Work::Send(batch));
+            }
+            let target = layout.plan().filter(|plan| plan.is_running)?.target as usize;
+            // Slots must not pause for a target that is down, or get older users and settings.
+            let (shard, version) = (&layout.shards()[target], Some(layout.version()));
+            let view = self.links.view(target, shard);
+            let is_ready = view.status.is_available && view.version >= version;
+            (is_ready || shard.is_removed || layout.is_removed()).then_some(Work::Freeze)
+        })
+    }
+
+    /// Logs a command in this shard.
+    async fn log(&self, command: Command) -> Result<(), ReplyError> {
+        match self.propose(&command, UnixMillis(u64::MAX)).await {
+            Some(Reply::Error(error)) => Err(error),
+            Some(_) => Ok(()),
+            None => Err(NO_ANSWER),
+        }
+    }
+
+    /// Logs a step in another shard.
+    async fn log_in<const N: usize>(
+        &self,
+        shard: usize,
+        step: [Bytes; N],
+    ) -> Result<Response, ReplyError> {
+        let response =
+            self.links.request(shard, Request::MoveStep(internal(MOVE_STEP, step))).await;
+        let response = response.or(Err(NO_ANSWER))?;
+        response.to_reply().map(|_| response)
+    }
+
+    /// Sends the batch to its target, and commits it if the target accepts it in time.
+    async fn decide(&self, batch: Batch) -> Result<(), ReplyError> {
+        let now = self.log_time().0;
+        let staged = timeout(Duration::from_millis(batch.deadline().saturating_sub(now)), async {
+            loop {
+                match self.stage(batch).await {
+                    Err(error) if is_temporary(&error) => sleep(RETRY_PAUSE).await,
+                    outcome => return outcome,
+                }
+            }
+        });
+        let number = number(batch.number);
+        // Another attempt with a large slot would stall both shards for as long again.
+        let is_large = batch.deadline() - batch.frozen_at > REPEATED_MS_MAX;
+        match staged.await.unwrap_or(Err(if is_large { BATCH_TOO_LARGE } else { NO_ANSWER })) {
+            Ok(()) => self.log(internal(MOVE_STEP, ["COMMIT".into(), number])).await,
+            Err(error) => {
+                let (slots, text) = (SlotSet::from_iter([batch.slots()]), error.text());
+                tracing::warn!("slots {slots} stay in this shard for now: {}", text.escape_ascii());
+                let error = Bytes::copy_from_slice(text);
+                self.log(internal(MOVE_STEP, ["ABORT".into(), number, error])).await
+            }
+        }
+    }
+
+    async fn stage(&self, batch: Batch) -> Result<(), ReplyError> {
+        for offset in (0..batch.length as usize).step_by(PART_BYTES) {
+            let part = {
+                let node = self.event_loop.borrow();
+                let current = node.machine().shard().and_then(Layout::outgoing);
+                let bytes = node.machine().outgoing_batch();
+                let bytes = bytes.filter(|_| current.is_some_and(|it| it.number == batch.number));
+                let rest = bytes.as_ref().and_then(|bytes| bytes.get(offset..)).ok_or(NO_ANSWER)?;
+                Bytes::copy_from_slice(&rest[..rest.len().min(PART_BYTES)])
+            };
+            let step = ["STAGE".into(), batch.to_bytes().into(), number(offset as u64), part];
+            self.log_in(batch.target as usize, step).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the target the decision about a batch, and then ends the batch.
+    async fn finish(&self, batch: Batch) -> Result<(), ReplyError> {
+        let target = batch.target as usize;
+        if self.with_layout(|it| Some(it.shards()[target].is_removed)) == Some(true) {
+            // A shard leaves only when it has activated or discarded its last batch.
+        } else if batch.phase() == BatchPhase::Committed {
+            let activated = self.log_in(target, ["ACTIVATE".into(), batch.to_bytes().into()]).await;
+            if activated.as_ref().is_err_and(|error| *error == UNKNOWN_BATCH) {
+                self.stage(batch).await?;
+            } else if activated.is_err() && is_injected(Canary::BatchAbortedAfterCommit) {
+                let step = ["ABORT".into(), number(batch.number), "TRYAGAIN".into()];
+                self.log(internal(MOVE_STEP, step)).await?;
+            }
+            activated?;
+        } else {
+            let step = ["DISCARD".into(), number(batch.source.into()), number(batch.number)];
+            self.log_in(target, step).await?;
+        }
+        self.log(internal(MOVE_STEP, ["FINISH".into(), number(batch.number)])).await
+    }
+
+    /// Ends this shard's batches in every other shard, merges their layouts, and then serves again.
+    async fn repair(&self) -> Result<(), ReplyError> {
+        let (mut confirmed, mut revision) = (BTreeMap::new(), 0);
+        let local = self.with_layout(Layout::local_index).ok_or(NO_ANSWER)?;
+        // A merge can add shards.
+        while let Some(shard) =
+            self.with_layout(|it| it.others().find(|at| !confirmed.contains_key(at)))
+        {
+            // If another leader has finished the repair, no batch that it has begun may be ended. Such
+            // a batch has a higher number than the time of any entry that this node has applied.
+            let time = self.event_loop.borrow().machine().last_stamp().time.0.saturating_sub(1);
+            let seen = self.fetch_layout(shard).await.ok_or(NO_ANSWER)?;
+            self.log(internal(SHARD, ["MERGE".into(), seen.encode().into()])).await?;
+            self.with_layout(|layout| layout.needs_repair().then_some(())).ok_or(NO_ANSWER)?;
+            let last = number(seen.last_batch_of(local).max(time));
+            let response =
+                self.log_in(shard, ["DISCARD".into(), number(local as u64), last]).await?;
+            let layout = Layout::decode(&response.bytes).ok_or(NO_ANSWER)?;
+            self.log(internal(SHARD, ["MERGE".into(), response.bytes])).await?;
+            confirmed.insert(shard, layout.outgoing().map_or(0, |batch| batch.number));
+            revision = revision.max(response.revision_max);
+        }
+        let source = self.with_layout(|layout| Some(layout.incoming()?.source as usize));
+        let open = source.and_then(|source| confirmed.get(&source)).copied().unwrap_or(0);
+        while self.with_layout(|layout| Some(layout.needs_repair())) == Some(true) {
+            self.log(internal(MOVE_STEP, ["REPAIR".into(), number(revision), number(open)]))
+                .await?;
+        }
+        let slots = self.with_layout(|layout| Some(layout.owned_slots())).unwrap_or_default();
+        tracing::info!("all shards have confirmed the slots of this recovered shard: {slots}");
+        Ok(())
+    }
+
+    async fn fetch_layout(&self, shard: usize) -> Option<Layout> {
+        Layout::decode(&self.links.request(shard, Request::Layout(())).await.ok()?.bytes)
+    }
+
+    /// While this node leads, logs what other shards know about shards and slots.
+    pub(super) async fn follow_layouts(self) {
+        // For each shard, the digests of its map and of this shard's when they were last compared.
+        let mut compared = BTreeMap::new();
+        loop {
+            let find = |layout: &Layout| {
+                let (own, mut others) = (layout.map_digest(), layout.others());
+                others.find(|at| {
+                    let is_new = |it: u64| it != own && compared.get(at) != Some(&(it, own));
+                    self.links.map_digest_of(*at).is_some_and(is_new)
+                })
+            };
+            let shard =
+                self.links.wait_for(|| self.is_leader().then(|| self.with_layout(find))?).await;
+            let Some(other) = self.fetch_layout(shard).await else {
+                sleep(UPDATE_RETRY_PAUSE).await;
+                continue;
+            };
+            let is_known = self.with_layout(|layout| {
+                let is_known = !layout.merge(0, &other).is_ok_and(|merged| merged != *layout);
+                is_known.then(|| layout.map_digest())
+            });
+            match is_known {
+                Some(own) => drop(compared.insert(shard, (other.map_digest(), own))),
+                None => {
+                    drop(self.log(internal(SHARD, ["MERGE".into(), other.encode().into()])).await);
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Returns false for the first part of a batch that this shard could not put together and decode.
+    /// Keys would be evicted for its parts, and the batch would then be refused.
+    pub(super) fn has_room_for(&self, step: &Command) -> bool {
+        let node = self.event_loop.borrow();
+        let machine = node.machine();
+        let batch = match &step.argv[..] {
+            [_, name, batch, offset, _] if name == "STAGE" && offset == "0" => {
+                Batch::from_bytes(batch)
+            }
+            _ => None,
+        };
+        let is_new = machine.shard().is_some_and(|layout| layout.incoming().is_none());
+        let limits = machine.total_bytes_max().zip(machine.configured_limit());
+        batch.filter(|_| is_new).zip(limits).is_none_or(|(batch, (total, limit))| {
+            let stored = machine.stored_bytes().saturating_add(batch.length).min(limit);
+            stored.saturating_add(batch.length.saturating_mul(2)) <= total
+        })
+    }
+
+    /// Returns the answer to a request for the layout, or to a step that has produced `reply`.
+    pub(super) fn layout_response(&self, reply: &Reply<'_>) -> Option<Response> {
+        let node = self.event_loop.borrow();
+        let mut response = Response::from_reply(reply, 0);
+        response.bytes = node.machine().shard()?.encode().into();
+        response.revision_max = node.machine().revision_max();
+        Some(response)
+    }
+}

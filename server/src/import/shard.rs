@@ -1,0 +1,159 @@
+//! Selects the part of a load that belongs to one shard: the keys and the commands of its slots.
+//! Each shard has its own `copier`, which gets all steps of the source.
+
+use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::commands::resolve;
+use steadfast_core::shard::{SlotSet, slot_of_command};
+
+use super::ImportError;
+use super::copier::only_changes_search_metadata;
+use super::feed::ImportStep;
+use super::metadata::{Argv, Definition};
+use super::plan::{Pass, Selection};
+use super::report::{ImportStats, display_key};
+use crate::redis_format::{RdbEntry, RdbItem};
+
+/// Selects those keys of another selection that are in these slots.
+pub struct InSlots(pub SlotSet, pub Box<dyn Selection>);
+
+impl Selection for InSlots {
+    fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
+        self.0.contains(slot_of(&entry.key)).then(|| self.1.select_key(entry, stats))?
+    }
+
+    fn selects(&self, item: &RdbItem) -> bool {
+        self.1.selects(item)
+    }
+}
+
+/// The shards that must run a command of the source.
+enum Route {
+    Slot(u16),
+    /// The command is sent once for each key, with this name and this many arguments.
+    EachKey(&'static [u8], usize),
+    AllShards,
+    OneShard,
+}
+
+fn route(args: &[Vec<u8>]) -> Result<Route, ImportError> {
+    let name = args[0].to_ascii_uppercase();
+    let argv: Vec<_> = args.iter().map(Vec::as_slice).collect();
+    let slot = match (&*name, resolve(&argv)) {
+        (
+            b"SELECT" | b"PING" | b"MULTI" | b"EXEC" | b"FLUSHALL" | b"FLUSHDB" | b"FUNCTION"
+            | b"SCRIPT",
+            _,
+        ) => return Ok(Route::AllShards),
+        // The copier reports an unknown command.
+        (b"PUBLISH", _) | (_, Err(_)) => return Ok(Route::OneShard),
+        _ if only_changes_search_metadata(&name, args) => return Ok(Route::OneShard),
+        (_, Ok(spec)) => slot_of_command(spec, &argv),
+    };
+    match (&*name, slot) {
+        (_, Ok(Some(slot))) => Ok(Route::Slot(slot)),
+        (b"DEL" | b"UNLINK", _) => Ok(Route::EachKey(b"UNLINK", 1)),
+        // Redis passes on an MSETNX only if it has set its keys.
+        (b"MSET" | b"MSETNX", _) => Ok(Route::EachKey(b"MSET", 2)),
+        _ => {
+            let shown: Vec<_> = argv.iter().take(2).map(|it| display_key(it)).collect();
+            Err(ImportError::NotForShards(shown.join(" ")))
+        }
+    }
+}
+
+/// Checks that shards can run a command of the source.
+///
+/// # Errors
+/// The command needs the keys of several slots.
+pub fn check_command(args: &[Vec<u8>]) -> Result<(), ImportError> {
+    route(args).map(drop)
+}
+
+/// Selects the steps for one shard.
+#[derive(Debug)]
+pub(super) struct ShardFilter {
+    /// The slots that the target served when the load was prepared.
+    pub(super) slots: SlotSet,
+    /// The slots of the shard that has written the current file.
+    source_slots: SlotSet,
+    /// The commands since MULTI. They may be in several slots, so they are sent one by one, once
+    /// EXEC has shown that they ran.
+    transaction: Option<Vec<ImportStep>>,
+}
+
+impl ShardFilter {
+    pub(super) fn new(slots: SlotSet) -> Self {
+        Self { slots, source_slots: SlotSet::all(), transaction: None }
+    }
+
+    /// Returns the steps that the shard applies for `step`. `is_first` is set for one of the shards.
+    pub(super) fn select(
+        &mut self,
+        step: &ImportStep,
+        is_first: bool,
+    ) -> Result<Vec<ImportStep>, ImportError> {
+        Ok(match step {
+            ImportStep::Item(item) => Vec::from_iter(self.select_item(item).map(ImportStep::Item)),
+            ImportStep::Command(args, _) if args[0].eq_ignore_ascii_case(b"MULTI") => {
+                self.transaction = Some(Vec::new());
+                Vec::new()
+            }
+            ImportStep::Command(args, _) if args[0].eq_ignore_ascii_case(b"EXEC") => {
+                self.transaction.take().unwrap_or_default()
+            }
+            ImportStep::Command(args, offset) => {
+                let commands = self.select_commands(args, is_first)?.into_iter();
+                let mut steps = commands.map(|it| ImportStep::Command(it, *offset)).collect();
+                self.transaction.iter_mut().for_each(|held| held.append(&mut steps));
+                steps
+            }
+            _ => vec![step.clone()],
+        })
+    }
+
+    fn serves(&self, key: &[u8]) -> bool {
+        self.slots.contains(slot_of(key))
+    }
+
+    fn select_item(&mut self, item: &RdbItem) -> Option<RdbItem> {
+        match item {
+            RdbItem::Key(RdbEntry { key, .. }) | RdbItem::Unsupported { key, .. } => {
+                return self.serves(key).then(|| item.clone());
+            }
+            RdbItem::Shard(source) => self.source_slots.clone_from(&source.slots),
+            RdbItem::Definition(line) => {
+                if let Some(Definition::Feed(_, args)) = Definition::parse(line) {
+                    return self.select_feed(line, &args[2]);
+                }
+            }
+            _ => {}
+        }
+        Some(item.clone())
+    }
+
+    /// A feed records only its own shard, so it is left out if it would miss some of its slots.
+    fn select_feed(&self, line: &[u8], key: &[u8]) -> Option<RdbItem> {
+        self.serves(key).then(|| {
+            if self.source_slots.difference(&self.slots).is_empty() {
+                return RdbItem::Definition([line, b" LOCAL"].concat());
+            }
+            RdbItem::Skipped(format!(
+                "the feed `{}`, whose slots are now on several shards (use `steadfast shard feed`)",
+                display_key(key)
+            ))
+        })
+    }
+
+    fn select_commands(&self, args: &Argv, is_first: bool) -> Result<Vec<Argv>, ImportError> {
+        let is_selected = match route(args)? {
+            Route::Slot(slot) => self.slots.contains(slot),
+            Route::EachKey(name, count) => {
+                let own = args[1..].chunks(count).filter(|it| self.serves(&it[0]));
+                return Ok(own.map(|it| [&[name.to_vec()], it].concat()).collect());
+            }
+            Route::AllShards => true,
+            Route::OneShard => is_first,
+        };
+        Ok(Vec::from_iter(is_selected.then(|| args.clone())))
+    }
+}
