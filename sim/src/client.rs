@@ -23,7 +23,7 @@ use crate::history::{
 use crate::base::Violation;
 use crate::check::client_cache::ClientCache;
 use crate::check::observer::Observations;
-use crate::check::shard::ShardObserver;
+use crate::check::shard::{Deployment, ShardObserver};
 use crate::plan::Layout;
 use crate::ports::net::ClientStream;
 use crate::trace::{Actor, EventKind, SharedTrace, readable, record_event};
@@ -49,6 +49,8 @@ pub struct Recorder {
     pub layout: Layout,
     /// For each group, the record of what its nodes have applied.
     pub observations: Vec<Rc<RefCell<Observations>>>,
+    /// What the shards have applied about moves of slots.
+    pub deployment: Rc<RefCell<Deployment>>,
     /// The event trace.
     pub trace: SharedTrace,
 }
@@ -56,12 +58,15 @@ pub struct Recorder {
 impl Recorder {
     /// Creates an empty recorder for the groups in `layout`.
     pub fn new(layout: Layout) -> Self {
+        let deployment = Rc::default();
         let observations = layout.shards().map(|number| {
-            let shard = layout.is_sharded().then(|| ShardObserver::new(&layout, number));
+            let shard =
+                layout.is_sharded().then(|| ShardObserver::new(&layout, number, &deployment));
             Rc::new(RefCell::new(Observations { shard, ..Observations::default() }))
         });
         let observations = observations.collect();
-        Self { history: Rc::default(), layout, observations, trace: SharedTrace::default() }
+        let (history, trace) = (Rc::default(), SharedTrace::default());
+        Self { history, layout, observations, deployment, trace }
     }
 
     /// Returns the record of the group that `node` belongs to.

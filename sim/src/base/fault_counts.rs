@@ -44,6 +44,10 @@ pub const UNDECIDED: &str = "objects-undecided";
 /// after `SEARCHED_MIN` objects have been searched.
 const UNDECIDED_MAX_PERCENT: u64 = 2;
 const SEARCHED_MIN: u64 = 500;
+/// Batches of slots that a target has activated.
+pub const BATCHES_MOVED: &str = "batches-moved";
+/// Batches of slots that a source has taken back.
+pub const BATCHES_ABORTED: &str = "batches-aborted";
 /// The number of terms in the log, excluding the first.
 pub const ELECTIONS: &str = "elections";
 
@@ -55,6 +59,11 @@ impl FaultCounts {
     /// Adds `times` to the counter `name`.
     pub fn count(&mut self, name: &str, times: u64) {
         *self.0.entry(name.to_owned()).or_default() += times;
+    }
+
+    /// Returns the counter `name`.
+    pub fn get(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
     }
 
     /// Adds all counters of another run.
@@ -71,8 +80,7 @@ impl FaultCounts {
 
     /// Returns an error message if too many of the searched objects remained undecided.
     pub fn undecided_error(&self) -> Option<String> {
-        let count_of = |name: &str| self.0.get(name).copied().unwrap_or(0);
-        let (searched, undecided) = (count_of(SEARCHED), count_of(UNDECIDED));
+        let (searched, undecided) = (self.get(SEARCHED), self.get(UNDECIDED));
         let many = searched >= SEARCHED_MIN && undecided * 100 > searched * UNDECIDED_MAX_PERCENT;
         many.then(|| {
             format!("the search for a valid order gave up on {undecided} of {searched} objects")
@@ -81,7 +89,7 @@ impl FaultCounts {
 
     /// Returns a message for each required event that never occurred.
     pub fn missing(&self) -> Vec<&'static str> {
-        let never = |name: &str| self.0.get(name).copied().unwrap_or(0) == 0;
+        let never = |name: &str| self.get(name) == 0;
         REQUIRED_EVENTS.iter().filter(|(name, _)| never(name)).map(|(_, text)| *text).collect()
     }
 }

@@ -87,6 +87,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("undo"),
     checker("one-owner"),
     checker("definitions"),
+    checker("conservation"),
+    checker("moves-end"),
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),

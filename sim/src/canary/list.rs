@@ -7,8 +7,8 @@ use steadfast_core::base::canary::Canary;
 
 use super::{
     COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, departures,
-    disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages, once, poison,
-    queues, reliable_queues, search, settings, shard, snapshots, streams, unavailable,
+    disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages, moves, once,
+    poison, queues, reliable_queues, search, settings, shard, snapshots, streams, unavailable,
 };
 
 /// All injected bugs.
@@ -790,6 +790,26 @@ pub const ALL: &[CanarySpec] = &[
     shard::CHANGED_LOCALLY,
     shard::FORWARDED_BY_ALL,
     shard::NOT_FORWARDED,
+    moves::SLOT_CHECKED_ONLY_BY_GATEWAY,
+    moves::WAITING_READ_IGNORES_MOVE,
+    moves::NO_OP_IGNORES_MOVE,
+    moves::ACTIVATED_EARLY,
+    moves::ABORTED_AFTER_COMMIT,
+    moves::STAGED_AFTER_DISCARD,
+    moves::PART_STORED_TWICE,
+    moves::SNAPSHOT_LACKS_BATCH,
+    moves::FLUSH_DURING_MOVE,
+    moves::MEMORY_UNCHECKED,
+    moves::KEEPS_TIMES,
+    moves::KEEPS_FIELD_TIMES,
+    moves::KEEPS_REVISION,
+    moves::WATCH_IGNORES_MOVE,
+    moves::SESSIONS_STAY,
+    moves::SESSION_NUMBERS_STAY,
+    moves::REDIRECT_RECORDED,
+    moves::WAITER_SURVIVES,
+    moves::JOBS_STAY,
+    moves::EMITS_EVENTS,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

@@ -24,6 +24,7 @@ mod list;
 mod lost_disk;
 mod memory;
 mod messages;
+mod moves;
 mod once;
 mod poison;
 mod queues;

@@ -62,8 +62,7 @@ fn find_late_write(operations: &[Operation], log: &BTreeMap<u64, LogRecord>) -> 
     closed.first()?;
     let mut model = Model::default();
     // The log checker reports an entry that cannot be applied.
-    let applied =
-        log.iter().map_while(|(index, it)| model.apply(*index, &it.payload, it.revision).ok());
+    let applied = log.iter().map_while(|(index, it)| it.apply_to(&mut model, *index).ok());
     applied.flatten().filter(|request| request.reply.is_some()).find_map(|request| {
         let write = closed.iter().find(|it| {
             it.connection == request.connection() && it.request.calls() == request.calls

@@ -22,7 +22,7 @@ pub fn check(
 ) -> Vec<Violation> {
     let (mut model, mut violations) = (Model::default(), Vec::new());
     for (index, record) in log {
-        let Ok(executed) = model.apply(*index, &record.payload, record.revision) else {
+        let Ok(executed) = record.apply_to(&mut model, *index) else {
             break; // the log checker reports this
         };
         let is_from_successor = |waiter: &ExecutedRequest| {

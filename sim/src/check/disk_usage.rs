@@ -76,7 +76,14 @@ mod tests {
     #[test]
     fn only_the_log_between_the_last_two_complete_snapshots_is_allowed_for() {
         let (payload, applied_at) = (vec![0; 4], std::time::Duration::ZERO);
-        let record = LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at };
+        let record = LogRecord {
+            term: 1,
+            payload,
+            digest: 0,
+            revision: 0,
+            applied_at,
+            ..LogRecord::default()
+        };
         let log = (1..100).map(|index| (index, record.clone())).collect();
         let files = ["snapshot-20.own.part", "snapshot-a", "snapshot-2", "snapshot-6"];
         let files = files.map(|name| (name.to_owned(), 1));

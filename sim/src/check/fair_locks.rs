@@ -6,15 +6,21 @@
 //!
 //! The grants come from the clients' history. The log supplies only log time, the order of arrival
 //! and the unreachable nodes. The log checker verifies that no waiter waits longer than necessary.
+//!
+//! Each shard is checked on its own. A move of a slot ends its waiters, and changes the log time at
+//! which its locks expire. Tokens must rise across moves too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, Op};
+use steadfast_core::shard::BatchPhase;
 
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::{Value, slices};
-use crate::history::{Operation, Request};
+use crate::history::{Operation, Outcome, Request};
 use crate::model::{Model, Position};
 
 /// What the log says about the requests for locks.
@@ -26,6 +32,10 @@ struct Arrivals {
     stamps: BTreeMap<u64, u64>,
     /// Contains `(node, index)` if the node was unreachable at some point of that entry.
     unreachable: BTreeSet<(u64, u64)>,
+    /// The slots that each entry has frozen.
+    frozen: BTreeMap<u64, Range<u16>>,
+    /// The values whose requests a move has ended or refused.
+    redirected: BTreeSet<Vec<u8>>,
 }
 
 impl Arrivals {
@@ -40,11 +50,16 @@ impl Arrivals {
                     arrivals.unreachable.insert((node, *index));
                 }
             }
-            let executed = model.apply(*index, &record.payload, record.revision).ok()?;
+            let executed = record.apply_to(&mut model, *index).ok()?;
             arrivals.stamps.insert(*index, model.stamp_at(*index));
+            let frozen = record.moves.outgoing.filter(|it| it.phase() == BatchPhase::Frozen);
+            arrivals.frozen.extend(frozen.map(|batch| (*index, batch.slots())));
             for request in executed.iter().chain(model.blocked_requests()) {
                 for call in &request.calls {
-                    if let [b"BSETNX", _, value, ..] = slices(call)[..] {
+                    if let [b"BSETNX", key, value, ..] = slices(call)[..] {
+                        if [*index - 1, *index].iter().any(|at| !model.serves(slot_of(key), *at)) {
+                            arrivals.redirected.insert(value.to_vec());
+                        }
                         let first = arrivals.positions.entry(value.to_vec()).or_insert(request.at);
                         *first = request.at.min(*first);
                     }
@@ -74,7 +89,10 @@ struct Grant<'a> {
 impl Grant<'_> {
     /// Returns whether the lock was certainly still valid when `operation` was answered.
     fn outlasts(&self, operation: &Operation, arrivals: &Arrivals) -> bool {
-        arrivals.stamp_at(operation.applied_at_return) < self.expires_at
+        let until = operation.applied_at_return;
+        let mut frozen = arrivals.frozen.range(self.arrival.0..).take_while(|it| *it.0 <= until);
+        arrivals.stamp_at(until) < self.expires_at
+            && !frozen.any(|(_, slots)| slots.contains(&slot_of(self.key)))
     }
 
     /// Returns the guarantee that is broken if `later` got the same lock with a token at least as
@@ -101,9 +119,19 @@ impl Grant<'_> {
     }
 }
 
-/// Returns a violation for the first grant that breaks a guarantee.
-pub fn check(operations: &[Operation], log: &BTreeMap<u64, LogRecord>) -> Option<Violation> {
-    check_grants(operations, &Arrivals::of(log)?).map(|text| Violation::new("fair-lock", text))
+/// Returns a violation for the first grant that breaks a guarantee. `elsewhere` has the operations
+/// on the shards with which this one exchanges slots. A reply may repeat one of their grants.
+pub fn check<'a>(
+    operations: &[Operation],
+    elsewhere: impl Iterator<Item = &'a Operation>,
+    log: &BTreeMap<u64, LogRecord>,
+) -> Option<Violation> {
+    let mut arrivals = Arrivals::of(log)?;
+    let elsewhere = elsewhere.filter(|it| !matches!(it.outcome, Outcome::NotApplied(_)));
+    let calls = elsewhere.flat_map(|it| it.request.calls()).filter(|call| call[0] == b"BSETNX");
+    arrivals.redirected.extend(calls.map(|call| call[2].clone()));
+    arrivals.positions.retain(|value, _| !arrivals.redirected.contains(value));
+    check_grants(operations, &arrivals).map(|text| Violation::new("fair-lock", text))
 }
 
 fn check_grants(operations: &[Operation], arrivals: &Arrivals) -> Option<String> {
@@ -165,7 +193,6 @@ fn grants<'a>(operations: &'a [Operation], arrivals: &Arrivals) -> Vec<Grant<'a>
 mod tests {
     use super::*;
     use crate::check::test_history;
-    use crate::history::Outcome;
 
     /// Checks two grants with a TTL of 100 ms, each given as `(arrival, granted at, token)`. Entry
     /// `n` has the log time `n`.

@@ -72,7 +72,7 @@ pub fn check(
 ) -> Vec<Violation> {
     let mut model = Model::default();
     for (index, record) in log {
-        if model.apply(*index, &record.payload, record.revision).is_err() {
+        if record.apply_to(&mut model, *index).is_err() {
             return Vec::new(); // the log checker reports this
         }
     }

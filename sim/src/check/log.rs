@@ -36,7 +36,7 @@ pub fn check_with_model(
 ) -> Vec<Violation> {
     let mut executed: BTreeMap<ConnectionId, Vec<ExecutedRequest>> = BTreeMap::new();
     for (index, record) in log {
-        match model.apply(*index, &record.payload, record.revision) {
+        match record.apply_to(&mut model, *index) {
             Ok(done) => {
                 // Skip the cleanup request that a node logs when a connection closes.
                 for request in done.into_iter().filter(|it| !is_disconnect(&it.calls)) {
@@ -458,6 +458,7 @@ impl ReadChecker<'_> {
         let mut changes = self.model.changes(keys, floor, ceiling);
         // A step changes the reply to PEXPIRETIME without changing the key.
         changes.extend(self.model.wall_time_steps(floor, ceiling));
+        changes.extend(self.model.slot_changes(floor, ceiling));
         let candidates = std::iter::once(floor).chain(changes);
         let indexes: Vec<u64> = candidates.filter(|index| *index <= ceiling).collect();
         let matches = |index: u64, real| {
@@ -508,7 +509,9 @@ impl ReadChecker<'_> {
             changes.iter().any(|index| !self.model.expired_at(watching.key, *index))
         });
         let maybe_changed = watched.iter().any(|watching| {
-            changed(watching.from, watching) || self.model.changed_within(watching.key, at)
+            changed(watching.from, watching)
+                || self.model.changed_within(watching.key, at)
+                || self.model.may_have_returned(watching.from, at)
         });
         match (reply, definitely_changed) {
             (Value::Array(_), Some(_)) => {

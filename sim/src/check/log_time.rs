@@ -266,7 +266,17 @@ mod tests {
             let payload =
                 entry::encode_entry(Stamp::new(time, 0), [&entry::encode_register(1, 1, "")[..]]);
             let applied_at = Duration::from_millis(*applied);
-            log.insert(index, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
+            log.insert(
+                index,
+                LogRecord {
+                    term: 1,
+                    payload,
+                    digest: 0,
+                    revision: 0,
+                    applied_at,
+                    ..LogRecord::default()
+                },
+            );
             sent.insert(index, Duration::from_millis(*sent_ms));
         }
         !check_stamps(&log, &sent, bounded_clocks.then_some(1000)).is_empty()
@@ -283,7 +293,14 @@ mod tests {
                 let register = entry::encode_register(1, *start, "");
                 let payload = entry::encode_entry(Stamp::new(time, 0), [&register[..]]);
                 let applied_at = Duration::from_millis(index * 100);
-                let record = LogRecord { term: *term, payload, digest: 0, revision: 0, applied_at };
+                let record = LogRecord {
+                    term: *term,
+                    payload,
+                    digest: 0,
+                    revision: 0,
+                    applied_at,
+                    ..LogRecord::default()
+                };
                 log.insert(index, record);
                 sent.insert(index, Duration::from_millis(index * 100 - 10));
             }

@@ -30,7 +30,7 @@ pub fn check(
     }
     let (mut model, mut logged) = (Model::default(), BTreeSet::new());
     for (index, record) in log {
-        let Ok(requests) = model.apply(*index, &record.payload, record.revision) else {
+        let Ok(requests) = record.apply_to(&mut model, *index) else {
             return Vec::new(); // the log checker reports this
         };
         let published = requests.iter().flat_map(|it| &it.calls).filter_map(as_publish);

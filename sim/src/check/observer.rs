@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use steadfast_core::entry::cancel::{Cancellations, cancelled_from};
-use steadfast_core::entry::{Op, decode_entry};
+use steadfast_core::entry::{EntryError, Op, decode_entry};
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 use steadfast_replication::types::EarlierRuns;
@@ -24,10 +24,11 @@ use super::final_state::{self, Items};
 use super::shard::ShardObserver;
 use crate::base::Violation;
 use crate::base::heap;
+use crate::model::{ExecutedRequest, Model, MoveInputs};
 use crate::trace::{Actor, EventKind, SharedTrace, record_event};
 
 /// One log entry, as observed on the first node that applied it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct LogRecord {
     /// The term of the entry.
     pub term: u64,
@@ -39,6 +40,23 @@ pub struct LogRecord {
     pub revision: u64,
     /// When the entry was first applied.
     pub applied_at: Duration,
+    /// What the model needs to follow a move of slots in this entry.
+    pub moves: MoveInputs,
+}
+
+impl LogRecord {
+    /// Replays the entry in `model`, and returns the requests that it completes.
+    ///
+    /// # Errors
+    /// The entry cannot be decoded.
+    pub fn apply_to(
+        &self,
+        model: &mut Model,
+        index: u64,
+    ) -> Result<Vec<ExecutedRequest>, EntryError> {
+        model.set_move_inputs(self.moves.clone());
+        model.apply(index, &self.payload, self.revision)
+    }
 }
 
 /// Everything that the observers of one Raft group have recorded during a run.
@@ -262,11 +280,11 @@ impl NodeObserver {
     }
 
     /// Checks the keys of a shard and records its definitions, once for each entry.
-    fn observe_shard(&self, index: u64, machine: &StateMachine) {
+    fn observe_shard(&self, index: u64, machine: &StateMachine, record: &mut LogRecord) {
         let observations = &mut *self.observations.borrow_mut();
         let is_new = index > observations.highest_index();
         if let Some(shard) = observations.shard.as_mut().filter(|_| is_new) {
-            observations.violations.extend(shard.observe(machine));
+            observations.violations.extend(shard.observe(machine, record));
         }
     }
 
@@ -312,15 +330,16 @@ impl Observer for NodeObserver {
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _untracked = heap::untracked();
         self.check_capacity(index, machine);
-        self.observe_shard(index, machine);
         let digest = machine.digest();
-        let record = LogRecord {
+        let mut record = LogRecord {
             term,
             payload: payload.to_vec(),
             digest,
             revision: machine.revision(),
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
+            moves: MoveInputs::default(),
         };
+        self.observe_shard(index, machine, &mut record);
         self.record_entry(index, record, &fake_gateways(machine));
         self.record_served();
         self.record_final_state(machine);
@@ -349,13 +368,7 @@ mod tests {
     use super::*;
 
     fn record(payload: &[u8], digest: u128) -> LogRecord {
-        LogRecord {
-            term: 1,
-            payload: payload.to_vec(),
-            digest,
-            revision: 0,
-            applied_at: Duration::ZERO,
-        }
+        LogRecord { term: 1, payload: payload.to_vec(), digest, ..LogRecord::default() }
     }
 
     #[test]

@@ -359,6 +359,7 @@ mod tests {
                     digest: 0,
                     revision: 0,
                     applied_at,
+                    ..LogRecord::default()
                 };
                 (*index, record)
             };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::base::Violation;
 use crate::history::value::{Value, slices};
-use crate::history::{ConnectionId, Operation, Outcome};
+use crate::history::{ConnectionId, MOVE_DELAYED, Operation, Outcome};
 use crate::plan::{CutFrom, Fault, Plan};
 use crate::trace::readable;
 
@@ -43,11 +43,18 @@ fn listings(operations: &[Operation]) -> impl Iterator<Item = &Operation> {
     })
 }
 
+/// A pop acknowledges the previous job before it blocks, even if a move of its slot then ends it.
+fn may_have_run(operation: &Operation) -> bool {
+    let Outcome::NotApplied(error) = &operation.outcome else { return true };
+    matches!(operation.request.name(), b"BLPOP" | b"BRPOP")
+        && (error.starts_with("MOVED") || error.starts_with(MOVE_DELAYED))
+}
+
 fn check_jobs(operations: &[Operation]) -> Option<String> {
     let mut held: BTreeMap<ConnectionId, &[u8]> = BTreeMap::new();
     let (mut pushed, mut maybe_acknowledged) = (BTreeSet::new(), BTreeSet::new());
     let mut confirmed: BTreeMap<&[u8], &Operation> = BTreeMap::new();
-    for operation in operations.iter().filter(|it| !matches!(it.outcome, Outcome::NotApplied(_))) {
+    for operation in operations.iter().filter(|it| may_have_run(it)) {
         let replies: Vec<&Value> = operation.results().map(|(_, reply)| reply).collect();
         if operation.outcome.reply().is_some() && replies.is_empty() {
             continue; // WATCH aborted the transaction

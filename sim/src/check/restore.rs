@@ -24,7 +24,7 @@ pub fn check_backup(
 ) -> Option<Violation> {
     let mut model = Model::default();
     for (index, record) in log.range(..=source.applied_index()) {
-        model.apply(*index, &record.payload, record.revision).expect("the source has applied it");
+        record.apply_to(&mut model, *index).expect("the source has applied it");
     }
     let now_ms = restored.last_stamp().wall_ms();
     let all = |machine| contents(machine, now_ms).into_iter().chain(metadata(machine));

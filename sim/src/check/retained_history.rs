@@ -126,9 +126,17 @@ mod tests {
             machine.apply(index, &payload, &mut LuaSandbox::new(), &mut ()).expect("apply");
             let (payload, digest, applied_at) =
                 (payload.to_vec(), machine.digest(), Duration::ZERO);
-            observations
-                .log
-                .insert(index, LogRecord { term: 1, payload, digest, revision: 0, applied_at });
+            observations.log.insert(
+                index,
+                LogRecord {
+                    term: 1,
+                    payload,
+                    digest,
+                    revision: 0,
+                    applied_at,
+                    ..LogRecord::default()
+                },
+            );
         }
         let meta = NodeMeta { node_id: 1, storage_id: 5, ..NodeMeta::default() };
         let config = LogConfig { segment_bytes: 1024, ..LogConfig::default() };

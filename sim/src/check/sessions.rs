@@ -45,7 +45,7 @@ pub fn check(plan: &Plan, events: &[Event], log: &BTreeMap<u64, LogRecord>) -> V
     let mut model = Model::default();
     let (mut term, mut led_from_ms, mut resumed_ms, mut now_ms) = (0, 0, 0, 0);
     for (index, record) in log {
-        if model.apply(*index, &record.payload, record.revision).is_err() {
+        if record.apply_to(&mut model, *index).is_err() {
             return Vec::new(); // the log checker reports this
         }
         let Ok((stamp, _)) = entry::decode_entry(&record.payload) else { continue };

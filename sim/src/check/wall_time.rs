@@ -155,7 +155,17 @@ mod tests {
             let stamp =
                 Stamp { time: UnixMillis(off_by(ahead)), seed: 0, wall_offset: WallOffset(offset) };
             let payload = entry::encode_entry(stamp, []);
-            log.insert(second, LogRecord { term: 1, payload, digest: 0, revision: 0, applied_at });
+            log.insert(
+                second,
+                LogRecord {
+                    term: 1,
+                    payload,
+                    digest: 0,
+                    revision: 0,
+                    applied_at,
+                    ..LogRecord::default()
+                },
+            );
         }
         history.check(&log, ClockModel::Unbounded { new_leader_ms: 400 }).is_some()
     }
@@ -164,7 +174,14 @@ mod tests {
     fn only_entries_that_the_next_leader_commits_are_late() {
         let record = |term, second| {
             let applied_at = Duration::from_secs(second);
-            LogRecord { term, payload: Vec::new(), digest: 0, revision: 0, applied_at }
+            LogRecord {
+                term,
+                payload: Vec::new(),
+                digest: 0,
+                revision: 0,
+                applied_at,
+                ..LogRecord::default()
+            }
         };
         let log = BTreeMap::from([(1, record(1, 2)), (2, record(1, 9)), (3, record(2, 9))]);
         assert_eq!([1, 2, 3].map(|index| is_committed_late(&log, index)), [false, true, false]);

@@ -127,7 +127,7 @@ impl Client {
             (Some(shard), _) => *shard,
             (None, SlotMap::Correct) => layout.owner_of(slot),
             (None, SlotMap::Empty) => current,
-            (None, SlotMap::Wrong) => (layout.owner_of(slot) + 1) % layout.shards().len(),
+            (None, SlotMap::Wrong) => (layout.owner_of(slot) + 1) % layout.owners().len(),
         };
         let shard = requests.iter().flat_map(Request::keys).next().map(slot_of).map(owner);
         if let Some(shard) = shard.filter(|shard| *shard != current) {
@@ -141,8 +141,8 @@ impl Client {
     pub(super) async fn follow_redirects(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
         let mut outcomes = vec![Outcome::NotApplied(String::new()); requests.len()];
         let mut pending: Vec<usize> = (0..requests.len()).collect();
-        // Only the first attempt can go to a shard that owns none of the slots. The limit ends
-        // wrong redirects, which `check/shard` reports.
+        // The limit ends the redirects between nodes that disagree about a move, and wrong ones,
+        // which `check/shard` reports.
         for _ in 0..=self.layout().shards().len() {
             let batch = self.route(pending.iter().map(|at| requests[*at].clone()).collect());
             for (at, outcome) in pending.iter().zip(self.exchange(&batch).await) {
@@ -154,6 +154,14 @@ impl Client {
             }
         }
         outcomes
+    }
+
+    /// Sends a request that relies on the state of its connection, and does not follow `MOVED`.
+    pub async fn call_without_redirect(&mut self, request: Request) -> Outcome {
+        let requests = self.route(vec![request]);
+        let outcome = self.exchange(&requests).await.remove(0);
+        self.correct_route(&outcome);
+        outcome
     }
 
     /// Learns the owner of a slot from a `MOVED` error. Returns false for any other outcome.

@@ -245,6 +245,9 @@ pub const CLOSED: &str = "connection closed";
 /// `CLIENT CONSISTENCY stale` and to the read.
 pub const CLOSED_AT_STALE_READ: &str = "connection closed at the stale read";
 
+/// The error for a request whose slot has been moving for too long.
+pub const MOVE_DELAYED: &str = "TRYAGAIN the hash slot is moving";
+
 /// Returns whether an error says that a shard does not serve the slots of a request.
 pub fn is_routing_error(error: &str) -> bool {
     matches!(code(error), "MOVED" | "CROSSSLOT" | "CLUSTERDOWN")

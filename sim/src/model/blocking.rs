@@ -1,7 +1,7 @@
 //! The model of blocking commands. Waiters are served in arrival order, after the request that
 //! added the data has finished.
 
-use super::fair_locks::awaits_lock;
+use super::fair_locks::{ANY_INTEGER, awaits_lock};
 use super::{ExecutedRequest, Model};
 use crate::history::ConnectionId;
 use crate::history::value::{Argv, Value};
@@ -150,5 +150,31 @@ impl Model {
     pub(super) fn is_reachable(&self, connection: ConnectionId) -> bool {
         self.unreachable_nodes().all(|node| node != connection.node)
             && !self.departures.includes(connection)
+    }
+
+    /// Executes `BSETNX`. Returns nil if the command would block.
+    pub(super) fn take_fair_lock(&mut self, key: &[u8], value: &[u8], ttl_ms: &[u8]) -> Value {
+        if let Some(holder) = self.items.get(key) {
+            return if holder.value == value { ANY_INTEGER } else { Value::Nil };
+        }
+        if self.first_lock_waiter(key).is_some_and(|it| Some(it.connection()) != self.caller) {
+            return Value::Nil;
+        }
+        self.set(key, value, &[b"PX", ttl_ms]);
+        ANY_INTEGER
+    }
+
+    /// Marks a deleted key as ready, if a client waits for it as a lock.
+    pub(super) fn wake_lock_waiters(&mut self, key: &[u8]) {
+        if self.first_lock_waiter(key).is_some() {
+            self.make_ready(key);
+        }
+    }
+
+    fn first_lock_waiter(&self, key: &[u8]) -> Option<&ExecutedRequest> {
+        self.blocked_requests().find(|request| {
+            request.calls.iter().any(|call| awaits_lock(call, key))
+                && self.is_reachable(request.connection())
+        })
     }
 }

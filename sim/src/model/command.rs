@@ -1,8 +1,9 @@
 //! The model of string and scripting commands, written from the Redis documentation.
 
 use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::shard::SlotSet;
 
-use super::{Item, Model, fields, scripts};
+use super::{ExecutedRequest, Item, Model, fields, scripts};
 use crate::history::value::{Argv, Value, overwrite, range, slices};
 use crate::history::{ConnectionId, is_definition};
 
@@ -92,18 +93,32 @@ impl Model {
 
     /// Executes a call if it changes a shard's layout or definitions, and returns whether it is
     /// such a call. Its client may belong to another shard, so `check/shard` checks the reply.
-    pub(super) fn shard_command(&mut self, call: &Argv, is_late: bool) -> bool {
+    pub(super) fn shard_command(
+        &mut self,
+        call: &Argv,
+        is_late: bool,
+        executed: &mut Vec<ExecutedRequest>,
+    ) -> bool {
         match slices(call)[..] {
-            [b"SHARD", b"NAME", _] if !is_late => self.shard.is_on = true,
+            [b"SHARD", b"NAME", name] if !is_late => self.shard.name = Some(name.to_vec()),
+            [b"SHARD", b"ASSIGN", ref shards @ ..] if !is_late => {
+                self.moves.join(self.position.0, self.shard.assigned_slots(shards));
+            }
+            [b"SHARD", b"MERGE", _] if !is_late => {
+                self.moves.join(self.position.0, SlotSet::default());
+            }
+            [b"MOVESTEP", ref step @ ..] if !is_late => self.move_step(step, executed),
             [b"SHARD", b"DEFINITIONS", version, copy] if !is_late => {
                 if let Some(rules) = self.shard.accept_copy(version, copy) {
+                    self.moves.change_users();
                     self.queues.clear_rules();
                     rules.iter().for_each(|rule| drop(self.command(rule)));
                 }
             }
-            [b"SHARD", ..] => {}
-            _ if !self.shard.is_on || !is_definition(call) => return false,
+            [b"SHARD" | b"MOVESTEP", ..] => {}
+            _ if self.shard.name.is_none() || !is_definition(call) => return false,
             [b"QUEUE", ..] if !is_late => drop(self.command(call)),
+            [b"ACL", ..] if !is_late => self.moves.change_users(),
             _ => {}
         }
         true

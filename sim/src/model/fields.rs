@@ -18,6 +18,11 @@ pub fn item_key(hash: &[u8], field: &[u8]) -> Vec<u8> {
     [field, b" of ", hash].concat()
 }
 
+/// Returns the key of an item: the hash of a field, or else the item's own name.
+pub(super) fn key_of_item(name: &[u8]) -> &[u8] {
+    name.get(1..).and_then(|rest| rest.strip_prefix(b" of ")).unwrap_or(name)
+}
+
 /// Translates a hash command into a command on the fields' items, usually the equivalent key
 /// command. The read-only script becomes `GET`, and a search gets its items as extra arguments.
 pub fn to_item_command(call: &Argv) -> Cow<'_, Argv> {

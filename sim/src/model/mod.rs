@@ -25,6 +25,7 @@ mod feeds;
 pub mod fields;
 mod keys;
 pub mod lists;
+mod moves;
 mod once;
 mod reference;
 mod reliable_queues;
@@ -36,6 +37,7 @@ mod streams;
 pub use blocking::block_timeout_ms;
 pub use channels::is_disconnect;
 pub use fair_locks::is_expected_reply;
+pub use moves::{BatchData, MoveInputs, slot_of_item};
 
 /// The range of log time, in milliseconds, in which a read ran according to bounded clocks.
 #[derive(Debug, Clone, Copy)]
@@ -77,8 +79,8 @@ pub struct ExecutedRequest {
     pub client: u64,
     /// The commands of the request. Only a transaction has more than one.
     pub calls: Vec<Argv>,
-    /// The expected reply, or `None` if the request missed its deadline, spans several slots of a
-    /// shard, or is blocked.
+    /// The expected reply, or `None` if the request missed its deadline, is blocked, or was refused
+    /// by a shard because of its slots.
     pub reply: Option<Value>,
     /// The index of the entry that completed the request. This is a later entry if the request
     /// blocked.
@@ -144,7 +146,7 @@ pub struct Model {
     waiters: Vec<blocking::Waiter>,
     departures: departures::Departures,
     /// The last request of each `ONCE` session.
-    sessions: BTreeMap<Vec<u8>, once::LastRequest>,
+    sessions: once::Sessions,
     queues: reliable_queues::ReliableQueues,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
     /// The feeds, by the key of their stream.
@@ -154,6 +156,7 @@ pub struct Model {
     /// The lists that the current request has created, and the streams that it has appended to.
     ready: Vec<Vec<u8>>,
     shard: shard::ShardState,
+    moves: moves::Moves,
     /// If set, computes all replies in place of the model.
     reference: Option<Rc<RefCell<Reference>>>,
     /// The reference's digest.
@@ -340,7 +343,7 @@ impl Model {
                 self.resume_scripts(caller, &calls[0]);
                 continue;
             }
-            if calls.first().is_some_and(|call| self.shard_command(call, is_late)) {
+            if calls.first().is_some_and(|call| self.shard_command(call, is_late, executed)) {
                 continue;
             }
             self.caller = Some(caller);
@@ -364,7 +367,7 @@ impl Model {
                 executed.push(done);
                 continue;
             }
-            if is_late || self.shard.crosses_slots(&request.body, &done.calls) {
+            if is_late || self.is_refused(&request, &done.calls) {
                 executed.push(done);
             } else if let Some(id) = request.once {
                 self.run_once(id, &request.body, done, executed);
@@ -426,6 +429,7 @@ impl Model {
         }
         let broken = transaction.watches().any(|watch| {
             watch.present != self.items.contains_key(watch.key)
+                || self.may_have_returned(self.index_of(watch.revision), u64::MAX) && !watch.present
                 || self.has_changed_since(watch.key, watch.revision)
         });
         if broken {
@@ -500,6 +504,9 @@ impl Model {
         let Some((name, keys)) = call.split_first() else { return false };
         let deadline = |key: &Vec<u8>| item(key).and_then(|item| item.deadline);
         let is_search = name == b"FT.SEARCH";
+        if keys.first().is_some_and(|key| !self.serves(slot_of_item(key), index)) {
+            return false;
+        }
         // A search waits for the expiry of a key only if the key matches.
         let is_seen =
             |key: &&Vec<u8>| !is_search || reply.elements().iter().any(|it| it.bytes() == *key);

@@ -1,9 +1,13 @@
 //! The model of `ONCE`. Sessions never expire, because the simulator sets a long `once-window`.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use steadfast_core::entry::{OnceId, RequestBody};
 
 use super::command::error;
 use super::fair_locks::ANY_INTEGER;
+use super::shard::slots_of;
 use super::{ExecutedRequest, Model};
 use crate::history::TAKEN_OVER;
 use crate::history::value::Value;
@@ -16,6 +20,25 @@ pub(super) struct LastRequest {
     number: u64,
     /// `None` if the request is blocked, or if it lost its client while it was blocked.
     reply: Option<Value>,
+    /// The slot of the request. The reply moves with it.
+    slot: Option<u16>,
+}
+
+impl LastRequest {
+    fn is_in(&self, slots: &Range<u16>) -> bool {
+        self.slot.is_some_and(|slot| slots.contains(&slot))
+    }
+}
+
+/// The last request of each session.
+pub(super) type Sessions = BTreeMap<Vec<u8>, LastRequest>;
+
+/// Erases the replies of all requests that have run.
+pub(super) fn erase_replies(sessions: &mut Sessions) {
+    let replies = sessions.values_mut().filter_map(|last| last.reply.as_mut());
+    for reply in replies.filter(|reply| !reply.is_error("CANCELLED")) {
+        *reply = error("NOREPLY the reply was erased");
+    }
 }
 
 impl Model {
@@ -47,7 +70,8 @@ impl Model {
             executed.push(self.finish_waiter(at, error(CANCELLED)));
         }
         let reply = body.is_settle().then(|| error(CANCELLED));
-        self.sessions.insert(session.to_vec(), LastRequest { number, reply: reply.clone() });
+        let slot = slots_of(body, &request.calls).pop_first();
+        self.sessions.insert(session.to_vec(), LastRequest { number, reply: reply.clone(), slot });
         if reply.is_some() {
             executed.push(ExecutedRequest { reply, ..request });
         } else {
@@ -55,12 +79,27 @@ impl Model {
         }
     }
 
+    /// Returns the sessions for the shard that gets `slots`. It gets only the numbers of the requests
+    /// for other slots.
+    pub(super) fn copy_sessions(&self, slots: &Range<u16>) -> Sessions {
+        let mut sessions = self.sessions.clone();
+        sessions.values_mut().filter(|last| !last.is_in(slots)).for_each(|last| last.reply = None);
+        sessions
+    }
+
+    /// Adds the sessions that have arrived with `slots`, unless this shard knows more about them.
+    pub(super) fn merge_sessions(&mut self, sessions: &Sessions, slots: &Range<u16>) {
+        for (session, new) in sessions {
+            let known = self.sessions.get(session).map(|last| last.number);
+            if known < Some(new.number) || known == Some(new.number) && new.is_in(slots) {
+                self.sessions.insert(session.clone(), new.clone());
+            }
+        }
+    }
+
     /// Executes `RAFT PURGE`, whose reply is a ticket number.
     pub(super) fn purge_replies(&mut self) -> Value {
-        let replies = self.sessions.values_mut().filter_map(|last| last.reply.as_mut());
-        for reply in replies.filter(|reply| !reply.is_error("CANCELLED")) {
-            *reply = error("NOREPLY the reply was erased");
-        }
+        erase_replies(&mut self.sessions);
         ANY_INTEGER
     }
 

@@ -2,6 +2,9 @@
 //! has a single `*`, at the end.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+
+use steadfast_core::base::key_hash::slot_of;
 
 use super::command::{error, number};
 use super::{Item, Model};
@@ -35,9 +38,11 @@ pub(super) struct ReliableQueues {
     rules: BTreeMap<Vec<u8>, Rule>,
     /// The pending jobs, oldest first.
     pending: Vec<PendingJob>,
-    /// How often each job that went back to its queue has been delivered.
-    deliveries: BTreeMap<Vec<u8>, i64>,
+    deliveries: Deliveries,
 }
+
+/// How often each job that went back to its queue has been delivered, by queue and element.
+pub(super) type Deliveries = BTreeMap<(Vec<u8>, Vec<u8>), i64>;
 
 impl ReliableQueues {
     /// Returns whether any connection of this node has a pending job.
@@ -51,6 +56,11 @@ impl ReliableQueues {
             .iter_mut()
             .filter(|job| job.owner == owner)
             .for_each(|job| job.deliveries -= 1);
+    }
+
+    /// Adds the counts of the queues that have arrived from another shard.
+    pub(super) fn add_deliveries(&mut self, deliveries: &Deliveries) {
+        self.deliveries.extend(deliveries.clone());
     }
 
     pub(super) fn clear_rules(&mut self) {
@@ -118,8 +128,9 @@ impl Model {
     pub(super) fn hold_job(&mut self, key: &[u8], element: &[u8], is_from_left: bool) {
         let rule = self.queues.rule(key).filter(|_| !self.is_in_transaction).cloned();
         let Some((rule, owner)) = rule.zip(self.caller) else { return };
-        let deliveries = self.queues.deliveries.remove(element).unwrap_or(0) + 1;
-        let (key, element, popped_at) = (key.to_vec(), element.to_vec(), self.stamp);
+        let (job, popped_at) = ((key.to_vec(), element.to_vec()), self.stamp);
+        let deliveries = self.queues.deliveries.remove(&job).unwrap_or(0) + 1;
+        let (key, element) = job;
         let job = PendingJob { owner, key, element, is_from_left, popped_at, deliveries, rule };
         self.queues.pending.push(job);
     }
@@ -140,6 +151,19 @@ impl Model {
         self.return_jobs(|job| is_gone(job.owner));
     }
 
+    /// Returns the jobs of the queues in `slots` without counting their last delivery, and then
+    /// removes the counts of those queues.
+    pub(super) fn take_jobs(&mut self, slots: &Range<u16>) -> Deliveries {
+        let is_moving = |key: &[u8]| slots.contains(&slot_of(key));
+        let pending = self.queues.pending.iter_mut();
+        pending.filter(|job| is_moving(&job.key)).for_each(|job| job.deliveries -= 1);
+        self.return_jobs(|job| is_moving(&job.key));
+        let all = std::mem::take(&mut self.queues.deliveries).into_iter();
+        let (moving, staying) = all.partition(|((key, _), _)| is_moving(key));
+        self.queues.deliveries = staying;
+        moving
+    }
+
     /// Returns the jobs whose timeout has passed.
     pub(super) fn return_overdue_jobs(&mut self) {
         let now = self.stamp;
@@ -154,7 +178,7 @@ impl Model {
             let job = self.queues.pending.remove(at);
             if job.deliveries <= job.rule.retries {
                 self.push_element(&job.key, &job.element, job.is_from_left);
-                self.queues.deliveries.insert(job.element, job.deliveries);
+                self.queues.deliveries.insert((job.key, job.element), job.deliveries);
             } else {
                 let key = job
                     .rule

@@ -1,32 +1,46 @@
 //! The model of what only a shard logs: its name, its slots, and the definitions that all shards
 //! share. Of those definitions, only the queue rules affect the replies to the workloads.
 
+use std::collections::BTreeSet;
+
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::RequestBody;
+use steadfast_core::shard::SlotSet;
 
 use super::command::number;
 use crate::history::Request;
 use crate::history::value::{Argv, argv};
 
 /// What a group has logged as a shard.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct ShardState {
-    /// Whether the group is a shard.
-    pub(super) is_on: bool,
+    /// The name of the shard, if the group is one.
+    pub(super) name: Option<Vec<u8>>,
     /// The version of the last copy of the definitions.
     version: Option<i64>,
 }
 
-impl ShardState {
-    /// Returns whether a shard must refuse a transaction because of its slots. The gateway checks
-    /// only the individual commands.
-    pub(super) fn crosses_slots(self, body: &RequestBody<'_>, calls: &[Argv]) -> bool {
-        let RequestBody::Transaction(transaction) = body else { return false };
-        self.is_on && {
-            let mut slots = Request::Transaction(calls.to_vec()).slots();
-            slots.extend(transaction.watches().map(|watch| slot_of(watch.key)));
-            slots.len() > 1
+/// Returns the slots of a request's keys, including the watched ones.
+pub(super) fn slots_of(body: &RequestBody<'_>, calls: &[Argv]) -> BTreeSet<u16> {
+    let mut slots = Request::Transaction(calls.to_vec()).slots();
+    match body {
+        RequestBody::Transaction(it) => slots.extend(it.watches().map(|it| slot_of(it.key))),
+        RequestBody::Command(call) if body.is_settle() => {
+            slots.extend(call.arguments().nth(1).map(slot_of));
         }
+        _ => {}
+    }
+    slots
+}
+
+impl ShardState {
+    /// Returns this shard's slots in the arguments of `CLUSTER ASSIGN`.
+    pub(super) fn assigned_slots(&self, shards: &[&[u8]]) -> SlotSet {
+        let own = shards.as_chunks().0.iter().filter_map(|[name, _, first, last, _]| {
+            let slots = number(first)? as u16..number(last)? as u16 + 1;
+            (self.name.as_deref() == Some(*name)).then_some(slots)
+        });
+        own.collect()
     }
 
     /// Accepts a copy of the definitions if it is newer, and returns the commands that define its
@@ -51,9 +65,9 @@ impl ShardState {
     }
 
     /// Returns the dead-letter list of a queue whose rule names none.
-    pub(super) fn default_dead_letter(self, queue: &[u8]) -> Vec<u8> {
+    pub(super) fn default_dead_letter(&self, queue: &[u8]) -> Vec<u8> {
         let key = [queue, b":dead"].concat();
-        let is_allowed = !self.is_on || slot_of(&key) == slot_of(queue);
+        let is_allowed = self.name.is_none() || slot_of(&key) == slot_of(queue);
         if is_allowed { key } else { [b"{", queue, b"}:dead"].concat() }
     }
 }

@@ -60,6 +60,13 @@ pub enum Trigger {
         /// The point within the operation.
         moment: IoPhase,
     },
+    /// When a step of a move has taken effect for the nth time, in any shard.
+    Move {
+        /// The step.
+        step: MoveStep,
+        /// Which occurrence fires the trigger, counted from 1.
+        nth: u64,
+    },
     /// A fixed time after another fault began.
     After {
         /// The number of the other fault.
@@ -67,6 +74,26 @@ pub enum Trigger {
         /// The delay in milliseconds.
         ms: u64,
     },
+}
+
+/// A step in the move of a batch of slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MoveStep {
+    /// The source stops serving the slots.
+    Freeze,
+    /// The target stores a part of the batch.
+    Stage,
+    /// The source gives the slots away.
+    Commit,
+    /// The source takes the slots back.
+    Abort,
+    /// The target serves the slots.
+    Activate,
+    /// The target deletes its copy of an aborted batch.
+    Discard,
+    /// The source deletes the batch.
+    Finish,
 }
 
 /// A class of files in a data directory.
@@ -561,6 +588,7 @@ impl fmt::Display for Trigger {
                     kind.map_or_else(|| "disk operation".to_owned(), |kind| format!("{kind:?}"));
                 write!(f, "{moment:?} {kind} number {nth} of {files:?} on n{node}")
             }
+            Self::Move { step, nth } => write!(f, "at {step:?} number {nth}"),
             Self::After { fault, ms } => write!(f, "{ms} ms after fault {fault}"),
         }
     }

@@ -126,6 +126,9 @@ pub enum WorkloadKind {
     Slots,
     /// Changes to users, settings and queue rules, which all shards share: `workload/shard.rs`.
     Definitions,
+    /// `FLUSHALL` on one shard: `workload/shard.rs`. Only workloads that tolerate the loss of their
+    /// keys can run with it.
+    ShardFlushes,
 }
 
 impl WorkloadKind {
@@ -161,7 +164,7 @@ impl WorkloadKind {
     ];
 
     /// The workloads that need shards.
-    pub const ONLY_SHARDED: &[Self] = &[Self::Slots, Self::Definitions];
+    pub const ONLY_SHARDED: &[Self] = &[Self::Slots, Self::Definitions, Self::ShardFlushes];
 }
 
 /// The workloads of a run and their parameters.

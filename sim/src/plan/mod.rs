@@ -22,7 +22,7 @@ mod shard;
 mod validate;
 
 pub use fault::{
-    CutDirection, CutFrom, DiskError, Fault, FileClass, Impairment, PlannedFault,
+    CutDirection, CutFrom, DiskError, Fault, FileClass, Impairment, MoveStep, PlannedFault,
     PlannedMemberChange, Poison, Target, Trigger,
 };
 pub use injected_bug::InjectedBug;
@@ -65,6 +65,9 @@ pub struct PlanHeader {
     /// The shards, or none for a single cluster without `--shard`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<PlannedShard>,
+    /// Whether an operator keeps moving slots between the shards (`workload/moves.rs`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_slots: bool,
     /// The number of spare nodes. They are the last nodes in the list, are not initial members, and
     /// wait to be added.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -298,6 +301,7 @@ mod tests {
             class: FaultClass::BoundedClocks,
             clocks: vec![ClockPlan { skew_ms: -3, drift_ppm: 100 }; 3],
             shards: Vec::new(),
+            moves_slots: false,
             spares: 0,
             latency_ms: 5,
             segment_bytes: 4096,

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::tag_for_slot;
 
+use super::validate::min_class;
 use super::{CutFrom, Fault, Plan, PlannedFault, WorkloadKind};
+use crate::ports::clock::{DRIFT_PPM, SKEW_MS};
 
 /// The highest hash slot.
 pub const LAST_SLOT: u16 = SLOTS as u16 - 1;
@@ -20,7 +22,8 @@ pub const LAST_SLOT: u16 = SLOTS as u16 - 1;
 pub struct PlannedShard {
     /// The number of nodes.
     pub nodes: u64,
-    /// The highest slot that the shard owns.
+    /// The highest slot that the shard owns at first. A shard that follows the last slot has none,
+    /// and is added during the run.
     pub last_slot: u16,
 }
 
@@ -29,6 +32,7 @@ pub struct PlannedShard {
 pub struct Layout {
     groups: Vec<(RangeInclusive<u64>, RangeInclusive<u16>)>,
     is_sharded: bool,
+    has_moves: bool,
 }
 
 impl Layout {
@@ -40,6 +44,21 @@ impl Layout {
     /// Returns the numbers of all groups.
     pub fn shards(&self) -> Range<usize> {
         0..self.groups.len()
+    }
+
+    /// Returns whether slots move. The other methods then describe the start of the run.
+    pub fn has_moves(&self) -> bool {
+        self.has_moves
+    }
+
+    /// Returns the numbers of the groups that have slots.
+    pub fn owners(&self) -> Range<usize> {
+        0..self.owner_of(LAST_SLOT) + 1
+    }
+
+    /// Returns the numbers of the shards that are added and removed during the run.
+    pub fn added_shards(&self) -> Range<usize> {
+        self.owners().end..self.groups.len()
     }
 
     /// Returns the ids of a group's nodes.
@@ -89,12 +108,28 @@ impl Plan {
             (last_node, first_slot) = (last_node + it.nodes, it.last_slot.saturating_add(1));
             group
         });
-        Layout { groups: groups.collect(), is_sharded }
+        Layout { groups: groups.collect(), is_sharded, has_moves: self.header.moves_slots }
     }
 
     /// Returns whether the nodes run with `--shard`.
     pub fn is_sharded(&self) -> bool {
         !self.header.shards.is_empty()
+    }
+
+    /// Returns whether a TTL lasts as long in real time. It does if the clocks are bounded, apart
+    /// from a constant offset for each shard.
+    pub fn keeps_real_time(&self) -> bool {
+        let is_steady = |shard| {
+            let clocks = self.of_shard(shard).header.clocks;
+            clocks.iter().all(|clock| {
+                clock.drift_ppm.unsigned_abs() <= DRIFT_PPM
+                    && clocks.iter().all(|it| it.skew_ms.abs_diff(clock.skew_ms) <= 2 * SKEW_MS)
+            })
+        };
+        self.header.class.has_bounded_clocks()
+            || self.is_sharded()
+                && self.faults.iter().all(|it| min_class(&it.fault).has_bounded_clocks())
+                && self.layout().shards().all(is_steady)
     }
 
     /// Returns what the checkers of one Raft group need to know about the plan. It has only the
@@ -124,6 +159,9 @@ pub(super) fn invalid_reason(plan: &Plan) -> Option<String> {
     let header = &plan.header;
     let shards = &header.shards;
     let kinds = || header.mix.kinds.iter();
+    if header.moves_slots && (shards.len() < 2 || header.checks_service) {
+        return Some("`moves_slots` needs two shards, and excludes `checks_service`".to_owned());
+    }
     let Some(last) = shards.last() else {
         let kind = kinds().find(|kind| WorkloadKind::ONLY_SHARDED.contains(kind))?;
         return Some(format!("the workload {kind:?} needs shards"));
@@ -143,11 +181,13 @@ pub(super) fn invalid_reason(plan: &Plan) -> Option<String> {
                 | Fault::Poison(_)
         )
     };
+    let is_ordered = |one: &PlannedShard, next: &PlannedShard| {
+        one.last_slot < next.last_slot || header.moves_slots && next.last_slot == LAST_SLOT
+    };
     let nodes: u64 = shards.iter().map(|shard| shard.nodes).sum();
     Some(if nodes != plan.nodes() || shards.iter().any(|shard| shard.nodes == 0) {
         "each shard needs a node, and `clocks` needs one entry per node".to_owned()
-    } else if last.last_slot != LAST_SLOT || !shards.is_sorted_by(|a, b| a.last_slot < b.last_slot)
-    {
+    } else if last.last_slot != LAST_SLOT || !shards.is_sorted_by(is_ordered) {
         format!("`last_slot` must increase from shard to shard, up to {LAST_SLOT}")
     } else if header.spares > 0 || header.backup_ms.is_some() {
         "`spares` and `backup_ms` are not supported with shards".to_owned()

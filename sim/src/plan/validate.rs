@@ -162,7 +162,7 @@ fn tampers_with_disk(fault: &Fault) -> bool {
 }
 
 /// Returns the lowest class that allows `fault`. Each class allows all faults of the lower ones.
-fn min_class(fault: &Fault) -> FaultClass {
+pub(super) fn min_class(fault: &Fault) -> FaultClass {
     match fault {
         Fault::ClockJump { .. }
         | Fault::ClockRate { .. }

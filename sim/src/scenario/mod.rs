@@ -592,6 +592,21 @@ pub const ALL: &[Scenario] = &[
         description: "16 shards, a few of which are lost or cut off from another",
         plan: shard::sixteen,
     },
+    Scenario {
+        name: "moves",
+        description: "slots keep moving between shards, with swarm faults and faults at each step",
+        plan: shard::moves,
+    },
+    Scenario {
+        name: "large-moves",
+        description: "a slot that needs several parts keeps moving, while leaders are killed",
+        plan: shard::large_moves,
+    },
+    Scenario {
+        name: "late-steps",
+        description: "a leader loses its peers during a move, so its steps arrive after an abort",
+        plan: shard::late_steps,
+    },
 ];
 
 /// Returns the scenario with the given name.
@@ -634,6 +649,7 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         class: FaultClass::BoundedClocks,
         clocks: (0..nodes).map(|_| bounded_clock(rng)).collect(),
         shards: Vec::new(),
+        moves_slots: false,
         spares: 0,
         latency_ms: rng.between(1, 15),
         segment_bytes: if small { 4096 } else { 1 << 20 },

@@ -1,11 +1,12 @@
 //! Deployments with several shards. Each shard has the faults of a single cluster. In addition,
-//! shards are cut off from each other, are lost for a while, or have log times an hour apart.
+//! shards are cut off from each other, are lost for a while, or have log times an hour apart. In
+//! some scenarios, slots move.
 
 use super::{production, swarm};
 use crate::base::rng::SimRng;
 use crate::plan::{
-    CutDirection, CutFrom, Fault, FaultClass, LAST_SLOT, Plan, PlannedFault, PlannedShard, Target,
-    WorkloadKind,
+    CutDirection, CutFrom, Fault, FaultClass, LAST_SLOT, MoveStep, Plan, PlanHeader, PlannedFault,
+    PlannedShard, Target, Trigger, WorkloadKind,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -19,8 +20,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
     let mut plan = without_faults(seed, &mut rng, &sizes);
     let header = &mut plan.header;
     if seed % 2 == 1 {
-        production::use_full_cache(header);
-        header.mix.kinds.retain(|kind| !matches!(kind, WorkloadKind::Feeds | WorkloadKind::Search));
+        use_full_cache(header);
     } else {
         // Uneven ranges change which workloads share a shard.
         let mut first_slot = 0;
@@ -35,16 +35,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
     let own = [WorkloadKind::Slots, WorkloadKind::Definitions, WorkloadKind::Messages];
     header.mix.kinds.extend(own.iter().filter(|_| rng.chance(60)));
     let has_wild_clocks = rng.chance(30);
-    if has_wild_clocks {
-        set_clocks_apart(&mut plan, &mut rng);
-    }
-    for shard in 0..sizes.len() {
-        if rng.chance(65) {
-            let is_wild = has_wild_clocks && rng.chance(40);
-            let fault_rng = SimRng::new(seed, format!("faults of shard {shard}"));
-            swarm::add_faults(&mut plan, shard, is_wild, &mut rng, fault_rng);
-        }
-    }
+    add_random_faults(&mut plan, &mut rng, has_wild_clocks, 65);
     for _ in 0..rng.pick(&[0, 1, 2, 6]) {
         let (shard, at) = (rng.below(sizes.len() as u64) as usize, rng.between(500, 11_000));
         let duration_ms = rng.between(100, 4000);
@@ -59,6 +50,125 @@ pub(super) fn swarm(seed: u64) -> Plan {
     let first_storm = plan.faults.iter().find(|it| is_storm(it)).map(|it| it.number);
     plan.faults.retain(|it| !is_storm(it) || Some(it.number) == first_storm);
     plan
+}
+
+/// Returns a plan in which slots keep moving between two shards, and often a third that is added and
+/// removed. Odd seeds have full caches, and every eighth seed has flushes.
+pub(super) fn moves(seed: u64) -> Plan {
+    use WorkloadKind::{Definitions, Expiry, Fields, LargeEntries, Queues, ShardFlushes, Slots};
+    let mut rng = SimRng::new(seed, "moving slots");
+    let sizes = rng.pick(&[[1, 1], [1, 3], [3, 1], [3, 3]]);
+    let mut plan = with_moves(seed, &mut rng, &sizes);
+    let header = &mut plan.header;
+    if let nodes @ 1.. = rng.pick(&[0, 0, 0, 0, 1, 1, 1, 3]) {
+        header.shards.push(PlannedShard { nodes, last_slot: LAST_SLOT });
+        header.clocks.extend((0..nodes).map(|_| super::bounded_clock(&mut rng)));
+    }
+    if seed % 2 == 1 {
+        use_full_cache(header);
+    } else if seed % 8 == 6 {
+        header.mix.kinds = vec![Expiry, Fields, Queues, ShardFlushes];
+    } else {
+        let others = WorkloadKind::ALSO_SHARDED.iter().chain(&[Slots, Definitions]);
+        header.mix.kinds.extend(others.filter(|it| **it != LargeEntries && rng.chance(50)));
+    }
+    let has_wild_clocks = rng.chance(50);
+    add_random_faults(&mut plan, &mut rng, has_wild_clocks, 30);
+    plan.faults.retain(|planned| !matches!(planned.fault, Fault::Storm { .. }));
+    for _ in 0..rng.pick(&[0, 1, 2, 4]) {
+        add_fault_at_step(&mut plan, &mut rng);
+    }
+    plan
+}
+
+/// Returns a plan in which the registers, which share a slot, have more than 1 MiB together.
+pub(super) fn large_moves(seed: u64) -> Plan {
+    let mut rng = SimRng::new(seed, "large moves");
+    let mut plan = with_moves(seed, &mut rng, &[3, 1]);
+    let header = &mut plan.header;
+    (header.mix.kinds, header.mix.registers) = (vec![WorkloadKind::Registers], vec!["SET"]);
+    (header.mix.big_percent, header.mix.depth_max, header.clients) = (100, 2, 1);
+    header.steps.insert("c1".to_owned(), 25);
+    (header.segment_bytes, header.snapshot_log_bytes) = (1 << 20, 4 << 20);
+    (header.latency_ms, header.heal_ms) = (header.latency_ms.min(3), 6000);
+    for number in 1..=3 {
+        let when = Trigger::Move { step: MoveStep::Stage, nth: rng.between(1, 12) };
+        let (shard, fault) = (rng.below(2) as usize, Fault::Kill { node: Target::Leader });
+        plan.faults.push(PlannedFault { number, shard, when, duration_ms: 100, fault });
+    }
+    plan
+}
+
+/// Returns a plan in which a leader loses its peers when a batch is frozen. It still reaches the other
+/// shard, and logs its steps once the batch has been aborted.
+pub(super) fn late_steps(seed: u64) -> Plan {
+    let mut rng = SimRng::new(seed, "late steps");
+    let mut plan = with_moves(seed, &mut rng, &[3, 3]);
+    plan.header.mix.kinds = vec![WorkloadKind::Registers, WorkloadKind::Once, WorkloadKind::Locks];
+    plan.header.request_timeout_ms = 5000; // longer than a batch may take
+    // A node that catches up from a snapshot drops its steps. That snapshot often has a batch.
+    plan.header.snapshot_log_bytes = if seed.is_multiple_of(4) { 8 << 10 } else { 4 << 20 };
+    let (node, direction, from) = (Target::Leader, CutDirection::Both, CutFrom::Peers);
+    plan.faults.push(PlannedFault {
+        number: 1,
+        shard: seed as usize % 2,
+        when: Trigger::Move { step: MoveStep::Freeze, nth: rng.between(1, 6) },
+        duration_ms: rng.between(2100, 3500),
+        fault: Fault::Cut { node, direction, from, held: true },
+    });
+    plan
+}
+
+/// Returns a plan without faults in which slots move. It is shorter than usual, and has no
+/// applications, whose keys would have to stay on one shard.
+fn with_moves(seed: u64, rng: &mut SimRng, sizes: &[u64]) -> Plan {
+    let mut plan = without_faults(seed, rng, sizes);
+    let header = &mut plan.header;
+    (header.moves_slots, header.checks_service, header.heal_ms) = (true, false, 9000);
+    header.mix.large_values = false;
+    plan
+}
+
+fn use_full_cache(header: &mut PlanHeader) {
+    production::use_full_cache(header);
+    header.mix.kinds.retain(|kind| !matches!(kind, WorkloadKind::Feeds | WorkloadKind::Search));
+}
+
+/// Gives the faults of a single cluster to `percent` percent of the shards.
+fn add_random_faults(plan: &mut Plan, rng: &mut SimRng, has_wild_clocks: bool, percent: u64) {
+    if has_wild_clocks {
+        set_clocks_apart(plan, rng);
+    }
+    for shard in plan.layout().shards() {
+        if rng.chance(percent) {
+            let is_wild = has_wild_clocks && rng.chance(40);
+            let fault_rng = SimRng::new(plan.header.seed, format!("faults of shard {shard}"));
+            swarm::add_faults(plan, shard, is_wild, rng, fault_rng);
+        }
+    }
+}
+
+/// Disturbs a random shard just after a step of a move. A fault that outlasts the deadline of the
+/// batch causes an abort, and one that holds messages makes steps arrive late.
+fn add_fault_at_step(plan: &mut Plan, rng: &mut SimRng) {
+    use MoveStep::{Abort, Activate, Commit, Discard, Finish, Freeze, Stage};
+    let step = rng.pick(&[Freeze, Freeze, Stage, Stage, Commit, Abort, Activate, Discard, Finish]);
+    let nth = if matches!(step, Abort | Discard) { 1 } else { rng.between(1, 12) };
+    let shard = rng.below(plan.header.shards.len() as u64) as usize;
+    let duration_ms = if rng.chance(50) { rng.between(50, 600) } else { rng.between(2000, 3500) };
+    let (node, first) = (Target::Leader, plan.faults.len());
+    let last_number = plan.faults.iter().map(|planned| planned.number).max().unwrap_or(0);
+    match rng.below(8) {
+        0 => plan.add_shard_fault(shard, 0, duration_ms, Fault::Kill { node }),
+        1 => plan.add_shard_fault(shard, 0, duration_ms, Fault::PowerCut { node, silent: false }),
+        2 => plan.add_shard_fault(shard, 0, duration_ms, Fault::PowerCutAll),
+        3 | 4 => plan.add_shard_fault(shard, 0, duration_ms, Fault::Pause { node }),
+        5 => lose_shard(plan, shard, 0, duration_ms, rng.next_u64()),
+        _ => cut_from_shard(plan, shard, 0, duration_ms, rng),
+    }
+    for (number, planned) in (last_number + 1..).zip(&mut plan.faults[first..]) {
+        (planned.number, planned.when) = (number, Trigger::Move { step, nth });
+    }
 }
 
 /// Returns a plan in which one of three shards is lost for longer than a request may take. The

@@ -107,8 +107,14 @@ pub(super) fn report() -> Report {
         planned(11, Fault::Pause { node: Target::Node(3) }),
     ];
     let text = "n2 acknowledged entry 7 in term 1, but after a power cut its log ends at 5";
-    let record =
-        |at| LogRecord { term: 1, payload: Vec::new(), digest: 1, revision: 1, applied_at: ms(at) };
+    let record = |at| LogRecord {
+        term: 1,
+        payload: Vec::new(),
+        digest: 1,
+        revision: 1,
+        applied_at: ms(at),
+        ..LogRecord::default()
+    };
     Report {
         plan,
         violations: vec![Violation::new("persistence", text)],

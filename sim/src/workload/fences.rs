@@ -11,7 +11,7 @@ use super::{WorkloadClient, now};
 use crate::history::value::{Value, argv};
 use crate::history::{Outcome, Request};
 
-const LOCK: &[u8] = b"fenced";
+pub(super) const LOCK: &[u8] = b"fenced";
 
 /// The highest token that any client has received.
 #[derive(Debug, Default)]

@@ -19,6 +19,7 @@ mod jobs;
 mod limiter;
 mod locks;
 mod messages;
+pub mod moves;
 mod once;
 mod operator;
 mod oversized;
@@ -85,6 +86,8 @@ pub struct SharedClientState {
     pub clients: usize,
     /// Whether the run has shards, and not all of them have their slots yet.
     pub awaits_slots: bool,
+    /// Whether the operator may still move slots.
+    pub moves_slots: bool,
     /// Whether all faults have healed.
     pub healed: bool,
     /// The nodes that will never recover. Clients avoid them after healing.
@@ -241,12 +244,16 @@ impl WorkloadClient {
             WorkloadKind::Fields => fields::use_fields(self).await,
             WorkloadKind::Slots => shard::use_slots(self).await,
             WorkloadKind::Definitions => shard::change_definition(self).await,
+            WorkloadKind::ShardFlushes => shard::flush_shard(self).await,
         }
     }
 
     /// Sends a final write to each Raft group. Every node reports its full state when it applies
     /// this write (`check/final_state.rs`).
     async fn final_write(&mut self) {
+        while self.shared.borrow().moves_slots {
+            sleep(Duration::from_millis(50)).await;
+        }
         if self.mix.kinds.contains(&WorkloadKind::Jobs) {
             jobs::finish_jobs(self).await;
         }
@@ -264,8 +271,11 @@ impl WorkloadClient {
         }
         self.connection.request_final_states();
         let (value, layout) = (self.unique_value(), self.connection.layout().clone());
-        for key in layout.shards().map(|shard| layout.key_on(shard, b"end")) {
+        for key in layout.owners().map(|shard| layout.key_on(shard, b"end")) {
             self.call_until_applied(Request::command([b"SET", &key, &value])).await;
+        }
+        for shard in layout.added_shards() {
+            shard::write_without_slots(self, shard).await;
         }
     }
 

@@ -31,8 +31,8 @@ pub async fn assign_slots(layout: Layout, seed: u64, shared: Rc<RefCell<SharedCl
         sleep(RETRY_INTERVAL).await;
     };
     // Any shard can be the first to have its slots.
-    let mut shards: Vec<usize> = layout.shards().collect();
-    shards.rotate_left(seed as usize % layout.shards().len());
+    let mut shards: Vec<usize> = layout.owners().collect();
+    shards.rotate_left(seed as usize % layout.owners().len());
     for shard in shards {
         while query(random_node(&layout, shard, &mut rng), &command).await != Some(Value::ok()) {
             sleep(RETRY_INTERVAL).await;
@@ -44,13 +44,8 @@ pub async fn assign_slots(layout: Layout, seed: u64, shared: Rc<RefCell<SharedCl
 /// Returns `CLUSTER ASSIGN`, or `None` if the definitions of the shards differ.
 async fn assign_command(layout: &Layout, rng: &mut SimRng) -> Option<Argv> {
     let (mut command, mut digests) = (argv([b"CLUSTER", b"ASSIGN"]), Vec::new());
-    for shard in layout.shards() {
-        let reply = loop {
-            match query(random_node(layout, shard, rng), &argv([b"INSPECT", b"SHARDS"])).await {
-                Some(reply @ Value::Array(_)) => break reply,
-                _ => sleep(RETRY_INTERVAL).await,
-            }
-        };
+    for shard in layout.owners() {
+        let reply = inspect_shard(layout, shard, rng).await;
         let (field, slots) =
             (|name: &[u8]| reply.field(name).bytes().to_vec(), layout.slots(shard));
         let [first, last] = [slots.start(), slots.end()].map(|slot| slot.to_string().into_bytes());
@@ -60,7 +55,17 @@ async fn assign_command(layout: &Layout, rng: &mut SimRng) -> Option<Argv> {
     digests.windows(2).all(|pair| pair[0] == pair[1]).then_some(command)
 }
 
-fn random_node(layout: &Layout, shard: usize, rng: &mut SimRng) -> u64 {
+/// Returns the reply of any node of a shard to `INSPECT SHARDS`.
+pub(super) async fn inspect_shard(layout: &Layout, shard: usize, rng: &mut SimRng) -> Value {
+    loop {
+        match query(random_node(layout, shard, rng), &argv([b"INSPECT", b"SHARDS"])).await {
+            Some(reply) if !reply.field(b"layout").bytes().is_empty() => return reply,
+            _ => sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+pub(super) fn random_node(layout: &Layout, shard: usize, rng: &mut SimRng) -> u64 {
     rng.between(*layout.nodes(shard).start(), *layout.nodes(shard).end())
 }
 
@@ -69,7 +74,7 @@ fn random_node(layout: &Layout, shard: usize, rng: &mut SimRng) -> u64 {
 pub(super) async fn use_slots(client: &mut WorkloadClient) {
     let (layout, value) = (client.connection.layout().clone(), client.unique_value());
     let mut key = |prefix: &[u8]| {
-        let slots = layout.slots(client.rng.below(layout.shards().len() as u64) as usize);
+        let slots = layout.slots(client.rng.below(layout.owners().len() as u64) as usize);
         key_in_slot(prefix, client.rng.pick(&[*slots.start(), *slots.end()]))
     };
     let (one, other) = (key(b"register:edge"), key(b"register:edge"));
@@ -91,7 +96,7 @@ pub(super) async fn use_slots(client: &mut WorkloadClient) {
 
 /// Changes a user, a setting or a queue rule on the client's current node.
 pub(super) async fn change_definition(client: &mut WorkloadClient) {
-    if client.shared.borrow().awaits_slots {
+    if client.shared.borrow().awaits_slots || uses_added_shard(client) {
         return;
     }
     let client_number: u64 = client.name[1..].parse().expect("a client's name has a number");
@@ -120,5 +125,41 @@ pub(super) async fn define(client: &mut WorkloadClient, call: Argv) {
     while client.shared.borrow().awaits_slots {
         sleep(RETRY_INTERVAL).await;
     }
-    client.call_until_applied(Request::Command(call)).await;
+    loop {
+        client.leave_abandoned_node();
+        if uses_added_shard(client) {
+            client.move_to_random_node();
+        } else if client.call(Request::Command(call.clone())).await.reply().is_some() {
+            return;
+        } else {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// Returns whether the client's node may be outside the deployment, and have its own definitions.
+fn uses_added_shard(client: &WorkloadClient) -> bool {
+    let layout = client.connection.layout();
+    layout.added_shards().contains(&layout.shard_of(client.connection.node()))
+}
+
+/// Sometimes flushes the shard of the client's current node.
+pub(super) async fn flush_shard(client: &mut WorkloadClient) {
+    if client.rng.chance(15) {
+        client.call(Request::command([b"FLUSHALL"])).await;
+    }
+}
+
+/// Adds an entry to the log of a shard that has no slots.
+pub(super) async fn write_without_slots(client: &mut WorkloadClient, shard: usize) {
+    loop {
+        let node = random_node(client.connection.layout(), shard, &mut client.rng);
+        if !client.shared.borrow().abandoned.contains(&node) {
+            client.connection.move_to(node);
+            if client.call(Request::command([b"SCRIPT", b"FLUSH"])).await.reply().is_some() {
+                return;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
 }

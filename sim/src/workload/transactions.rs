@@ -73,7 +73,9 @@ pub(super) async fn transfer(client: &mut WorkloadClient) {
         }
         return;
     }
-    client.call(Request::Transaction(calls)).await;
+    let outcome = client.connection.call_without_redirect(Request::Transaction(calls)).await;
+    client.record_outcome(&outcome);
+    client.back_off(&outcome).await;
 }
 
 async fn check_total(client: &mut WorkloadClient) {

@@ -43,6 +43,7 @@ use crate::scenario::{BUSY, NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
+use crate::workload::moves::move_slots;
 use crate::workload::shard::assign_slots;
 use crate::workload::{ClientProgress, SharedClientState, WorkloadClient};
 
@@ -174,7 +175,7 @@ impl World<'_> {
                 skipped: header.skipped.get(&name).cloned().unwrap_or_default(),
                 mix: header.mix.clone(),
                 nodes,
-                bounded_clocks: header.class.has_bounded_clocks(),
+                bounded_clocks: self.plan.keeps_real_time(),
                 bug: self.bug,
                 progress: ClientProgress::default(),
             }
@@ -197,8 +198,11 @@ impl World<'_> {
         shared.borrow_mut().awaits_slots = layout.is_sharded();
         let assignment =
             layout.is_sharded().then(|| assign_slots(layout, header.seed, Rc::clone(shared)));
+        shared.borrow_mut().moves_slots = header.moves_slots;
+        let moves = || move_slots(self.recorder.clone(), header.clone(), Rc::clone(shared));
+        let moves = header.moves_slots.then(moves);
         self.sim.client(CLIENTS, async move {
-            drop(assignment.map(spawn_local));
+            drop((assignment.map(spawn_local), moves.map(spawn_local)));
             applications.into_iter().for_each(|task| drop(spawn_local(task)));
             let controller_task =
                 call_receiver.map(|call_receiver| spawn_local(controller.run(call_receiver)));
@@ -250,7 +254,9 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
             header.snapshot_log_bytes
         },
         snapshot_log_bytes_min: header.snapshot_log_bytes / ADAPTIVE_THRESHOLD_DIVISOR,
-        skip_noop_writes: header.seed >= LOW_MEMORY_FIRST_SEED || header.scenario == NO_OPS,
+        skip_noop_writes: header.seed >= LOW_MEMORY_FIRST_SEED
+            || header.scenario == NO_OPS
+            || header.moves_slots,
         // No time passes during a simulated script, so only a threshold of zero is ever reached.
         busy_reply_threshold: (header.scenario == BUSY).then_some(Duration::ZERO),
         memory_limit: header.memory_limit + if id == 1 { 0 } else { header.memory_limit / 6 },

@@ -60,8 +60,12 @@ impl FinishedRun<'_> {
         violations.extend(once::check(operations));
         violations.extend(feeds::check(operations));
         if plan.header.mix.kinds.contains(&WorkloadKind::FairLocks) {
-            violations
-                .extend(self.check_groups(|_, it| fair_locks::check(&it.operations, &it.log)));
+            violations.extend(self.check_groups(|_, it| {
+                let is_elsewhere = |operation: &&Operation| {
+                    plan.header.moves_slots && !it.group.ids.contains(&operation.connection.node)
+                };
+                fair_locks::check(&it.operations, operations.iter().filter(is_elsewhere), &it.log)
+            }));
         }
         violations.extend(reliable_queues::check(plan, operations, self.all_healed));
         violations.extend(rejections::check(operations));
@@ -124,7 +128,11 @@ impl FinishedRun<'_> {
     }
 
     fn without_expected_refusals(&self, operations: &[Operation]) -> Vec<Operation> {
-        let others = operations.iter().filter(|it| !shard::is_expected_refusal(it, &self.shards));
-        others.cloned().collect()
+        let is_expected = |operation: &Operation| {
+            shard::is_expected_refusal(operation, &self.shards)
+                || !self.plan.faults.is_empty()
+                    && shard::has_met_delayed_batch(operation, &self.shards)
+        };
+        operations.iter().filter(|it| !is_expected(it)).cloned().collect()
     }
 }

@@ -13,10 +13,13 @@ use super::{Group, World};
 use crate::base::Violation;
 use crate::base::panics;
 use crate::check::log_time::ClockModel;
+use crate::check::shard;
 use crate::workload::SharedClientState;
 
 /// The simulated time by which healing, elections and all client work must be complete.
 pub(super) const DEADLINE: Duration = Duration::from_secs(90);
+/// The time after healing by which all moves of slots must have ended.
+const MOVES_END_WITHIN: Duration = Duration::from_secs(45);
 
 impl World<'_> {
     /// Steps the simulation until the run is complete, a violation is found, or the deadline
@@ -73,9 +76,15 @@ impl World<'_> {
                 self.note(format!("done: {:?}", shared.borrow().counts));
                 return Vec::new();
             }
+            if now > heal_at + MOVES_END_WITHIN
+                && let Some(violation) = self.compare_shards(shard::check_moves_ended)
+            {
+                return vec![violation];
+            }
             if now > DEADLINE {
                 let stuck = self.progress_violation(&shared.borrow(), clients);
-                return self.differing_definitions().into_iter().chain([stuck]).collect();
+                let differing = self.compare_shards(shard::check_convergence);
+                return differing.into_iter().chain([stuck]).collect();
             }
         }
     }

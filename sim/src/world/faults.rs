@@ -65,6 +65,9 @@ impl World<'_> {
             }
             Trigger::LeaderElected(nth) => persistence().leaders.len() as u64 >= *nth,
             Trigger::Message { kind, nth } => persistence().sent_so_far(kind) >= *nth,
+            Trigger::Move { step, nth } => {
+                self.recorder.deployment.borrow().count_of(*step) >= *nth
+            }
             Trigger::Io { .. } => false, // handled by `start_io_triggered_faults`
         }
     }

@@ -17,10 +17,11 @@ use crate::base::heap;
 use crate::base::panics;
 use crate::base::rng::SimRng;
 use crate::check::observer::LogRecord;
-use crate::check::{disk_usage, memory, retained_history, shard};
+use crate::check::shard::{self, ShardObserver};
+use crate::check::{disk_usage, memory, retained_history};
 use crate::client::Recorder;
 use crate::history::Operation;
-use crate::plan::{Fault, InjectedBug, Plan, PlannedFault, UNLIMITED_HISTORY};
+use crate::plan::{Fault, InjectedBug, MoveStep, Plan, PlannedFault, UNLIMITED_HISTORY};
 use crate::ports::clock::SimClock;
 use crate::ports::disk::{SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
@@ -168,7 +169,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     // Dropping the world also drops its clients, which share the recorder.
     drop(world);
     let history = recorder.history.take();
-    let shards = groups.iter().filter_map(|it| it.observations.borrow().shard.clone()).collect();
+    let shards = groups.iter().filter_map(|it| it.observations.borrow_mut().shard.take()).collect();
     let groups = groups.into_iter().map(|group| group.finish(&history, &recorder)).collect();
     let mut run = checks::FinishedRun { plan, history, groups, shards, all_healed };
     let shared = shared.borrow();
@@ -356,6 +357,13 @@ impl World<'_> {
             fault_counters.count(fault_counts::SNAPSHOT_INSTALLS, observations.installs);
             fault_counters.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
         }
+        if self.plan.header.moves_slots {
+            let deployment = self.recorder.deployment.borrow();
+            fault_counters
+                .count(fault_counts::BATCHES_MOVED, deployment.count_of(MoveStep::Activate));
+            fault_counters
+                .count(fault_counts::BATCHES_ABORTED, deployment.count_of(MoveStep::Abort));
+        }
         fault_counters
     }
 
@@ -372,7 +380,7 @@ impl World<'_> {
     }
 
     /// Returns whether the required nodes of each group have reported their final state and agree
-    /// on it, and whether all shards have the same definitions.
+    /// on it, and whether all shards have the same definitions and have ended their moves.
     fn converged(&self) -> bool {
         let agrees = |group: &Group| {
             let observations = group.observations.borrow();
@@ -383,15 +391,20 @@ impl World<'_> {
             let first = states.next().flatten();
             first.is_some() && states.all(|state| state == first)
         };
-        self.groups.iter().all(agrees) && self.differing_definitions().is_none()
+        self.groups.iter().all(agrees)
+            && self.compare_shards(shard::check_convergence).is_none()
+            && self.compare_shards(shard::check_moves_ended).is_none()
     }
 
-    /// Returns a violation if the definitions of the shards differ at this moment.
-    fn differing_definitions(&self) -> Option<Violation> {
+    /// Compares the configuration shard with each shard, and returns the first violation.
+    fn compare_shards(
+        &self,
+        check: fn(&ShardObserver, &ShardObserver) -> Option<Violation>,
+    ) -> Option<Violation> {
         let first = self.groups[0].observations.borrow();
         self.groups.iter().find_map(|group| {
             let other = group.observations.borrow();
-            shard::check_convergence(first.shard.as_ref()?, other.shard.as_ref()?)
+            check(first.shard.as_ref()?, other.shard.as_ref()?)
         })
     }
 
@@ -407,9 +420,12 @@ impl World<'_> {
         let damaged = self.nodes.iter().filter(|node| {
             self.damaged.contains_key(&node.id) && !abandoned.contains(&node.id) && is_running(node)
         });
-        let damaged_nodes = damaged.map(|node| node.id).collect();
+        // A shard that has been removed serves no key.
+        let owners = &self.groups[self.recorder.layout.owners()];
+        let has_slots = |id: &u64| owners.iter().any(|group| group.ids.contains(id));
+        let damaged_nodes = damaged.map(|node| node.id).filter(has_slots).collect();
         let probe = ControllerRequest::Probe {
-            healthy: self.groups.iter().flat_map(|group| self.required_nodes(group)).collect(),
+            healthy: owners.iter().flat_map(|group| self.required_nodes(group)).collect(),
             corrupted: damaged_nodes,
         };
         self.probed_at = self.calls.send(probe).is_ok().then_some(now);

@@ -105,7 +105,8 @@ impl TestLog {
         applied.expect("the entry is valid");
         let (digest, revision) = (self.machine.digest(), self.machine.revision());
         let applied_at = Duration::from_secs(index);
-        let record = LogRecord { term: 1, payload, digest, revision, applied_at };
+        let record =
+            LogRecord { term: 1, payload, digest, revision, applied_at, ..LogRecord::default() };
         self.records.insert(index, record);
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::machine::StateMachine;
 use steadfast_server::replica::sandbox::LuaSandbox;
+use steadfast_sim::base::fault_counts::{BATCHES_ABORTED, BATCHES_MOVED, FaultCounts};
 use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
@@ -45,6 +46,18 @@ fn sharded_seeds_pass() {
         let outcomes = || report.operations.iter().map(|operation| &operation.outcome);
         assert!(outcomes().any(|outcome| outcome.moved_to().is_some()), "{scenario}");
     }
+}
+
+/// Seed 1 has full caches.
+#[test]
+fn slots_move_and_batches_are_aborted() {
+    let mut counts = FaultCounts::default();
+    for seed in 0..2 {
+        let report = run_scenario("moves", seed, None);
+        assert_eq!(report.violations, [], "seed {seed}");
+        counts.add(&report.fault_counters);
+    }
+    assert!(counts.get(BATCHES_MOVED) > 10 && counts.get(BATCHES_ABORTED) > 0, "{counts:?}");
 }
 
 #[test]

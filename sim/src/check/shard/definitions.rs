@@ -129,7 +129,7 @@ pub(super) fn check(operations: &[Operation], shards: &[ShardObserver]) -> Optio
     shards.first()?;
     let changes: Vec<Change<'_>> = operations.iter().filter_map(Change::of).collect();
     changes.iter().find_map(|change| {
-        shards.iter().find_map(|observer| {
+        shards.iter().filter(|observer| !observer.is_temporary()).find_map(|observer| {
             let problem = change.problem(&changes, &observer.definitions)?;
             let (shard, operation) = (observer.shard, change.operation.readable());
             Some(Violation::new("definitions", format!("shard {shard}: {problem}: {operation}")))
@@ -139,7 +139,7 @@ pub(super) fn check(operations: &[Operation], shards: &[ShardObserver]) -> Optio
 
 /// Returns a violation unless `other` has the definitions of `first`, the configuration shard.
 pub fn check_convergence(first: &ShardObserver, other: &ShardObserver) -> Option<Violation> {
-    (first.definitions.digest != other.definitions.digest).then(|| {
+    (first.definitions.digest != other.definitions.digest && !other.is_temporary()).then(|| {
         let text = format!("shard {} does not have the definitions of shard 0", other.shard);
         Violation::new("definitions", text)
     })

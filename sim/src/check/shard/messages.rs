@@ -80,7 +80,7 @@ pub fn check(
         let mut model = Model::default();
         for (index, record) in *log {
             // The log checker reports an entry that cannot be applied.
-            let executed = model.apply(*index, &record.payload, record.revision).ok()?;
+            let executed = record.apply_to(&mut model, *index).ok()?;
             let calls = executed.iter().filter(|it| it.reply.is_some()).flat_map(|it| &it.calls);
             for (_, payload) in calls.filter_map(as_publish) {
                 count += 1;
@@ -90,7 +90,9 @@ pub fn check(
     }
     let linked_at = |observer: &ShardObserver| {
         let has_faults = plan.faults.iter().any(|planned| planned.shard == observer.shard);
-        observer.assigned_at.filter(|_| !has_faults).map_or(Duration::MAX, |at| at + LINKED_AFTER)
+        let assigned_at =
+            observer.assigned_at().filter(|_| !has_faults && !observer.is_temporary());
+        assigned_at.map_or(Duration::MAX, |at| at + LINKED_AFTER)
     };
     let linked_at: Vec<Duration> = shards.iter().map(linked_at).collect();
     let mut subscribers: BTreeMap<ConnectionId, Subscriber<'_>> = BTreeMap::new();

@@ -1,96 +1,206 @@
 //! The checkers of what only shards do. Each shard also has all checkers of a single Raft group.
 //!
-//! `one-owner` is checked here. The plan decides which shard owns a slot.
+//! `one-owner` is checked here, against the layouts that the shards have applied.
 //!
+//! * No two shards serve a slot at the same time.
 //! * After every entry, a shard holds only keys of its own slots. This includes the keys that
 //!   scripts and dead letters create.
-//! * A shard answers a request only if it has been assigned the one slot of the request's keys.
-//! * `MOVED` names the request's slot and a node of its owner, and `CROSSSLOT` has a reason.
+//! * A shard answers a request only if it has served the one slot of the request's keys meanwhile.
+//! * `MOVED` names the request's slot and a node of a shard that has owned it. A node that lags may
+//!   name an earlier owner.
+//! * `CROSSSLOT` has a reason.
 
 mod definitions;
 mod messages;
+mod moves;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
+use steadfast_core::shard::{self, BatchPhase, SlotSet};
 
 pub use definitions::{SETTINGS, check_convergence};
 pub use messages::{check as check_messages, without_forwarded};
+use moves::MoveObserver;
+pub use moves::{Deployment, check_moves_ended, is_moving};
 
+use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::code;
-use crate::history::{ConnectionId, Operation, Outcome, Request};
+use crate::history::{CLOSED, ConnectionId, Operation, Outcome, Request};
 use crate::plan::Layout;
 use crate::trace::readable;
 
 /// The time after a shard has applied its slots in which another node of it may not know them yet.
 const ASSIGNMENT_LAG: Duration = Duration::from_secs(1);
+/// Only faults make a batch pause its slots for longer.
+const PAUSE_MAX: Duration = Duration::from_millis(700);
 
 /// Follows the state of one shard through its log.
 #[derive(Debug, Clone)]
 pub struct ShardObserver {
     layout: Layout,
     shard: usize,
-    /// When the shard first applied its slots.
-    assigned_at: Option<Duration>,
+    /// The layout that the shard has applied.
+    applied: Option<shard::Layout>,
+    /// Each set of slots that the shard has served since it joined, and when it first applied it.
+    served: Vec<(Duration, SlotSet)>,
+    /// The periods in which the shard had frozen slots.
+    pauses: Vec<Range<Duration>>,
+    /// When the shard has aborted a batch.
+    aborts: Vec<Duration>,
+    /// The served slots that have had keys.
+    used_slots: BTreeSet<u16>,
     definitions: definitions::Versions,
+    deployment: Rc<RefCell<Deployment>>,
+    /// Set if slots move in this run.
+    moves: Option<MoveObserver>,
 }
 
 impl ShardObserver {
     /// Creates the observer of the shard with this number.
-    pub fn new(layout: &Layout, shard: usize) -> Self {
-        let definitions = definitions::Versions::default();
-        Self { layout: layout.clone(), shard, assigned_at: None, definitions }
+    pub fn new(layout: &Layout, shard: usize, deployment: &Rc<RefCell<Deployment>>) -> Self {
+        Self {
+            layout: layout.clone(),
+            shard,
+            applied: None,
+            served: Vec::new(),
+            pauses: Vec::new(),
+            aborts: Vec::new(),
+            used_slots: BTreeSet::new(),
+            definitions: definitions::Versions::default(),
+            deployment: Rc::clone(deployment),
+            moves: layout.has_moves().then(MoveObserver::default),
+        }
     }
 
     /// Returns whether the shard has applied its slots.
     pub const fn is_assigned(&self) -> bool {
-        self.assigned_at.is_some()
+        !self.served.is_empty()
     }
 
-    /// Records the state after a new entry. Returns a violation if it has a key of another shard.
-    pub fn observe(&mut self, machine: &StateMachine) -> Option<Violation> {
-        let now = turmoil::sim_elapsed().unwrap_or_default();
-        if machine.shard().is_some_and(|layout| layout.local_index().is_some()) {
-            self.assigned_at.get_or_insert(now);
-        }
+    fn assigned_at(&self) -> Option<Duration> {
+        self.served.first().map(|(at, _)| *at)
+    }
+
+    /// Returns whether the shard belongs to the deployment for only a part of the run.
+    fn is_temporary(&self) -> bool {
+        self.layout.added_shards().contains(&self.shard)
+    }
+
+    /// Returns the layout that the shard has applied.
+    pub const fn layout(&self) -> Option<&shard::Layout> {
+        self.applied.as_ref()
+    }
+
+    /// Records the state after a new entry, and returns its first violation.
+    pub fn observe(&mut self, machine: &StateMachine, record: &mut LogRecord) -> Option<Violation> {
+        let (now, before) = (record.applied_at, self.applied.as_ref());
+        let moves = self.moves.as_mut();
+        let of_moves = moves.and_then(|it| it.observe(&self.deployment, before, machine, record));
         self.definitions.record(machine, now);
-        read_array(machine, &[b"KEYS", b"*"]).iter().find_map(|key| {
-            let Reply::Bulk(key) = key else { panic!("KEYS returns bulk strings") };
-            let (slot, index) = (slot_of(key), machine.applied_index());
-            (!self.owns(slot, now)).then(|| {
-                let key = readable(key);
-                let text = format!("entry {index} leaves {key} in slot {slot}, which is not owned");
-                Violation::new("one-owner", text)
-            })
+        let changed = machine.shard().filter(|layout| self.applied.as_ref() != Some(layout));
+        let overlap = changed.and_then(|layout| self.record_layout(layout, now));
+        let problem = overlap.or_else(|| self.foreign_key(machine));
+        let text = problem.map(|text| format!("entry {} {text}", machine.applied_index()));
+        text.map(|text| Violation::new("one-owner", text)).or(of_moves)
+    }
+
+    /// Records a new layout. Describes the slots that another shard serves too.
+    fn record_layout(&mut self, layout: &shard::Layout, now: Duration) -> Option<String> {
+        let before = self.applied.replace(layout.clone()).and_then(|it| it.outgoing());
+        if layout
+            .outgoing()
+            .is_some_and(|it| it.phase() == BatchPhase::Aborted && before != Some(it))
+        {
+            self.aborts.push(now);
+        }
+        self.used_slots.retain(|slot| layout.served_slots().contains(*slot));
+        let is_frozen = !layout.frozen_slots().is_empty();
+        match self.pauses.last_mut().filter(|pause| pause.end == Duration::MAX) {
+            Some(pause) if !is_frozen => pause.end = now,
+            None if is_frozen => self.pauses.push(now..Duration::MAX),
+            _ => {}
+        }
+        let (served, all) = (layout.served_slots(), &mut self.deployment.borrow_mut().served);
+        layout.local_index()?;
+        self.served.push((now, served.clone()));
+        all.insert(self.shard, served.clone());
+        all.iter().filter(|(shard, _)| **shard != self.shard).find_map(|(shard, slots)| {
+            let both = Some(slots.intersection(served)).filter(|both| !both.is_empty())?;
+            Some(format!("serves the slots {both}, which shard {shard} serves too"))
         })
     }
 
-    /// Returns whether the shard owns `slot` at the time `at`.
-    fn owns(&self, slot: u16, at: Duration) -> bool {
-        self.assigned_at.is_some_and(|since| since <= at)
-            && self.layout.owner_of(slot) == self.shard
+    /// Describes a key in a slot that the shard does not serve.
+    fn foreign_key(&mut self, machine: &StateMachine) -> Option<String> {
+        // KEYS visits all slots, which takes a quarter of a run if it follows every entry.
+        let counts = self.used_slots.iter().map(|slot| machine.keys_of_slot((*slot).into(), 0).1);
+        if counts.sum::<usize>() == machine.key_count(0) {
+            return None;
+        }
+        read_array(machine, &[b"KEYS", b"*"]).iter().find_map(|key| {
+            let Reply::Bulk(key) = key else { panic!("KEYS returns bulk strings") };
+            let slot = slot_of(key);
+            self.used_slots.insert(slot);
+            (!self.served.last().is_some_and(|(_, slots)| slots.contains(slot)))
+                .then(|| format!("leaves {} in slot {slot}, which is not served", readable(key)))
+        })
+    }
+
+    /// Returns whether the shard served `slot`, for each of its layouts between two times.
+    fn served_between(
+        &self,
+        slot: u16,
+        from: Duration,
+        to: Duration,
+    ) -> impl Iterator<Item = bool> {
+        let first = self.served.partition_point(|(at, _)| *at < from).saturating_sub(1);
+        let layouts = self.served[first..].iter().take_while(move |(at, _)| *at <= to);
+        layouts.map(move |(_, slots)| slots.contains(slot))
+    }
+
+    /// Returns whether any map may name this shard as the owner of `slot` at the time `at`.
+    fn has_owned(&self, slot: u16, at: Duration) -> bool {
+        self.layout.owner_of(slot) == self.shard
+            || self.served_between(slot, Duration::ZERO, at).any(|is_served| is_served)
     }
 
     /// Describes what is wrong with an outcome from this shard. `watched` has the slots of the keys
     /// that the connection may be watching.
-    fn routing_problem(&self, operation: &Operation, watched: &BTreeSet<u16>) -> Option<&str> {
+    fn routing_problem(
+        &self,
+        operation: &Operation,
+        watched: &BTreeSet<u16>,
+        all: &[Self],
+    ) -> Option<&str> {
         let (slots, at) = (operation.request.slots(), operation.returned?);
         match &operation.outcome {
             Outcome::Reply(_) if slots.len() > 1 => Some("a request for several slots was served"),
-            Outcome::Reply(_) => (!self.owns(*slots.first()?, at))
-                .then_some("a shard served a slot that it does not own"),
+            Outcome::Reply(reply) => {
+                // These replies depend only on the layout that the gateway has applied.
+                let may_lag =
+                    matches!(operation.request, Request::Stale(_) | Request::Discarded(_))
+                        || reply.is_error("ERR") && operation.request.name().starts_with(b"EVAL");
+                let from = if may_lag { Duration::ZERO } else { operation.invoked };
+                (!self.served_between(*slots.first()?, from, at).any(|is_served| is_served))
+                    .then_some("a shard served a slot that it does not own")
+            }
             Outcome::NotApplied(error) if code(error) == "MOVED" => {
                 let is_right = operation.outcome.moved_to().is_some_and(|(slot, node)| {
-                    slots.contains(&slot)
-                        && !self.owns(slot, operation.invoked)
-                        && self.layout.nodes(self.layout.owner_of(slot)).contains(&node)
+                    let owner = all.get(self.layout.shard_of(node));
+                    (slots.contains(&slot) || watched.contains(&slot))
+                        && self.served_between(slot, Duration::ZERO, at).any(|it| !it)
+                        && owner.is_some_and(|owner| owner.has_owned(slot, at))
                 });
-                (!is_right).then_some("the redirect does not lead to the owner")
+                (!is_right).then_some("the redirect does not lead to an owner")
             }
             Outcome::NotApplied(error) if code(error) == "CROSSSLOT" => {
                 (slots.union(watched).count() < 2).then_some("all keys were in one slot")
@@ -113,7 +223,7 @@ pub fn check(operations: &[Operation], shards: &[ShardObserver]) -> Vec<Violatio
     let mut watched: BTreeMap<ConnectionId, BTreeSet<u16>> = BTreeMap::new();
     let misrouted = operations.iter().find_map(|operation| {
         let watched = watched.entry(operation.connection).or_default();
-        let problem = shard_of(operation, shards)?.routing_problem(operation, watched);
+        let problem = shard_of(operation, shards)?.routing_problem(operation, watched, shards);
         let request = operation.request.without_once();
         if request.name() == b"WATCH" {
             watched.extend(request.slots());
@@ -130,33 +240,54 @@ fn shard_of<'a>(operation: &Operation, shards: &'a [ShardObserver]) -> Option<&'
 }
 
 /// Returns whether a shard has refused an operation because of its slots. Such a refusal is not a
-/// failure, unless a shard that has its slots claims to have none.
+/// failure, unless a shard that has its slots claims to have none. After an abort, a shard closes
+/// a connection whose later write may have overtaken a refused one.
 pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> bool {
-    let (Outcome::NotApplied(error), Some(shard)) =
-        (&operation.outcome, shard_of(operation, shards))
-    else {
-        return false;
+    let Some(shard) = shard_of(operation, shards) else { return false };
+    let Outcome::NotApplied(error) = &operation.outcome else {
+        let is_meanwhile =
+            |at: &Duration| operation.invoked <= *at && Some(*at) <= operation.returned;
+        return matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
+            && shard.aborts.iter().any(is_meanwhile);
     };
     match code(error) {
         "MOVED" | "CROSSSLOT" => true,
-        "CLUSTERDOWN" => shard.assigned_at.is_none_or(|at| operation.invoked < at + ASSIGNMENT_LAG),
+        "CLUSTERDOWN" => {
+            shard.assigned_at().is_none_or(|at| operation.invoked < at + ASSIGNMENT_LAG)
+        }
+        "TRYAGAIN" => operation.request.name() == b"FLUSHALL" && error.contains("are moving"),
         _ => false,
     }
+}
+
+/// Returns whether an operation has met a batch that faults have delayed. Such a batch also delays
+/// the later requests of a connection, and fails the transaction of a `WATCH` that it has refused.
+/// A follower sees its end a little later.
+pub fn has_met_delayed_batch(operation: &Operation, shards: &[ShardObserver]) -> bool {
+    let follows_watch =
+        matches!(&operation.outcome, Outcome::NotApplied(error) if error.contains("WATCH failed"));
+    shard_of(operation, shards).into_iter().flat_map(|shard| &shard.pauses).any(|pause| {
+        pause.end.saturating_sub(pause.start) > PAUSE_MAX
+            && Some(pause.start) <= operation.returned
+            && (follows_watch || operation.invoked <= pause.end.saturating_add(PAUSE_MAX))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::check::{availability, test_history};
-    use crate::history::value::Value;
+    use crate::history::value::{Argv, Value, argv};
     use crate::plan::key_in_slot;
     use crate::scenario;
 
     /// Returns three shards that were assigned at 10 ms. Node 1 belongs to the first.
     pub(super) fn observers() -> Vec<ShardObserver> {
         let layout = scenario::find("shard-loss").expect("the scenario exists").plan(0).layout();
-        let assigned_at = Some(Duration::from_millis(10));
-        let observer = |shard| ShardObserver { assigned_at, ..ShardObserver::new(&layout, shard) };
+        let observer = |shard| {
+            let served = vec![(Duration::from_millis(10), layout.slots(shard).collect())];
+            ShardObserver { served, ..ShardObserver::new(&layout, shard, &Rc::default()) }
+        };
         layout.shards().map(observer).collect()
     }
 
@@ -179,6 +310,25 @@ mod tests {
             assert!(!is_valid(20, &[16383], &refused(error)), "{error}");
         }
         assert!(!is_valid(20, &[0], &refused("MOVED 0 n2:6379")));
+    }
+
+    /// Slot 0 leaves the first shard at 100 ms, and the last shard serves it from 200 ms on.
+    #[test]
+    fn replies_and_redirects_follow_a_move() {
+        let mut shards = observers();
+        shards[0].served.push((Duration::from_millis(100), SlotSet::default()));
+        shards[2].served.push((Duration::from_millis(200), SlotSet::all()));
+        let is_valid = |ms, request: fn(Argv) -> Request, outcome: &Outcome| {
+            let request = request(argv([b"GET", &key_in_slot(b"key", 0)]));
+            check(&test_history(vec![(ms, request, outcome.clone())]), &shards).is_empty()
+        };
+        let served = Outcome::Reply(Value::Nil);
+        assert!(is_valid(99, Request::Command, &served) && is_valid(150, Request::Stale, &served));
+        assert!(!is_valid(150, Request::Command, &served));
+        let moved = |node| Outcome::NotApplied(format!("MOVED 0 n{node}:6379"));
+        assert!(is_valid(250, Request::Command, &moved(7)));
+        assert!(!is_valid(150, Request::Command, &moved(7)), "the target does not serve it yet");
+        assert!(!is_valid(250, Request::Command, &moved(4)), "that shard has never owned it");
     }
 
     #[test]

@@ -1,0 +1,167 @@
+//! Injected bugs in moves of slots.
+
+use steadfast_core::base::canary::Canary;
+
+use super::{CanarySpec, InjectedBug};
+
+pub(super) const SLOT_CHECKED_ONLY_BY_GATEWAY: CanarySpec = CanarySpec::new(
+    "slot-checked-only-by-gateway",
+    InjectedBug::Product(Canary::SlotCheckedOnlyByGateway),
+    "a logged write runs although its slot has begun to move",
+    &["one-owner"],
+)
+.found_in("moves", 40);
+
+pub(super) const WAITING_READ_IGNORES_MOVE: CanarySpec = CanarySpec::new(
+    "waiting-read-ignores-move",
+    InjectedBug::Product(Canary::WaitingReadIgnoresMove),
+    "a read runs although its slot has begun to move",
+    &["replies", "stale-read", "one-owner"],
+)
+.found_in("late-steps", 40);
+
+pub(super) const NO_OP_IGNORES_MOVE: CanarySpec = CanarySpec::new(
+    "no-op-ignores-move",
+    InjectedBug::Product(Canary::NoOpIgnoresMove),
+    "a write to a moving slot is answered as a no-op",
+    &["one-owner"],
+)
+.found_in("moves", 40);
+
+pub(super) const ACTIVATED_EARLY: CanarySpec = CanarySpec::new(
+    "batch-activated-early",
+    InjectedBug::Product(Canary::BatchActivatedEarly),
+    "the target serves a batch before the source has committed it",
+    &["one-owner"],
+)
+.found_in("moves", 40);
+
+pub(super) const ABORTED_AFTER_COMMIT: CanarySpec = CanarySpec::new(
+    "batch-aborted-after-commit",
+    InjectedBug::Product(Canary::BatchAbortedAfterCommit),
+    "the source takes back a batch that it has committed",
+    &["one-owner"],
+)
+.found_in("moves", 40);
+
+pub(super) const STAGED_AFTER_DISCARD: CanarySpec = CanarySpec::new(
+    "batch-staged-after-discard",
+    InjectedBug::Product(Canary::BatchStagedAfterDiscard),
+    "the target accepts a batch that it has discarded",
+    &["moves-end"],
+)
+.found_in("late-steps", 40);
+
+pub(super) const PART_STORED_TWICE: CanarySpec = CanarySpec::new(
+    "batch-part-stored-twice",
+    InjectedBug::Product(Canary::BatchPartStoredTwice),
+    "the target appends a repeated part of a batch",
+    &["moves-end"],
+)
+.found_in("large-moves", 40)
+.alone();
+
+pub(super) const SNAPSHOT_LACKS_BATCH: CanarySpec = CanarySpec::new(
+    "snapshot-lacks-batch",
+    InjectedBug::Product(Canary::SnapshotLacksBatch),
+    "a snapshot omits the data of a batch",
+    &["equal-state"],
+)
+.found_in("late-steps", 40);
+
+pub(super) const FLUSH_DURING_MOVE: CanarySpec = CanarySpec::new(
+    "flush-during-move",
+    InjectedBug::Product(Canary::FlushDuringMove),
+    "a flush runs while slots are frozen, and misses their keys",
+    &["replies"],
+)
+.found_in("moves", 40);
+
+pub(super) const MEMORY_UNCHECKED: CanarySpec = CanarySpec::new(
+    "batch-memory-unchecked",
+    InjectedBug::Product(Canary::BatchMemoryUnchecked),
+    "the target accepts a batch for which it has no memory",
+    &["capacity"],
+)
+.found_in("moves", 40);
+
+pub(super) const KEEPS_TIMES: CanarySpec = CanarySpec::new(
+    "move-keeps-times",
+    InjectedBug::Product(Canary::MoveKeepsTimes),
+    "a move does not convert log times",
+    &["conservation"],
+)
+.found_in("moves", 40)
+.alone();
+
+pub(super) const KEEPS_FIELD_TIMES: CanarySpec = CanarySpec::new(
+    "move-keeps-field-times",
+    InjectedBug::Product(Canary::MoveKeepsFieldTimes),
+    "a move does not convert the log times of hash fields",
+    &["conservation"],
+)
+.found_in("moves", 40);
+
+pub(super) const KEEPS_REVISION: CanarySpec = CanarySpec::new(
+    "move-keeps-revision",
+    InjectedBug::Product(Canary::MoveKeepsRevision),
+    "a move does not raise the revision of the target",
+    &["fence"],
+)
+.found_in("moves", 40);
+
+pub(super) const WATCH_IGNORES_MOVE: CanarySpec = CanarySpec::new(
+    "watch-ignores-move",
+    InjectedBug::Product(Canary::WatchIgnoresMove),
+    "WATCH does not notice that a slot may have left and returned",
+    &["replies"],
+)
+.found_in("moves", 40);
+
+pub(super) const SESSIONS_STAY: CanarySpec = CanarySpec::new(
+    "sessions-stay-behind",
+    InjectedBug::Product(Canary::SessionsStayBehind),
+    "a move does not copy the results of ONCE requests",
+    &["once"],
+)
+.found_in("moves", 40);
+
+pub(super) const SESSION_NUMBERS_STAY: CanarySpec = CanarySpec::new(
+    "session-numbers-stay-behind",
+    InjectedBug::Product(Canary::SessionNumbersStayBehind),
+    "a move does not copy the numbers of the ONCE sessions of other slots",
+    &["replies"],
+)
+.found_in("moves", 40);
+
+pub(super) const REDIRECT_RECORDED: CanarySpec = CanarySpec::new(
+    "redirect-recorded",
+    InjectedBug::Product(Canary::RedirectRecorded),
+    "a ONCE session records the redirect of its blocked request",
+    &["not-applied"],
+)
+.found_in("moves", 40);
+
+pub(super) const WAITER_SURVIVES: CanarySpec = CanarySpec::new(
+    "waiter-survives-move",
+    InjectedBug::Product(Canary::WaiterSurvivesMove),
+    "a blocked command stays on the source after its slot has moved",
+    &["replies", "one-owner"],
+)
+.found_in("moves", 40);
+
+pub(super) const JOBS_STAY: CanarySpec = CanarySpec::new(
+    "jobs-stay-behind",
+    InjectedBug::Product(Canary::JobsStayBehind),
+    "a pending job stays on the source after its queue has moved",
+    &["conservation"],
+)
+.found_in("moves", 40);
+
+pub(super) const EMITS_EVENTS: CanarySpec = CanarySpec::new(
+    "move-emits-events",
+    InjectedBug::Product(Canary::MoveEmitsEvents),
+    "a move reports its keys as deleted",
+    &["final-state"],
+)
+.found_in("moves", 40);
