@@ -12,8 +12,8 @@ from ._errors import FAILURES, OutcomeUnknownError, is_temporary
 from ._redis_py import Arguments, upper
 from ._shards import Layout
 
-# Asks a node for the layout.
-LoadLayout = Callable[[], Awaitable[Layout]]
+# Asks the shard that owns a hash tag for the layout, or any node if the tag is None.
+LoadLayout = Callable[[str | None], Awaitable[Layout]]
 # Runs a command on the shard that owns a hash tag.
 RunOnShard = Callable[[Arguments, str], Awaitable[Any]]
 
@@ -53,19 +53,26 @@ async def run(name: str, command: Arguments, load_layout: LoadLayout, run_on_sha
     """Returns the combined reply of all shards, or raises an error."""
     if name not in _SUPPORTED:
         raise DataError(f"{name} was not sent, because it would reach only one shard. Send it to each shard with redis.Redis")
-    layout = await load_layout()
+    layout = await load_layout(None)
     if name == "SCAN":
         return await _scan(command, layout, load_layout, run_on_shard)
     if name in _WRITES:
         return await _write(name, command, layout, load_layout, run_on_shard)
     replies = [await run_on_shard(command, layout.tag(shard)) for shard in layout.shards]
-    _check_unchanged(name, layout.checksum, await load_layout())
+    await _check_unchanged(name, layout, load_layout)
     return _READS[name](replies)
 
 
-def _check_unchanged(name: str, checksum: int, layout: Layout) -> None:
-    if layout.checksum != checksum:
-        raise ResponseError(f"{name} may have missed some keys, because slots have moved between shards. Start again")
+def _slots_have_moved(name: str) -> ResponseError:
+    return ResponseError(f"{name} may have missed some keys or shards, because slots have moved between shards. Start again")
+
+
+async def _check_unchanged(name: str, layout: Layout, load_layout: LoadLayout) -> None:
+    """Asks every shard, because only the source and the target know of a move at once."""
+    for shard in layout.shards:
+        present = await load_layout(layout.tag(shard))
+        if not (present.has_shards_of(layout) if name.startswith(("FUNCTION", "SCRIPT")) else present.checksum == layout.checksum):
+            raise _slots_have_moved(name)
 
 
 async def _write(name: str, command: Arguments, layout: Layout, load_layout: LoadLayout, run_on_shard: RunOnShard) -> Any:
@@ -81,7 +88,7 @@ async def _write(name: str, command: Arguments, layout: Layout, load_layout: Loa
         raise errors[0]
     try:
         if not errors:
-            _check_unchanged(name, layout.checksum, await load_layout())
+            await _check_unchanged(name, layout, load_layout)
             return replies[0]
     except FAILURES as error:
         errors.append(error)
@@ -97,11 +104,11 @@ async def _scan(command: Arguments, layout: Layout, load_layout: LoadLayout, run
         raise DataError("SCAN was not sent, because its cursor is invalid. Start with the cursor 0")
     position, checksum = divmod(int(command[1]), 1 << 32)
     cursor, index = divmod(position, _SHARDS_MAX)
-    if position or checksum:
-        _check_unchanged("SCAN", checksum, layout)
+    if (position or checksum) and checksum != layout.checksum:
+        raise _slots_have_moved("SCAN")
     cursor, keys = await run_on_shard((command[0], cursor, *command[2:]), layout.tag(layout.shards[index]))
     index += cursor == 0
     if index < len(layout.shards):
         return (cursor * _SHARDS_MAX + index) << 32 | layout.checksum, keys
-    _check_unchanged("SCAN", layout.checksum, await load_layout())
+    await _check_unchanged("SCAN", layout, load_layout)
     return 0, keys

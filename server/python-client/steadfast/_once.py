@@ -174,8 +174,8 @@ class Channel(ABC):
                 self._pool, self._connection = self._idle_connections.popitem()
                 await self._release_connection(disconnect)
 
-    async def load_layout(self) -> Layout:
-        """Asks any node which shards own the slots, with the retries of a request."""
+    async def load_layout(self, key: Any = None) -> Layout:
+        """Asks the shard of a key, or any node, which shards own the slots. Has the retries of a request."""
 
         async def read(connection: Any) -> Layout:
             if self.shards and (layout := self.shards.update(await resolve(connection.read_response()))):
@@ -184,7 +184,7 @@ class Channel(ABC):
 
         channel = self.sibling()
         try:
-            layout: Layout = await channel.run(Request(("CLUSTER", "SLOTS"), read, is_idempotent=True), Session())
+            layout: Layout = await channel.run(Request(("CLUSTER", "SLOTS"), read, is_idempotent=True, shard_key=key), Session())
             return layout
         finally:
             await channel.release()
@@ -265,7 +265,11 @@ class Channel(ABC):
                 must_settle = True  # the error may concern only this attempt
                 continue
 
-            if not request.is_pinned or has_lost_pinned or self._connection is None or is_redirect:
+            if is_redirect and not (request.is_pinned or self._has_watches):
+                # The connection stays open, because it may have a pending job of a slot that has not moved.
+                await self._nodes.recover(self._pool, failure, self._own_settings())
+                self._switch_connection()
+            elif not request.is_pinned or has_lost_pinned or self._connection is None or is_redirect:
                 await self._leave_node(failure)
             if self._share_used() > 1:
                 if is_unknown:

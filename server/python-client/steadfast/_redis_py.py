@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import redis
@@ -62,12 +62,18 @@ async def discard(pool: Any, connection: Any) -> None:
         await resolve(pool.release(connection))
 
 
-def attach(pubsub: Any, pool: Any, connection: Any) -> None:
-    """Gives a connection from `pool` to a redis-py `PubSub` that has none."""
+def attach(pubsub: Any, pool: Any, connection: Any, observe: Callable[[Any], None]) -> None:
+    """Gives a connection from `pool` to a redis-py `PubSub` that has none. `observe` gets the messages of its push handler too."""
+    handler = pubsub.push_handler_func
+
+    def handle_push(response: Any) -> Any:
+        observe(response)
+        return handler(response)
+
     _method(connection, "register_connect_callback")(pubsub.on_connect)
     for setter in ("set_pubsub_push_handler", "set_push_handler"):
-        if pubsub.push_handler_func and hasattr(connection._parser, setter):
-            getattr(connection._parser, setter)(pubsub.push_handler_func)
+        if handler and hasattr(connection._parser, setter):
+            getattr(connection._parser, setter)(handle_push)
     pubsub.connection_pool, pubsub.connection = pool, connection
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import bisect
 import itertools
+import random
 import threading
 import zlib
 from collections.abc import Sequence
@@ -33,6 +34,11 @@ class Layout:
     def owner(self, slot: int) -> Nodes:
         """Returns the nodes of the shard that owns a slot."""
         return self._ranges[bisect.bisect_left(self._ranges, slot, key=lambda row: row[1])][2]
+
+    def has_shards_of(self, earlier: Layout) -> bool:
+        """Returns whether the hash tags of an earlier layout still select each shard once."""
+        owners = {self.owner(key_slot(earlier.tag(shard).encode())) for shard in earlier.shards}
+        return len(owners) == len(earlier.shards) == len(self.shards)
 
     def tag(self, shard: Nodes) -> str:
         """Returns a hash tag, without braces, for one of the slots of a shard."""
@@ -104,6 +110,9 @@ class Shards(Nodes):
             pools = [self._pool(host.decode() if isinstance(host, bytes) else host, port) for host, port, *_ in nodes]
             ranges.append((first, last, shards.setdefault(frozenset(pools), Nodes(pools, self.retry_timeout, False))))
         self.layout = layout = Layout(ranges)
+        # A node without slots may belong to a removed shard, which no longer hears from the others.
+        if not any(self.current in shard.pools for shard in layout.shards):
+            self.current = random.choice(layout.shards).current
         return layout
 
     def _pool(self, host: str, port: int) -> Any:

@@ -1,4 +1,4 @@
-"""Moves the subscriptions of a redis-py `PubSub` to another node when its node fails.
+"""Moves the subscriptions of a redis-py `PubSub` to another node when its node fails or its slot moves.
 
 One thread or task may read while others subscribe. Only the reader replaces a connection, so that
 it never reads from one that has gone back to its pool."""
@@ -47,6 +47,8 @@ class Subscriber:
         # redis-py records a subscription only after it has sent the command, and without a lock.
         self._names: dict[str, set[bytes]] = {kind: set() for kind in _KINDS}
         self._socket: Any = None
+        # The shard channels for which the node has sent sunsubscribe since the last read.
+        self._ended: list[Any] = []
         self._is_open, self._closings = False, 0
         self._backoffs = backoffs()
         self._restart_check(is_reply_due=False)
@@ -100,6 +102,8 @@ class Subscriber:
                     async with self._locked():
                         await self._reconnect(pubsub, pool)
                 response = await self._poll(pubsub, parse_response, end)
+                self._observe(response)
+                await self._subscribe_again(pubsub)
             except _errors.FAILURES as error:
                 if closings != self._closings:
                     raise
@@ -136,6 +140,19 @@ class Subscriber:
             await self.send(pubsub, ("PING", _CHECK_TEXT))
             self._restart_check(is_reply_due=True)
         return response
+
+    def _observe(self, response: Any) -> None:
+        if isinstance(response, list) and response[0] in ("sunsubscribe", b"sunsubscribe") and response[1] is not None:
+            self._ended.append(response[1])
+
+    async def _subscribe_again(self, pubsub: Any) -> None:
+        """Repeats the subscriptions that the node has ended because their slot has moved. It replies MOVED."""
+        if not self._ended:
+            return
+        async with self._locked():
+            ended, self._ended = {bytes(pubsub.encoder.encode(name)) for name in self._ended}, []
+            if (names := ended & self._names["S"]) and self._is_connected(pubsub):
+                await resolve(pubsub.connection.send_command("SSUBSCRIBE", *sorted(names), check_health=False))
 
     def _restart_check(self, is_reply_due: bool) -> None:
         self._check_at, self._is_reply_due = now() + self._nodes.retry_timeout * CHECK_SHARE, is_reply_due
@@ -177,7 +194,7 @@ class Subscriber:
         except BaseException:
             await discard(pool, connection)
             raise
-        attach(pubsub, pool, connection)
+        attach(pubsub, pool, connection, self._observe)
         self._socket, self._is_open = socket_of(connection), True
         self._restart_check(is_reply_due=False)
 
