@@ -198,3 +198,19 @@ tests:
     promql_expr_test:
       - *quiet
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisMessagesLost"}', value: 1 }] }
+  - name: a move of slots waits for its target
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_health_problem{job="redis", instance="a1", shard="a", problem="shard-move-delayed"}', values: _x10 1x20 }
+      - { series: 'steadfast_health_problem{job="redis", instance="b1", shard="b", problem="shard-outdated"}', values: 1x30 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisSlotMoveDelayed"}', value: 1 }] }
+  - name: a recovered shard waits for the others
+    interval: 1m
+    input_series:
+      - { series: 'steadfast_health_problem{job="redis", instance="a1", shard="a", problem="shard-recovering"}', values: _x10 1x20 }
+      - { series: 'steadfast_health_problem{job="redis", instance="b1", shard="b", problem="shard-outdated"}', values: 1x30 }
+    promql_expr_test:
+      - *quiet
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="RedisShardRecovering"}', value: 1 }] }

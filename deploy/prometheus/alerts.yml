@@ -97,6 +97,22 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has dropped published messages for another shard. Its log names the receiver"
+      - alert: RedisSlotMoveDelayed
+        expr: max by (job, shard) (steadfast_health_problem{problem="shard-move-delayed"}) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            A move of slots from shard {{ $labels.shard }} of {{ $labels.job }} is waiting for its target, and the slots may be
+            unavailable. Run `steadfast shard status`
+      - alert: RedisShardRecovering
+        expr: max by (job, shard) (steadfast_health_problem{problem="shard-recovering"}) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            The recovered shard {{ $labels.shard }} of {{ $labels.job }} serves no key until it reaches all other shards.
+            Run `steadfast shard status`
       # `steadfast archive` and `steadfast backup --every` serve these metrics. Of a cluster's archivers, one is enough.
       # The tools have no label `shard`, so the scrape configuration must add it, or use a job for each shard.
       - alert: RedisBackupTooOld

@@ -12,7 +12,8 @@ image:
 # The number of nodes: 1, 3, 5 or 7. An upgrade with another number adds or removes nodes. With `shards`, each shard has this many.
 replicas: 3
 
-# The number of shards, from 2 to 26, or 0 for a cluster without shards. Shards need cluster clients. An upgrade cannot change this value.
+# The number of shards, from 1 to 26, or 0 for a cluster without shards. Shards need cluster clients. An upgrade with a higher number moves
+# slots to the new shards. Before a lower one, run `steadfast shard remove`. An upgrade cannot change this value from or to 0.
 shards: 0
 
 # The name of the StatefulSet and of the client Service. The default is the release name, followed by "-steadfast" unless it contains

@@ -1,7 +1,10 @@
 # shellcheck shell=busybox disable=SC2086
-# Assigns the slots. The arguments are those of `steadfast shard create`, and name the first pod of each shard. Shards that already have
-# their slots only record each other's addresses again.
+# Assigns the slots, or adds the new shards and moves slots to them. The arguments are those of `steadfast shard create`, and name the
+# first pod of each shard. Shards that have already joined only record each other's addresses again.
 set -eu
+
+seed=${1#*=}
+administer() { steadfast shard -h "${seed%:*}" -p "${seed##*:}" $TLS_OPTIONS "$@" 2>&1; }
 
 now() { cut -d . -f 1 /proc/uptime; }
 
@@ -17,7 +20,15 @@ create() {
       fi
     done
   done
-  steadfast shard $TLS_OPTIONS create "$@" 2>&1
+  # If the deployment has fewer shards, `create` changes nothing. `add` accepts the shards that have already joined.
+  if created=$(administer create "$@"); then
+    echo "$created"
+  elif echo "$created" | grep -qF 'steadfast shard add'; then
+    administer add "$@"
+  else
+    echo "$created"
+    return 1
+  fi
 }
 
 # With the 30 seconds of the last attempt, this is less than Helm's default timeout, so that Helm prints the reason.
@@ -32,3 +43,8 @@ until output=$(create "$@"); do
   sleep 2
 done
 echo "$output"
+
+if ! administer rebalance; then
+  echo "All shards are serving, but their slots are not balanced. Fix the problem above, and run helm upgrade with the same values." >&2
+  exit 1
+fi

@@ -1,10 +1,6 @@
 {{/* The names of the shards as a JSON array, which is empty without shards. Fails if another value does not work with shards. */}}
 {{- define "steadfast.shards" -}}
 {{- $count := int .Values.shards -}}
-{{- if eq $count 1 -}}
-{{- $problem := "One shard holds no more than a cluster without shards, and shards cannot be added. Nothing was changed." -}}
-{{- fail (printf "%s Set shards to 0, or to 2 or more." $problem) -}}
-{{- end -}}
 {{- if and $count (ne .Values.service.type "ClusterIP") -}}
 {{- $problem := "Clients of shards connect to the pods, whose names resolve only inside Kubernetes. Nothing was changed." -}}
 {{- fail (printf "%s Set service.type to ClusterIP." $problem) -}}

@@ -1,14 +1,15 @@
 {{- if .Values.shards }}
 {{- $name := include "steadfast.name" . }}
 {{- /*
-An upgrade runs the Job only if it has not succeeded for these pods, because it would have to wait for the whole rolling update. The Job
-of an earlier installation is older than the Service.
+An upgrade runs the Job only if it has not succeeded for these pods and shards, because it would have to wait for the whole rolling update.
+The Job of an earlier installation is older than the Service.
 */}}
 {{- $job := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-create" $name) }}
 {{- $installedAt := lookup "v1" "Service" .Release.Namespace $name | dig "metadata" "creationTimestamp" "" }}
-{{- $hasSucceeded := and (dig "status" "succeeded" 0 $job) (ge $job.metadata.creationTimestamp $installedAt) }}
+{{- $hasSameShards := eq (dig "metadata" "annotations" "steadfast/shards" "0" $job | int) (int .Values.shards) }}
+{{- $hasSucceeded := and $hasSameShards (dig "status" "succeeded" 0 $job) (ge $job.metadata.creationTimestamp $installedAt) }}
 {{- $grows := gt (int .Values.replicas) (int (include "steadfast.recorded" . | fromJson).replicas) }}
-# Assigns the slots. A pod is ready without slots, so this hook also works with --wait.
+# Assigns or rebalances the slots. A pod is ready without slots, so this hook also works with --wait.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -17,6 +18,7 @@ metadata:
   labels:
     {{- include "steadfast.labels" . | nindent 4 }}
   annotations:
+    steadfast/shards: {{ int .Values.shards | quote }}
     helm.sh/hook: post-install{{ if or (not $hasSucceeded) $grows }},post-upgrade{{ end }}
     helm.sh/hook-delete-policy: before-hook-creation
     helm.sh/hook-output-log-policy: hook-failed

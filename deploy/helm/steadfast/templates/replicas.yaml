@@ -2,11 +2,22 @@
 {{- $replicas := int .Values.replicas }}
 {{- $shards := int .Values.shards }}
 {{- $recorded := include "steadfast.recorded" . | fromJson }}
-{{- if and $recorded (ne $shards (int $recorded.shards)) }}
-{{- $problem := printf "The existing data has shards=%d, and slots cannot move to shards=%d. Nothing was changed." (int $recorded.shards) $shards }}
-{{- fail (printf "%s Keep that number, or see \"Change the number of shards\" in docs/kubernetes.md." $problem) }}
-{{- end }}
 {{- $installed := int $recorded.replicas }}
+{{- $installedShards := int $recorded.shards }}
+{{- if and $recorded (ne $shards $installedShards) }}
+{{- $reason := "" }}
+{{- if not (and $shards $installedShards) }}
+{{- $reason = "the chart cannot turn shards on or off" }}
+{{- else if ne $replicas $installed }}
+{{- $reason = "replicas must not change at the same time" }}
+{{- else if and .Release.IsInstall (lt $shards $installedShards) }}
+{{- $reason = "only an upgrade can lower the number" }}
+{{- end }}
+{{- with $reason }}
+{{- $problem := printf "Cannot change shards=%d to shards=%d: %s. Nothing was changed." $installedShards $shards . }}
+{{- fail (printf "%s See \"Change the number of shards\" in docs/kubernetes.md." $problem) }}
+{{- end }}
+{{- end }}
 {{- $claim := printf "data-%s%s-0" $name (ternary "" "-a" (empty $shards)) }}
 {{- if and .Release.IsInstall (lt $replicas $installed) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}
 {{- $problem := printf "The volumes of an earlier installation belong to a cluster of %d nodes. Nothing was changed." $installed }}
@@ -46,7 +57,8 @@ data:
 {{- define "steadfast.shrinkJob" }}
 {{- $name := include "steadfast.name" . }}
 {{- $replicas := int .Values.replicas }}
-{{- $installed := int (include "steadfast.recorded" . | fromJson).replicas }}
+{{- $recorded := include "steadfast.recorded" . | fromJson }}
+{{- $shrinks := or (lt $replicas (int $recorded.replicas)) (lt (int .Values.shards) (int $recorded.shards)) }}
 {{- $script := .Files.Get "scripts/shrink.sh" }}
 {{- if .shard }}
 {{- $script = print (.Files.Get "scripts/check-shards.sh") $script }}
@@ -61,7 +73,7 @@ metadata:
   labels:
     {{- include "steadfast.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-rollback{{ if or (not $installed) (lt $replicas $installed) }},pre-upgrade{{ end }}
+    helm.sh/hook: pre-rollback{{ if or (not $recorded.replicas) $shrinks }},pre-upgrade{{ end }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -86,6 +98,8 @@ spec:
             - name: SHARDS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}-replicas, key: shards, optional: true}
+            - name: SHARD_NAME
+              value: {{ quote .shard }}
             - name: REQUESTED_SHARDS
               value: {{ int .Values.shards | quote }}
             {{- end }}
