@@ -18,6 +18,7 @@ import redis
 from harness.bucket import Bucket, http
 from harness.pages import commands
 from harness.processes import free_port, wait_until
+from harness.shards import Shards
 
 LOSS_SECONDS_MAX = 10
 LIBRARY = "#!lua name=library\nredis.register_function('answer', function() return 42 end)"
@@ -179,6 +180,22 @@ def test_backup_file_in_several_parts(tool, bucket, node):
     assert client.dbsize() == 20
 
 
+def test_shards_come_back_with_another_layout(tool, bucket, binary, processes):
+    old, new = (Shards(processes, binary, count=count, size=1) for count in (2, 3))
+    values, url = {f"key:{number}": b"%d" % number for number in range(100)}, "s3://my-bucket/shards"
+    redis.RedisCluster("127.0.0.1", old.ports[0]).mset_nonatomic(values)
+    older, kept = (f"{url}/backup-2020010{day}T000000.000Z.rdb" for day in (1, 2))
+    for folder in (older, kept):
+        assert "100 keys of 2 shards" in tool("backup", folder, "-p", old.ports[0])
+    assert f"deleted {older}" in tool("backup", url, "--keep", "7d", "-p", old.ports[0])
+    assert tool("check", url).count("a complete backup of all shards") == 2
+    for shard in old:
+        tool("archive", "--once", "--dir", shard.nodes[0].directory, "--to", f"{url}-{shard.name}")
+    for source in ([kept], ["--to", "latest", "--other-cluster", "--dir", f"{url}-a", "--dir", f"{url}-b"]):
+        assert "restored 100 keys" in tool("restore", *source, "--empty-first", "-p", new.ports[2])
+        assert redis.RedisCluster("127.0.0.1", new.ports[0]).mget_nonatomic(list(values)) == list(values.values())
+
+
 def test_scheduled_backups_replace_old_ones(tool, bucket, binary, processes, node):
     old, port = [f"backup-2020010{day}T000000.000Z.rdb" for day in (1, 2)], free_port()
     # The other files fill the first page of the listing.
@@ -259,7 +276,7 @@ def test_interrupted_backup_keeps_the_previous_file(binary, processes, tmp_path,
         listener.settimeout(60)
         process = processes.start([binary, "backup", file, "-p", listener.getsockname()[1]])
         with listener.accept()[0] as connection:
-            connection.sendall(b"+OK\r\n" * 3 + b"$1000\r\nREDIS0011" + b"\x00\x01k\x01v" * 10)
+            connection.sendall(b"+OK\r\n" * 4 + b"$1000\r\nREDIS0011" + b"\x00\x01k\x01v" * 10)
             wait_until("a part is written", lambda: partial.exists() and partial.stat().st_size)
             process.send_signal(number)
             assert process.wait(30) != 0

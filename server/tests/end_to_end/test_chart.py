@@ -41,7 +41,6 @@ def test_helm_lint_passes(values):
     ({"backup": BACKUP | {"url": "my-bucket"}}, "/backup/url"),
     ({"backup": BACKUP | {"keep": "a week"}}, "/backup/keep"),
     ({"fullnameOverride": "a" * 53}, "longer than 52 characters"),
-    ({"shards": 1}, "Set shards to 0, or to 2 or more"),
     ({"shards": 27}, "/shards"),
     ({"config": {"shard": "a"}}, "The chart controls the setting shard"),
     ({"shards": 2, "config": {"cluster-announce-ip": "10.0.0.1"}}, "The chart controls the setting cluster-announce-ip"),
@@ -112,7 +111,10 @@ def test_objects_of_a_shard_concern_only_that_shard():
     assert objects["Job", f"{RELEASE}-create"]["spec"]["template"]["spec"]["containers"][0]["args"] == [
         f"{shard}={pod_host(0, name)}:6379" for shard, name in names.items()
     ]
+    assert objects["Job", f"{RELEASE}-create"]["metadata"]["annotations"]["steadfast/shards"] == "2"
     for shard, name in names.items():
+        (hook,) = objects["Job", f"{name}-shrink"]["spec"]["template"]["spec"]["containers"]
+        assert {"name": "SHARD_NAME", "value": shard} in hook["env"]
         kinds = ("StatefulSet", "PodDisruptionBudget", "NetworkPolicy", "ServiceMonitor")
         stateful_set, budget, policy, monitor = (objects[kind, name]["spec"] for kind in kinds)
         pod = stateful_set["template"]["spec"]

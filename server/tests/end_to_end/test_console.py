@@ -851,6 +851,11 @@ def test_the_console_of_a_shard_maps_the_slots_and_survives_another_shard(page, 
     follow(page, other)
     expect(page.locator(".problem")).to_contain_text(re.compile(f"belongs to another shard.*127.0.0.1:{shards.ports[1]}"))
 
+    redis.Redis(port=shards.ports[0]).execute_command("CLUSTER", "MOVESLOTS", "b", "4000-4999,6000")
+    page.goto(shards.url)
+    expect(page.locator("#shard-b")).to_contain_text("4000-4999, 6000, 8192-16383 (9,193)")
+    expect(page.locator(".slot-map text")).to_have_text(["a", "a", "a", "b", "b"])
+
     shards[1].kill()
     page.goto(f"{shards.url}/key?name={own}")
     expect(page.get_by_label("Value")).to_contain_text("refund")
@@ -859,6 +864,8 @@ def test_the_console_of_a_shard_maps_the_slots_and_survives_another_shard(page, 
     page.goto(shards.url)
     expect(page.locator("#shard-b")).to_contain_text("Unreachable")
     expect(page.locator("#problems")).to_contain_text("no link to or from shard b")
+    redis.Redis(port=shards.ports[0]).execute_command("CLUSTER", "MOVESLOTS", "b", "7000-7009")
+    expect(page.locator("#shard-a")).to_contain_text("Moving 10 slots to shard b")
 
 
 def test_a_retry_on_a_shard_does_not_guess_the_queue(page, shards):

@@ -565,11 +565,11 @@ def test_upgrade_completes_an_installation_of_shards_with_tls(release, tmp_path)
     assert sum(Path(f"{shard}.rdb").read_bytes().count(b"key:") for shard in SHARDS) == len(KEYS)
 
 
-@pytest.mark.parametrize(("installed", "others"), [(0, [2]), (3, [0, 2, 4])])
-def test_number_of_shards_cannot_change(release, installed, others):
+@pytest.mark.parametrize(("installed", "others"), [(0, [2]), (3, [0])])
+def test_shards_cannot_be_turned_on_or_off_or_deleted_with_their_slots(release, installed, others):
     def check_refusals():
         for shards in others:
-            assert f"has shards={installed}, and slots cannot move to shards={shards}" in release.deploy(shards=shards, fails=True)
+            assert f"Cannot change shards={installed} to shards={shards}" in release.deploy(shards=shards, fails=True)
 
     # The nodes need not run, and no machine has this label.
     release.deploy("--no-hooks", shards=installed, nodeSelector={"kubelet": "none"})
@@ -580,7 +580,7 @@ def test_number_of_shards_cannot_change(release, installed, others):
     # With `helm template`, only the hook can refuse.
     kubectl("create", "--filename=-", stdin=yaml.safe_dump(render(shards=2)["Job", hook := f"{SHARDS['a']}-shrink"]))
     kubectl("wait", "--for=condition=Failed", "--timeout=120s", f"job/{hook}")
-    assert f"has shards={installed}, and slots cannot move to shards=2" in kubectl("logs", f"job/{hook}")
+    assert f"Cannot change shards={installed} to shards=2" in kubectl("logs", f"job/{hook}")
 
     uninstall()
     check_refusals()

@@ -9,6 +9,7 @@ import redis
 
 from harness.datasets import YEAR_2100_MILLIS, assert_same_data, connect, fill, read_all, run_tool
 from harness.processes import free_port, wait_for_output, wait_until
+from harness.shards import Shards
 from harness.workers import Workers
 
 NO_DELAY = ("--repl-diskless-sync-delay", "0")
@@ -105,6 +106,25 @@ def test_cluster_is_followed_through_broken_connections(redis_cluster, follow, n
     assert "all 3 primaries" in importer.log.read_text()
     assert_has_all_shards(node, redis_cluster)
     assert connect(node).fcall("second", 0) == 2
+
+
+def test_cluster_is_followed_into_shards_that_move_no_slot_meanwhile(redis_cluster, binary, processes):
+    shards, clients = Shards(processes, binary, count=2, size=1), [connect(server) for server in redis_cluster[:3]]
+
+    def write(index):
+        clients[index].pipeline().incr(f"{TAGS[index]}count").rpush(f"{TAGS[index]}list", index).execute()
+
+    with Workers(functools.partial(write, index) for index in range(3)) as load:
+        importer = processes.start([binary, "import", "--from", f"127.0.0.1:{redis_cluster[0].port}", "--port", shards.ports[1]])
+        wait_for_output(importer, "following what is written")
+        move = run_tool(binary, "shard", "move", "0", "--to", "b", "--port", str(shards.ports[0]))
+        assert move.returncode != 0 and "an import is running" in move.stdout + move.stderr
+        load.wait_for_progress(1)
+    importer.terminate()
+    assert importer.wait(timeout=60) == 0
+    copied, source = ({k: v for it in group for k, v in read_all(it, databases=1).items()} for group in (shards.nodes, redis_cluster[:3]))
+    assert copied == source
+    assert [connect(node).fcall("first", 0) for node in shards.nodes] == [1, 1]
 
 
 def test_cluster_with_restricted_user(redis_cluster, copy, node):

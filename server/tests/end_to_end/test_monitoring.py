@@ -24,6 +24,8 @@ VARIABLES = {"$job": "redis", "$instance": ".*", "$__rate_interval": "1m"}
 SELECTOR = re.compile(r"\b(?:up|redis_\w+|steadfast_\w+)\b(?:\{[^}]*\})?")
 # Only the nodes of shards have the metrics with this prefix.
 SHARD_METRIC = "steadfast_shard_"
+# Such a series exists only while a shard has that problem.
+SHARD_PROBLEM = 'problem="shard-'
 
 
 @pytest.fixture(scope="module")
@@ -142,7 +144,7 @@ def test_every_series_of_the_alert_rules_exists(monitored):
     for rule in rules:
         selectors = SELECTOR.findall(rule["query"])
         assert selectors, rule["name"]
-        for selector in (selector for selector in selectors if SHARD_METRIC not in selector):
+        for selector in (selector for selector in selectors if SHARD_METRIC not in selector and SHARD_PROBLEM not in selector):
             wait_until(f"all nodes report {selector}", lambda selector=selector: len(monitored.values(selector)) >= 3)
     wait_until("every rule has been evaluated without an error", lambda: all(rule["health"] == "ok" for rule in monitored.rules()))
 

@@ -6,6 +6,7 @@ import warnings
 
 import pytest
 
+from harness.cluster_clients import TOOLS
 from harness.docker import removing_containers
 from harness.pages import ROOT
 from harness.processes import Processes
@@ -13,10 +14,11 @@ from production.deployment import create_redis_image
 from production.procedures import PROCEDURES
 from production.report import known_problems, unexpected_results
 from production.run import Run
+from production.shards import ADD_SHARD, ShardedRun
 
 pytestmark = [pytest.mark.full, pytest.mark.production, pytest.mark.timeout(900)]
 
-BY_NAME = {procedure.name: procedure for procedure in PROCEDURES}
+BY_NAME = {procedure.name: procedure for procedure in [*PROCEDURES, ADD_SHARD]}
 KNOWN = known_problems((ROOT / "docs/known-problems.md").read_text())
 
 
@@ -35,16 +37,21 @@ def redis_image(engine, require, tools):
 
 
 @pytest.fixture
-def execute(image, redis_image, require, tools, tmp_path):
+def execute(request, binary, require, tmp_path):
     """A function that runs a procedure on a new deployment, and returns the result of `Run.execute`."""
-    require(str(tools / "node/bin/node"), group="node")
-    require("iptables", "strace", group="containers")
+    require(str(TOOLS / "node/bin/node"), group="node", root=True)
 
     def execute_once(procedure):
         directory = tempfile.mkdtemp(dir=tmp_path)
         print(f"The application's logs are in {directory}")
+        if procedure is ADD_SHARD:
+            with contextlib.ExitStack() as groups, Processes(directory) as processes:
+                return ShardedRun(processes, binary, groups).execute()
+        require("iptables", "strace", group="containers")
+        for fixture in ("image", "redis_image"):
+            request.getfixturevalue(fixture)
         with contextlib.chdir(directory), removing_containers(), Processes(directory) as processes:
-            return Run(procedure, processes, tools).execute()
+            return Run(procedure, processes, TOOLS).execute()
 
     return execute_once
 

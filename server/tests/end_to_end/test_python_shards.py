@@ -15,6 +15,7 @@ from redis.exceptions import DataError, ResponseError, WatchError
 from steadfast._keys import first_key
 
 from harness.clients import background, wait_for_blocked
+from harness.moves import Move
 from harness.processes import free_port, wait_until
 from harness.shards import Shards, key_slot
 
@@ -297,6 +298,7 @@ def test_commands_for_all_shards_fail_if_slots_move_meanwhile(client, monkeypatc
             read()
     with pytest.raises(steadfast.OutcomeUnknownError, match="slots have moved"):
         client.flushall()
+    assert client.script_load(INCREMENT)  # it has reached every shard, whatever their slots are
 
 
 def test_a_waiting_lock_checks_its_shard_and_recovers_a_lost_grant(clients, client, shards, proxies, plain, monkeypatch):
@@ -357,16 +359,137 @@ def receive(subscriber):
 
 
 @pytest.mark.parametrize("clients", ["threads"], indirect=True)  # the asyncio PubSub of redis-py 5 has no shard channels
-def test_a_subscriber_moves_to_the_shard_of_its_shard_channel(client, shards):
-    channel = shards[2].key("channel")
+def test_a_subscriber_moves_to_the_shard_of_its_shard_channel(client, shards, plain):
     with client.pubsub() as subscriber:
         subscriber.subscribe("news")
         assert receive(subscriber) == ("subscribe", "news")
-        subscriber.ssubscribe(channel)
+        other = next(shard for shard, node in zip(shards, plain) if node.pubsub_numsub("news") == [("news", 0)])
+        subscriber.ssubscribe(channel := other.key("channel"))
         assert [receive(subscriber), receive(subscriber)] == [("subscribe", "news"), ("ssubscribe", channel)]
         with pytest.raises(DataError, match="one slot"):
-            subscriber.ssubscribe(shards[0].key("channel"))
+            subscriber.ssubscribe("another slot")
         assert client.spublish(channel, "text") == 1 and receive(subscriber) == ("smessage", channel)
+
+
+@pytest.fixture
+def move(shards):
+    """A function that moves the slot of a key from the second shard to the third. The slot returns after the test."""
+    moved = set()
+
+    def run(slot, source, target):
+        started = Move(slot, source, target)
+        started.start()
+        started.wait()
+
+    def move_key(key):
+        moved.add(key_slot(key))
+        run(key_slot(key), shards[1], shards[2])
+
+    yield move_key
+    for slot in moved:
+        run(slot, shards[2], shards[1])
+    shards.wait()
+
+
+def test_a_request_whose_reply_is_lost_is_not_applied_again_after_its_slot_has_moved(client, shards, proxies, plain, move):
+    repeated, settled, delayed = (shards[1].key(prefix) for prefix in ("repeated", "settled", "delayed"))
+    proxies[1].lose_reply(b"INCRBY", then=lambda: move(repeated))
+    assert client.incr(repeated) == 1
+    with client.pipeline() as pipeline:
+        pipeline.watch(settled)
+        pipeline.multi()
+        proxies[1].lose_reply(b"EXEC", then=lambda: move(settled))
+        assert pipeline.incr(settled).execute() == [1]
+    proxies[1].delay_request(b"INCRBY")
+    assert client.incr(delayed) == 1
+    move(delayed)
+    assert proxies[1].deliver_delayed().startswith(b"-MOVED")
+    assert [plain[2].get(key) for key in (repeated, settled, delayed)] == ["1"] * 3
+
+
+def test_a_lock_keeps_its_holder_and_its_waiter_when_its_slot_moves(client, shards, plain, move):
+    name = shards[1].key("lock")
+    holder, waiter = client.lock(name, timeout=600, thread_local=False), client.lock(name, timeout=600, thread_local=False)
+    assert holder.acquire()
+    token, acquired = holder.fencing_token, background(waiter.acquire)
+    wait_for_blocked(plain[1], 1)
+    move(name)
+    wait_for_blocked(plain[2], 1)
+    assert client.fenced(name, token, "INCR", f"{{{name}}}:holders") == 1 and holder.extend(1)
+    holder.release()
+    assert acquired.result() and waiter.fencing_token > token
+
+
+def test_a_job_is_delivered_again_only_if_its_own_queue_moves(client, shards, plain, move):
+    queue, staying, other = shards[1].key("jobs"), shards[1].key("jobs-staying"), shards[1].key("other")
+    assert client.queue_set("jobs*") and client.lpush(queue, "a") and client.lpush(staying, "b")
+    with client.queue_job(queue) as job:
+        move(queue)
+    assert job == steadfast.Job(queue, "a", acknowledged=False)
+    with client.queue_job(queue) as job:
+        assert [row["deliveries"] for row in client.queue_pending(queue)] == [1]
+    assert job == steadfast.Job(queue, "a", acknowledged=True)
+
+    with client.client() as worker:
+        assert worker.brpop(staying)[1] == "b"
+        move(other)
+        with expect_redirect(plain):
+            assert worker.incr(other) == 1
+        assert worker.queue_ack(staying)
+    assert client.queue_delete("jobs*")
+
+
+def test_blocked_pops_and_stream_readers_follow_their_slot(client, shards, plain, move):
+    tag = shards[1].key("tag")
+    queue, stream = f"{{{tag}}}:queue", f"{{{tag}}}:stream"
+    client.xgroup_create(stream, "group", mkstream=True)
+    popped = background(client.blpop, queue)
+    reads = [background(lambda: client.xread({stream: 0}, block=0))]
+    reads.append(background(lambda: client.xreadgroup("group", "reader", {stream: ">"}, block=0)))
+    wait_for_blocked(plain[1], 3)
+    move(tag)
+    wait_for_blocked(plain[2], 3)
+    client.pipeline().rpush(queue, "element").xadd(stream, {"field": "value"}, "1-1").execute()
+    assert popped.result()[1] == "element"
+    assert [read.result() for read in reads] == [[[stream, [("1-1", {"field": "value"})]]]] * 2
+
+
+@pytest.mark.parametrize("clients", ["threads"], indirect=True)
+@pytest.mark.parametrize("has_push_handler", [False, True], ids=["resp2", "push_handler"])
+def test_a_subscriber_follows_the_slot_of_its_shard_channel(clients, shards, move, has_push_handler):
+    client = clients.connect(shards.nodes[0], sharded=True, decode_responses=True, protocol=3 if has_push_handler else 2)
+    channel, pushed = shards[1].key("channel"), []
+    with client.pubsub(push_handler_func=pushed.append if has_push_handler else None) as subscriber:
+
+        def next_type():
+            if not has_push_handler:
+                return wait_until("a message arrives", lambda: subscriber.get_message(timeout=1))["type"]
+            wait_until("the handler gets a message", lambda: subscriber.get_message(timeout=1) or pushed)
+            return pushed.pop(0)[0]
+
+        subscriber.ssubscribe(channel)
+        assert next_type() == "ssubscribe"
+        move(channel)
+        assert [next_type(), next_type()] == ["sunsubscribe", "ssubscribe"]
+        assert client.spublish(channel, "text") == 1 and next_type() == "smessage"
+        subscriber.sunsubscribe(channel)
+        assert next_type() == "sunsubscribe" and client.spublish(channel, "text") == 0
+
+
+@in_default_tier_only_with("threads", 8)
+def test_a_client_of_a_removed_shard_finds_all_keys_and_all_events(clients, processes, binary):
+    shards = Shards(processes, binary, count=2, size=1)
+    removed = shards[1]
+    feed, key, other = removed.key("feed"), removed.key("key"), shards[0].key("other")
+    client = clients.connect(removed.nodes[0], sharded=True, decode_responses=True)
+    assert client.feed_set(feed, events="$", local=True) and client.set(key, "before")
+    shards.remove(removed)
+    shards.move(key_slot(other), shards.add())  # the removed shard does not hear of this
+    assert client.set(key, "after") and client.set(other, "value")
+    assert sorted(client.keys("[ko]*")) == [key, other]
+    # The stream of the removed shard has moved, and each other shard has its own feed.
+    streams = {feed, *(row["key"] for row in client.feed_list())}
+    assert sorted(entry["key"] for name in streams for _, entry in client.xrange(name)) == [key, key, other]
 
 
 @in_default_tier_only_with("asyncio", 8)

@@ -1,87 +1,18 @@
 """Unchanged cluster clients and redis-cli on a sharded deployment."""
 
 import contextlib
-import itertools
-import json
 import os
 import subprocess
-from pathlib import Path
 
 import pytest
 import redis
 from redis.cluster import ClusterNode, RedisCluster
 
 from harness.authority import Authority
-from harness.job_workers import SUITE
-from harness.pages import ROOT
+from harness.cluster_clients import CLIENTS, Applications
 from harness.plain_client import connect
 from harness.processes import free_port, wait_until
 from harness.shards import Shards, create, inspect
-
-TOOLS = Path(os.environ.get("STEADFAST_TOOLS", ROOT / "target/tools")).resolve()
-LOCKING_CLIENTS = {"redis-py-5", "redis-py-8", "ioredis", "node-redis"}
-CLIENTS = LOCKING_CLIENTS | {"bullmq"}
-
-
-class Applications:
-    """One process of apps/shards.py or apps/shards.js for each of `clients`. All of them use one hash tag of each of `used_shards`."""
-
-    _numbers = itertools.count()
-
-    def __init__(self, processes, ports, used_shards, clients=CLIENTS):
-        number = next(self._numbers)
-        self._shards = {shard.key(f"tag-{number}-"): shard for shard in used_shards}
-        self._journal = processes.directory / f"journal-{number}"
-        self._journal.touch()
-        variables = {"JOURNAL": str(self._journal), "PYTHONPATH": str(SUITE), "NODE_PATH": str(TOOLS / "node-packages/node_modules")}
-        arguments = [",".join(map(str, ports)), *self._shards]
-        self._running = {name: processes.start([*self._program(name), name, *arguments], env=os.environ | variables) for name in clients}
-
-    @staticmethod
-    def _program(name):
-        if environment := {"redis-py-5": "base", "redis-py-8": "latest"}.get(name):
-            return [TOOLS / f"python-{environment}/bin/python", "-m", "apps.shards"]
-        assert (TOOLS / "node-packages/node_modules/bullmq").is_dir(), "this test needs Node.js: run `.ci/install node`"
-        return [TOOLS / "node/bin/node", SUITE / "apps/shards.js"]
-
-    def _events(self):
-        return [json.loads(line) for line in self._journal.read_text().split("\n")[:-1]]
-
-    def wait_for_progress(self, shards):
-        """Waits until every client has had two more writes acknowledged by each of `shards`. It has begun the second after this call."""
-        seen = len(self._events())
-        tags = [tag for tag, shard in self._shards.items() if shard in shards]
-
-        def stalled():
-            assert not [name for name, process in self._running.items() if process.poll() is not None], "a client has exited"
-            done = [(event["client"], event["tag"]) for event in self._events()[seen:]]
-            return [pair for pair in itertools.product(self._running, tags) if done.count(pair) < 2]
-
-        with contextlib.suppress(TimeoutError):
-            wait_until("all clients work", lambda: not stalled(), interval=0.1)
-        assert not stalled()
-
-    def verify(self):
-        """Checks everything that the clients have recorded so far."""
-
-        def all_have_held_a_lock():
-            return {event["client"] for event in self._events() if event.get("token")} == LOCKING_CLIENTS & set(self._running)
-
-        wait_until("every client has held a lock", all_have_held_a_lock, interval=0.1)
-        all_events = self._events()
-        for tag, shard in self._shards.items():
-            events = [event for event in all_events if event["tag"] == tag]
-            holds = sorted((event for event in events if event.get("token")), key=lambda event: event["start"])
-            for earlier, later in itertools.pairwise(holds):
-                assert earlier["end"] < later["start"], "a lock had two holders"
-                assert earlier["token"] < later["token"], "a fencing token did not rise"
-            writes = {event["id"] for event in events if event["client"] in LOCKING_CLIENTS}
-            jobs = [event["id"] for event in events if event["client"] == "bullmq"]
-            assert len(set(jobs)) == len(jobs), "BullMQ has used a job ID twice"
-            with connect(shard.leader().port) as client:
-                assert not writes - client.smembers(f"{{{tag}}}:writes"), "acknowledged writes were lost"
-                completed = f"bull:{{{tag}}}:completed"
-                wait_until("every job has completed", lambda: set(jobs) <= set(client.zrange(completed, 0, -1)), interval=0.1)
 
 
 @pytest.fixture(scope="module")
@@ -115,47 +46,22 @@ def next_message(pubsub):
     return message["type"], message["channel"], message["data"]
 
 
-def test_clients_lose_no_write_lock_or_job_when_all_leaders_are_killed(processes, binary):
-    shards = Shards(processes, binary)
-    applications = Applications(processes, shards.ports, shards)
-    applications.wait_for_progress(shards)
-    for shard in shards:
-        shard.leader().kill()
-    applications.wait_for_progress(shards)
-    applications.verify()
-
-
-@pytest.mark.full
-@pytest.mark.timeout(600)
-def test_clients_lose_no_write_lock_or_job_when_leaders_are_killed_in_turn_and_return(processes, binary):
-    shards = Shards(processes, binary)
-    applications = Applications(processes, shards.ports, shards)
-    applications.wait_for_progress(shards)
-    for _ in range(3):
-        for shard in shards:
-            shard.leader().kill()
-            applications.wait_for_progress(shards)
-        for shard in shards:
-            shard.start()
-        shards.wait()
-    applications.verify()
-
-
 @pytest.mark.parametrize("lost", [0, pytest.param(1, marks=pytest.mark.full)], ids=["configuration_shard", "other_shard"])
 def test_clients_keep_using_the_other_shards_while_one_is_down(processes, binary, lost):
     shards = Shards(processes, binary, size=1)
-    others = [shard for shard in shards if shard is not shards[lost]]
-    running = Applications(processes, shards.ports, shards)
-    running.wait_for_progress(shards)
+    tags, later_tags = ([shard.key(prefix) for shard in shards] for prefix in ("first", "later"))
+    running = Applications(processes, shards.ports, tags, ["write"])
+    running.wait_for_progress()
     shards[lost].kill()
+    del later_tags[lost]
     # node-redis does not start until it has connected to every master, in a Redis Cluster too.
-    started_later = Applications(processes, shards.ports, others, CLIENTS - {"node-redis"})
-    running.wait_for_progress(others)
-    started_later.wait_for_progress(others)
-    started_later.verify()
+    started_later = Applications(processes, shards.ports, later_tags, ["write"], CLIENTS - {"node-redis"})
+    running.wait_for_progress(tags[:lost] + tags[lost + 1 :])
+    started_later.wait_for_progress()
+    started_later.verify(shards)
     shards[lost].start()
-    running.wait_for_progress(shards)
-    running.verify()
+    running.wait_for_progress()
+    running.verify(shards)
 
 
 def test_redis_cli_checks_the_cluster_and_follows_redirects(shards, redis_cli):

@@ -4,7 +4,8 @@ import socket
 
 
 def encode(arguments):
-    return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%s\r\n" % (len(argument), argument.encode()) for argument in arguments)
+    encoded = [argument.encode(errors="surrogateescape") for argument in arguments]
+    return b"*%d\r\n" % len(encoded) + b"".join(b"$%d\r\n%s\r\n" % (len(argument), argument) for argument in encoded)
 
 
 class Client:
@@ -34,7 +35,7 @@ class Client:
     def receive(self):
         line = self.replies.readline().rstrip(b"\r\n").decode()
         if line.startswith("$") and line != "$-1":
-            return self.replies.read(int(line[1:]) + 2)[:-2].decode()
+            return self.replies.read(int(line[1:]) + 2)[:-2].decode(errors="surrogateescape")
         if line.startswith("*") and line != "*-1":
             return [self.receive() for _ in range(int(line[1:]))]
         return line

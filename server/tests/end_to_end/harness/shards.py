@@ -24,11 +24,11 @@ class Shard:
 
     def __init__(self, processes, binary, name, size, flags):
         self.name = name
-        self.slots = range(0)
+        self.slots = set()
         self.cluster_ports = [free_port() for _ in range(size)]
         members = ",".join(f"{node_id}=127.0.0.1:{free_port()}" for node_id in range(1, size + 1))
         self.nodes = [
-            Node(processes, binary, ["--shard", name, "--node-id", node_id, "--cluster", members, "--cluster-port", port, *flags]).start()
+            Node(processes, binary, ["--node-id", node_id, "--cluster", members, "--cluster-port", port, *flags]).start()
             for node_id, port in enumerate(self.cluster_ports, start=1)
         ]
         self.ports = [node.port for node in self.nodes]
@@ -71,17 +71,36 @@ class Shards:
     The first shard is the configuration shard. With `create=False`, the shards own no slots until `create` is called."""
 
     def __init__(self, processes, binary, flags=(), count=3, size=3, create=True):
-        self.binary = binary
+        self.binary, self._processes, self._flags, self._size = binary, processes, flags, size
         self.secret_file = processes.directory / f"shard-secret-{free_port()}"
         self.secret_file.write_text(f"the secret that is stored in {self.secret_file.name}")
-        flags = ["--shard-secret-file", self.secret_file, *flags]
-        self._shards = [Shard(processes, binary, name, size, flags) for name in string.ascii_lowercase[:count]]
-        self.nodes = [node for shard in self for node in shard.nodes]
-        self.ports = [node.port for node in self.nodes]
+        self._names = iter(string.ascii_lowercase)
+        self._shards = [self._start_shard() for _ in range(count)]
         for shard in self:
             shard.wait()
         if create:
             self.create()
+
+    @classmethod
+    def from_cluster(cls, processes, binary, fill, flags=(), size=3):
+        """Starts a cluster without shards, passes its leader to `fill`, and restarts it as the shard a. `create` must follow."""
+        shards = cls(processes, binary, flags, count=0, size=size, create=False)
+        shard = Shard(processes, binary, next(shards._names), size, flags)
+        shard.wait()
+        fill(shard.leader())
+        shard.kill()
+        for node in shard.nodes:
+            node.argv += shards._shard_flags(shard.name)
+        shard.start()
+        shards._shards.append(shard)
+        return shards
+
+    def _shard_flags(self, name):
+        return ["--shard", name, "--shard-secret-file", self.secret_file]
+
+    def _start_shard(self):
+        name = next(self._names)
+        return Shard(self._processes, self.binary, name, self._size, [*self._shard_flags(name), *self._flags])
 
     def __getitem__(self, index):
         return self._shards[index]
@@ -89,50 +108,108 @@ class Shards:
     def __len__(self):
         return len(self._shards)
 
+    @property
+    def nodes(self):
+        return [node for shard in self for node in shard.nodes]
+
+    @property
+    def ports(self):
+        return [node.port for node in self.nodes]
+
     def create(self):
         """Assigns the slots, and waits until every node has links to all others."""
         create(self.binary, {shard.name: shard.ports[0] for shard in self})
-        for shard, row in zip(self, inspect(self.ports[0])["shards"], strict=True):
-            first, last = row["slots"]
-            shard.slots = range(first, last + 1)
         self.wait()
 
+    def add(self):
+        """Starts another shard, adds it without slots, and returns it."""
+        shard = self._start_shard()
+        shard.wait()
+        self.run_tool("add", f"{shard.name}=127.0.0.1:{shard.ports[0]}")
+        self._shards.append(shard)
+        self.wait()
+        return shard
+
+    def rebalance(self, *options):
+        self.run_tool("rebalance", *options)
+        self.wait()
+
+    def move(self, slot, target):
+        self.run_tool("move", slot, "--to", target.name)
+        self.wait()
+
+    def remove(self, shard):
+        """Moves the slots of a shard to the others, and removes it. Its nodes keep running."""
+        self.run_tool("remove", shard.name)
+        self.forget(shard)
+        self.wait()
+
+    def forget(self, shard):
+        """Records that a shard has been removed."""
+        self._shards.remove(shard)
+
+    def run_tool(self, *arguments):
+        """Runs `steadfast shard` on this deployment, and returns its output."""
+        return run_tool(self.binary, *arguments, "--port", self[0].leader().port)
+
     def wait(self):
-        """Waits until every node has links to all others, and knows the leader of every shard."""
+        """Waits until every node has links to all others, and knows the leader and the slots of every shard. Updates `Shard.slots`."""
 
-        def knows_all_nodes(port):
-            rows = inspect(port)["shards"]
-            nodes = [node for row in rows for node in row["nodes"]]
-            linked = [node for node in nodes if node["up"] and node["linked"]]
-            return len(linked) == len(self.nodes) and sum(node["leader"] for node in linked) == len(self)
+        def agreed_slots():
+            try:
+                views = [inspect(port)["shards"] for port in self.ports]
+            except ConnectionError:
+                return None
+            for rows in views:
+                linked = [node for row in rows for node in row["nodes"] if node["up"] and node["linked"]]
+                if len(linked) != len(self.nodes) or sum(node["leader"] for node in linked) != len(self):
+                    return None
+            first, *others = ([row["slots"] for row in rows] for rows in views)
+            return all(other == first for other in others) and first
 
-        for node in self.nodes:
-            node.wait()
-            wait_until(f"the node on port {node.port} knows all nodes", lambda: knows_all_nodes(node.port))
+        for shard in self:
+            shard.wait()
+        for shard, bounds in zip(self, wait_until("all nodes know all nodes and slots", agreed_slots, interval=0.05), strict=True):
+            shard.slots = slots_between(bounds)
 
     def owner(self, key):
-        """Returns the shard that owns a key."""
+        """Returns the shard that owned a key at the last call of `wait`."""
         return next(shard for shard in self if key_slot(key) in shard.slots)
+
+
+def slots_between(bounds):
+    """Returns the slots of a list that has the first and the last slot of each range."""
+    return {slot for first, last in zip(bounds[::2], bounds[1::2], strict=True) for slot in range(first, last + 1)}
+
+
+def run_tool(binary, *arguments):
+    """Runs `steadfast shard`, which must succeed, and returns its output."""
+    argv = [binary, "shard", *map(str, arguments)]
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=600, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
 def create(binary, ports, *options):
     """Runs `steadfast shard create`. `ports` maps the name of each shard to a client port."""
-    argv = [binary, "shard", "create", *(f"{name}=127.0.0.1:{port}" for name, port in ports.items()), *options]
-    result = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
+    run_tool(binary, "create", *(f"{name}=127.0.0.1:{port}" for name, port in ports.items()), *options)
 
 
 def inspect(port):
-    """Returns the reply to INSPECT SHARDS as nested dictionaries."""
+    """Returns the reply to INSPECT SHARDS as nested dictionaries. Raises ConnectionError if the node is unavailable."""
 
     def fields(reply):
         assert isinstance(reply, list), reply
         return {name: value(name, item) for name, item in zip(reply[::2], reply[1::2], strict=True)}
 
     def value(name, item):
+        if name == "move" and isinstance(item, list):
+            return fields(item)
         if isinstance(item, list):
             return [value(name, element) if name == "slots" else fields(element) for element in item]
         return int(item[1:]) if item.startswith(":") else None if item == "$-1" else item
 
     with contextlib.closing(Client(port)) as client:
-        return fields(client.call("INSPECT", "SHARDS"))
+        if not (reply := client.call("INSPECT", "SHARDS")):
+            raise ConnectionError("the node has closed the connection")
+        return fields(reply)

@@ -4,8 +4,6 @@ import hashlib
 import itertools
 import json
 
-import redis
-
 MB = 1 << 20
 COLLECTION, ELEMENTS, ELEMENT_BYTES = "events", 21_000, 2000  # 40 MB
 # An RDB file has its databases in order, but their keys in any order. So a tool always loads this database into a nearly full node.
@@ -86,8 +84,8 @@ def _turn_over_twice(client):
 
 def _collection_client(client):
     settings = client.get_connection_kwargs()
-    shared = {name: settings.get(name) for name in ("host", "password", "socket_timeout")}
-    return redis.Redis(db=COLLECTION_DB, decode_responses=True, **shared)
+    shared = {name: settings.get(name) for name in ("host", "port", "password", "socket_timeout")}
+    return type(client)(db=COLLECTION_DB, decode_responses=True, **shared)
 
 
 def _write_collection(client):
@@ -132,6 +130,10 @@ class Data:
         _for_each(client, DOCUMENTS, lambda key: ("JSON.SET", key, "$", json.dumps(_document(key))))
         _for_each(client, FAIR_LOCKS, lambda key: ("BSETNX", key, _text(key, 32), TTL_SECONDS * 1000, 1))
         client.execute_command("QUEUE", "SET", QUEUE)
+        self.hold_jobs(client)
+
+    def hold_jobs(self, client):
+        """Pops some jobs, and keeps them pending."""
         self._job_holders = [client.client() for _ in range(PENDING_JOBS)]
         for holder in self._job_holders:
             holder.brpop(QUEUE)

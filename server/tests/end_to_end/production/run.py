@@ -13,11 +13,32 @@ from .deployment import Deployment, address, connect
 from .monitor import Monitor
 
 
-class Run:
+class Checks:
+    """Collects the failures of the checks of one procedure."""
+
+    def __init__(self, name):
+        self._name, self._results = name, {}
+
+    def _record(self, aspect, failures):
+        self._results.setdefault(f"{self._name}/{aspect}".rstrip("/"), set()).update(failures)
+
+    def _check(self, aspect, check, *arguments):
+        """Runs a check, records its result under the name PROCEDURE/ASPECT, and returns whether it has passed."""
+        failures = []
+        try:
+            check(*arguments)
+        except (AssertionError, TimeoutError, subprocess.TimeoutExpired, redis.RedisError) as error:
+            failures.append(str(error) or repr(error))
+        self._record(aspect, failures)
+        return not failures
+
+
+class Run(Checks):
     """A procedure works with `deployment`, `data` and `application`."""
 
     def __init__(self, procedure, processes, tools):
-        self._procedure, self._processes, self._results = procedure, processes, {}
+        super().__init__(procedure.name)
+        self._procedure, self._processes = procedure, processes
         self._lost_periods, self._final_checks, self._is_accepted = [], {}, lambda _: False
         self.deployment = Deployment(procedure.file)
         if procedure.redis_flags is not None:
@@ -54,19 +75,6 @@ class Run:
         seconds = self.application.longest_pause(time.time(), since, [name])
         print(message := f"{fault}: {name} paused for {seconds:.1f} s, and the limit is {seconds_max} s")
         self._record("pauses", [message] if seconds > seconds_max else [])
-
-    def _record(self, aspect, failures):
-        self._results.setdefault(f"{self._procedure.name}/{aspect}".rstrip("/"), set()).update(failures)
-
-    def _check(self, aspect, check, *arguments):
-        """Runs a check, records its result under the name PROCEDURE/ASPECT, and returns whether it has passed."""
-        failures = []
-        try:
-            check(*arguments)
-        except (AssertionError, TimeoutError, subprocess.TimeoutExpired, redis.RedisError) as error:
-            failures.append(str(error) or repr(error))
-        self._record(aspect, failures)
-        return not failures
 
     def execute(self):
         """Returns the measurements by column, and the failures of each check. The data is checked only if the steps succeed."""
