@@ -17,9 +17,10 @@ from harness.cgroups import CpuCgroup, MemoryCgroup
 from harness.nodes import Cluster, Node, RedisServer
 from harness.processes import answers, free_port, wait_until
 from harness.resp import Client
-from harness.shards import Shards
+from harness.shards import SLOTS, Shards, key_slot
 
-__all__ = ["Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "Shards", "answers", "free_port", "wait_until"]
+__all__ = ["SLOTS", "Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "Shards"]
+__all__ += ["answers", "free_port", "key_slot", "wait_until"]
 
 # Comparisons pin the servers to one core and the load generator to another.
 SERVER_CORE, LOAD_CORE = 0, 1

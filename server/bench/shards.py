@@ -9,7 +9,9 @@ Suites:
               three nodes. Needs `ss` from iproute2.
     instructions
               counts the instructions of a whole node for each pipelined request: without shards, as a shard, and with the binary
-              `--baseline`, which must be built in the same way. Needs Valgrind and strace."""
+              `--baseline`, which must be built in the same way. Needs Valgrind and strace.
+    move      moves slots under load in Steadfast and in each of `--peers`: without a fault, with the source's master killed, and with
+              the target's master killed. README.md describes the columns."""
 
 import contextlib
 import itertools
@@ -19,16 +21,21 @@ import signal
 import statistics
 import subprocess
 import time
+from pathlib import Path
 
 import common
 from common import Client, Cluster, MemoryCgroup, Node, Processes, Shards, cpu_seconds
+from shard_move import move
 
 MEMORY_BYTES = 256 << 20
 FLAGS = ["--maxmemory", "256mb", "--maxmemory-policy", "noeviction"]
 MIN_CAPACITY_RATIO = 2.8
 BATCH_KEYS = 300
-PIPELINE = 50
-COMMANDS = [["GET"], ["SET", "x" * 64]]
+PIPELINE = 250
+ROUNDS = 12
+COMMANDS = [["SET", "x" * 64], ["GET"]]
+TOOLS = Path(os.environ.get("STEADFAST_TOOLS", Path(__file__).resolve().parents[2] / "target/tools"))
+PEERS = [TOOLS / "redis-8.8/bin/redis-server", TOOLS / "valkey-9.1/bin/valkey-server"]
 
 
 class LimitedProcesses(Processes):
@@ -109,45 +116,57 @@ class CountedProcesses(Processes):
         return super().start([*common.CALLGRIND, "--callgrind-out-file=/dev/null", *argv], **popen_arguments)
 
 
-def count_instructions(binary, is_shard, command, requests):
-    """Returns the instructions of a node's whole life, in which it stores 1,000 keys and then runs `requests` commands."""
+def instructions_so_far(pid):
+    """Returns the instructions that all threads of a process under Callgrind have run."""
+    argv = ["vgdb", f"--pid={pid}", "--max-invoke-ms=0", "status", "internal"]
+    status = subprocess.run(argv, check=True, capture_output=True, text=True, timeout=60).stdout
+    return sum(map(int, re.findall(r"events-\d+: (\d+)", status)))
+
+
+def count_instructions(binary, is_shard, requests):
+    """Returns, for each command, the instructions per request of each round. They include the node's timers and background work."""
     with CountedProcesses() as processes:
         if is_shard:
             (node,) = Shards(processes, binary, count=1, size=1).nodes
         else:
             node = Node(processes, binary, ["--node-id", 1, "--cluster", f"1=127.0.0.1:{common.free_port()}"]).start().wait()
-        client = Client(node.port)
-        for (name, *arguments), count in (COMMANDS[-1], 1000), (command, requests):
-            for first in range(0, count, PIPELINE):
-                replies = client.pipeline([[name, f"key:{number % 1000:012}", *arguments] for number in range(first, first + PIPELINE)])
-                assert not replies[0].startswith("-"), replies[0]
-        os.kill(int(client.info("process_id")), signal.SIGTERM)
-        node.process.wait()
-        return int(re.search(r"Collected : (\d+)", node.process.log.read_text())[1])
+        client, counts = Client(node.port), {name: [] for name, *_ in COMMANDS}
+        pid, firsts = int(client.info("process_id")), range(0, requests, PIPELINE)
+        try:
+            for (name, *arguments), _ in itertools.product(COMMANDS, range(ROUNDS)):
+                before = instructions_so_far(pid)
+                for first in firsts:
+                    commands = [[name, f"key:{number % 1000:012}", *arguments] for number in range(first, first + PIPELINE)]
+                    assert not (reply := client.pipeline(commands)[0]).startswith("-"), reply
+                counts[name].append((instructions_so_far(pid) - before) / (len(firsts) * PIPELINE))
+        finally:
+            os.kill(pid, signal.SIGKILL)  # the end of strace would not end the node
+        return counts
 
 
 def instructions(options):
+    """Timers can only add instructions to a round, so the lowest count is the steadiest. The next lowest ones show the noise."""
     servers = {"baseline": (options.baseline, False), "unsharded": (options.steadfast, False), "shard": (options.steadfast, True)}
-    for command in COMMANDS:
-        counts = {
-            label: (count_instructions(*server, command, options.requests) - count_instructions(*server, command, 0)) / options.requests
-            for label, server in servers.items()
-            if server[0]
-        }
-        first = next(iter(counts.values()))
-        print(f"{command[0]}:", ", ".join(f"{label} {count:.0f} ({count / first - 1:+.1%})" for label, count in counts.items()), flush=True)
+    counts = {label: count_instructions(*server, options.requests) for label, server in servers.items() if server[0]}
+    for name, *_ in COMMANDS:
+        first = min(next(iter(counts.values()))[name])
+        for label, rounds in counts.items():
+            lowest, _, third, *_ = sorted(rounds[name])
+            print(f"{name} {label:10} {lowest:6.0f} {lowest / first - 1:+6.1%}, the third lowest round has {third / lowest - 1:.1%} more")
 
 
-SUITES = {"capacity": capacity, "idle": idle, "instructions": instructions}
+SUITES = {"capacity": capacity, "idle": idle, "instructions": instructions, "move": move}
 
 
 def main():
     parser = common.argument_parser(__doc__, "steadfast")
     parser.add_argument("suites", nargs="*", metavar="suite", help="default: all")
     parser.add_argument("--shards", nargs="+", type=int, default=(3, 16), help="numbers of shards in the suite `idle` (default: 3 16)")
-    common.add_count(parser, "--bytes", 1000, "size of a value in the suite `capacity`")
+    common.add_count(parser, "--bytes", 1000, "size of a value in the suites `capacity` and `move`")
+    common.add_count(parser, "--megabytes", 50, "size of all values in the suite `move`")
+    parser.add_argument("--peers", nargs="*", default=PEERS, help="servers for the suite `move` (default: Redis 8.8 and Valkey 9.1)")
     common.add_count(parser, "--seconds", 30, "duration of each measurement in the suite `idle`")
-    common.add_count(parser, "--requests", 100_000, "requests of each measurement in the suite `instructions`")
+    common.add_count(parser, "--requests", 5000, "requests of each round in the suite `instructions`")
     parser.add_argument("--baseline", help="an earlier steadfast binary, for the suite `instructions`")
     options = parser.parse_args()
     if unknown := set(options.suites) - set(SUITES):
