@@ -5,8 +5,10 @@
 //! The workloads do not know about slots. Keys that they use together get a common hash tag here.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use steadfast_core::base::key_hash::slot_of;
+use tokio::time::Instant;
 
 use super::{Client, Connection};
 use crate::history::{Outcome, Request};
@@ -31,6 +33,10 @@ const HASH_TAGS: [(&str, &str); 14] = [
 ];
 /// This reliable queue has no hash tag, so that the server must add one to its dead-letter list.
 const WORK_QUEUE: &str = "queue:work:plain";
+/// An older idle connection is not used again. Its node may have lost power, and a simulated
+/// machine does not reset such a connection after its restart. The limit is the time that
+/// `check/availability.rs` allows after healing.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// What a client believes about the slots until a `MOVED` corrects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +57,8 @@ pub(super) struct Router {
     corrections: BTreeMap<u16, usize>,
     /// The node that the client uses in each shard.
     nodes: Vec<u64>,
-    /// The open connections to the shards other than that of the current node.
-    idle: BTreeMap<usize, Connection>,
+    /// The open connections to the shards other than that of the current node, and their last use.
+    idle: BTreeMap<usize, (Connection, Instant)>,
     /// The nodes that will never recover.
     avoided: Vec<u64>,
 }
@@ -131,8 +137,9 @@ impl Client {
         };
         let shard = requests.iter().flat_map(Request::keys).next().map(slot_of).map(owner);
         if let Some(shard) = shard.filter(|shard| *shard != current) {
-            router.idle.extend(self.connection.take().map(|connection| (current, connection)));
-            (self.node, self.connection) = (router.nodes[shard], router.idle.remove(&shard));
+            router.idle.extend(self.connection.take().map(|it| (current, (it, Instant::now()))));
+            let idle = router.idle.remove(&shard).filter(|(_, since)| since.elapsed() < IDLE_MAX);
+            (self.node, self.connection) = (router.nodes[shard], idle.map(|(it, _)| it));
         }
         requests
     }

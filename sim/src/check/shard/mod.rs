@@ -252,6 +252,9 @@ pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> b
     };
     match code(error) {
         "MOVED" | "CROSSSLOT" => true,
+        "CLUSTERDOWN" if error.contains("has been removed") => {
+            shard.applied.as_ref().is_some_and(shard::Layout::is_removed)
+        }
         "CLUSTERDOWN" => {
             shard.assigned_at().is_none_or(|at| operation.invoked < at + ASSIGNMENT_LAG)
         }
