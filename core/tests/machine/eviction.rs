@@ -425,3 +425,30 @@ fn values_are_defragmented_only_when_larger_ones_replace_them() {
     assert!(write(&mut world, 3060..3300, 6000) > 2 << 20);
     while !world.machine.step_scrub(usize::MAX).expect("the state is intact") {}
 }
+
+/// Writes `count` keys whose names are `prefix` and a number.
+fn write_keys(world: &mut World, prefix: &str, count: usize) {
+    let pairs: Vec<_> = (0..count).map(|number| format!("{prefix}{number} 1")).collect();
+    for chunk in pairs.chunks(1000) {
+        assert_eq!(world.query(&format!("MSET {}", chunk.join(" "))), "Ok");
+    }
+}
+
+#[test]
+fn recent_keys_with_one_hash_tag_are_compared_with_other_keys() {
+    let mut world = configured_world("maxmemory 100mb maxmemory-policy allkeys-lru");
+    write_keys(&mut world, "old", 1000);
+    world.now += 60_000;
+    write_keys(&mut world, "{new}", 500);
+    let victims = choose_victims(&world, u64::MAX, 100, 1);
+    assert_eq!(victims.iter().filter(|victim| victim.key.starts_with(b"old")).count(), 100);
+}
+
+#[test]
+fn protected_keys_with_one_hash_tag_do_not_hide_the_others() {
+    let mut world =
+        configured_world("maxmemory 100mb maxmemory-policy allkeys-lru evict-protect-keys *job*");
+    write_keys(&mut world, "{job}", 30_000);
+    write_keys(&mut world, "page", 10);
+    assert!((0..20).all(|seed| !choose_victims(&world, 1, 1, seed).is_empty()));
+}

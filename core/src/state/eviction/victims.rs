@@ -6,13 +6,16 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::{EvictionOrder, LockLike, Protection, Victim, eviction_gain, location_at, protection};
+use crate::base::key_hash::SLOTS;
 use crate::base::rng::Rng;
 use crate::keyspace::Location;
 use crate::state::State;
 use crate::state::local::lru::lru_word;
 
-/// The number of adjacent keys in one sample.
+/// The number of keys in one sample.
 const SAMPLE_KEYS: u64 = 24;
+/// A slot with this many more keys than twice the average holds keys that share a hash tag.
+const TAGGED_KEYS_MIN: usize = 8;
 /// The minimum number of evictable keys compared per victim, as in Redis. More samples are taken if
 /// too many keys are protected.
 const COMPARED_MIN: usize = 5;
@@ -122,24 +125,31 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// Returns up to `count` adjacent keys, starting at a random one.
-    fn adjacent(&mut self, count: u64) -> impl Iterator<Item = Location> + use<'a> {
+    /// Returns up to `count` keys at equal distances, starting at a random one.
+    fn spaced(&mut self, count: u64) -> impl Iterator<Item = Location> + use<'a> {
         let (state, keys, first) = (self.state, self.keys, self.rng.below(self.keys));
-        (0..count.min(keys)).filter_map(move |step| location_at(state, (first + step) % keys))
+        let count = count.min(keys);
+        (0..count).filter_map(move |step| location_at(state, (first + step * keys / count) % keys))
     }
 
-    /// Appends the scores of `SAMPLE_KEYS` adjacent keys. It looks up only one key per slot by its
-    /// rank.
+    /// Appends the scores of `SAMPLE_KEYS` keys. They are usually adjacent, so that only one key per
+    /// slot is looked up by its rank. Keys that share a hash tag are often all hot or all protected, so
+    /// the sample takes one of them, and continues at a random key.
     fn take_sample(&mut self, sample: &mut Vec<(Reverse<u64>, Location)>) {
-        let (first, count) = (self.rng.below(self.keys), SAMPLE_KEYS.min(self.keys) as usize);
-        let order = self.order();
+        let (mut rank, count) = (self.rng.below(self.keys), SAMPLE_KEYS.min(self.keys) as usize);
+        let (order, usual_max) = (self.order(), 2 * self.keys as usize / SLOTS + TAGGED_KEYS_MIN);
         while sample.len() < count
-            && let Some(start) = location_at(self.state, (first + sample.len() as u64) % self.keys)
+            && let Some(start) = location_at(self.state, rank % self.keys)
         {
+            let slot_keys = self.state.keyspace.items(start.db, start.slot).len();
+            let is_tagged = slot_keys > usual_max && self.keys > SAMPLE_KEYS;
+            let taken =
+                if is_tagged { 1 } else { (slot_keys - start.position).min(count - sample.len()) };
             let words = self.state.keyspace.lru_words_from(start).zip(start.position..);
-            sample.extend(words.take(count - sample.len()).map(|(word, position)| {
+            sample.extend(words.take(taken).map(|(word, position)| {
                 (Reverse(self.score_of_word(order, word)), Location { position, ..start })
             }));
+            rank = if is_tagged { self.rng.below(self.keys) } else { rank + taken as u64 };
         }
     }
 
@@ -184,7 +194,7 @@ impl<'a> VictimSearch<'a> {
             return None;
         }
         for _ in 0..HEAVIER_SAMPLES_MAX {
-            let sample = self.adjacent(SAMPLE_KEYS);
+            let sample = self.spaced(SAMPLE_KEYS);
             let heaviest = sample
                 .filter(|location| !state.local.lru.was_reused(lru_word(state, *location)))
                 .filter_map(|candidate| {
@@ -215,10 +225,10 @@ impl<'a> VictimSearch<'a> {
 
     /// Finds evictable keys when almost all keys are protected, and returns them best first. It
     /// examines both ends of the expiry index first, so that keys without a TTL cannot crowd out
-    /// keys with one. It then examines a range of adjacent keys. Last-resort keys are returned only
+    /// keys with one. It then examines keys from all slots. Last-resort keys are returned only
     /// if there are no others.
     fn scan(&mut self) -> Vec<Location> {
-        let adjacent = self.adjacent(SCANNED_MAX as u64);
+        let spaced = self.spaced(SCANNED_MAX as u64);
         let expiring = self.state.keyspace.databases().numbered().flat_map(|(db, database)| {
             let deadlines = database.deadlines();
             let rest = (deadlines.count() as usize).saturating_sub(SCANNED_MAX);
@@ -237,7 +247,7 @@ impl<'a> VictimSearch<'a> {
         let limit = self.victims_max.max(SAMPLE_KEYS as usize);
         let mut found: Vec<Location> = expiring.filter(&mut is_evictable).take(limit).collect();
         if found.is_empty() {
-            found.extend(adjacent.filter(&mut is_evictable).take(limit));
+            found.extend(spaced.filter(&mut is_evictable).take(limit));
         }
         if found.is_empty() {
             let weight =
