@@ -146,16 +146,21 @@ impl RunningDriver {
         Ok(())
     }
 
-    /// Rejects the request to add `peer` if the data does not fit into its `capacity` bytes.
-    pub(super) fn check_new_member(&mut self, peer: u64, capacity: u64) {
-        let is_too_small = |new: &mut PendingMember| {
-            new.member.id == peer && (1..new.required_bytes).contains(&capacity)
+    /// Rejects the request to add `peer` if the data does not fit into its `capacity` bytes, or if it
+    /// has another `shard`. Such a node would stop serving, possibly after it has become a voter.
+    pub(super) fn check_new_member(&mut self, peer: u64, capacity: u64, shard: &str) {
+        let pending = self.member_state.pending.as_ref().filter(|new| new.member.id == peer);
+        let Some(&PendingMember { ticket, required_bytes: required, .. }) = pending else { return };
+        let error = if shard != self.shard {
+            ChangeError::OtherShard(peer)
+        } else if (1..required).contains(&capacity) {
+            ChangeError::TooSmall { id: peer, capacity, required }
+        } else {
+            return;
         };
-        if let Some(new) = self.member_state.pending.take_if(is_too_small) {
-            let error = ChangeError::TooSmall { id: peer, capacity, required: new.required_bytes };
-            self.reject_change(new.ticket, &error);
-            self.update_links();
-        }
+        self.member_state.pending = None;
+        self.reject_change(ticket, &error);
+        self.update_links();
     }
 
     /// Returns whether the node may see a peer's rejoin request. A reply promises that this node

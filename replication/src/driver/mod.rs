@@ -103,6 +103,8 @@ pub struct ReplicationConfig {
     /// How many bytes of data this node can hold; 0 for no limit. A leader compares it with the
     /// data before it adds this node.
     pub capacity_bytes: u64,
+    /// The name of this node's shard, or nothing. A new member must have the same.
+    pub shard: String,
 }
 
 /// The Raft driver. It must run inside a `LocalSet`.
@@ -138,6 +140,8 @@ struct RunningDriver {
     /// list received when this node joined.
     member_list: MemberList,
     member_state: MembershipState,
+    /// See [`ReplicationConfig::shard`].
+    shard: String,
     links: Links,
     clock: Arc<dyn Clock>,
     log: WalQueue,
@@ -221,6 +225,7 @@ impl Driver {
             members: self.config.members,
             member_list: self.member_list,
             member_state,
+            shard: self.config.shard,
             links,
             inbound_deadline: Some(clock.monotonic() + inbound::WAIT_MAX),
             clock,
@@ -285,6 +290,7 @@ impl Driver {
             level: self.config.node.level,
             level_reached: 0,
             capacity_bytes: self.config.capacity_bytes,
+            shard: self.config.shard.clone(),
         }
     }
 
@@ -401,8 +407,8 @@ impl RunningDriver {
                 }
             }
             PeerEvent::Input(input) => self.step(input),
-            PeerEvent::Handshake { peer, incarnation, level, capacity_bytes } => {
-                self.check_new_member(peer, capacity_bytes);
+            PeerEvent::Handshake { peer, incarnation, level, capacity_bytes, shard } => {
+                self.check_new_member(peer, capacity_bytes, &shard);
                 self.step(Input::PeerLevel { peer, incarnation, level });
             }
             PeerEvent::Claimed { peer, claim, was_dialled } => {

@@ -54,6 +54,11 @@ pub enum ChangeError {
          with the same release as the other nodes"
     )]
     OlderRelease(u64),
+    /// The new node was started with another `--shard` than the leader.
+    #[error(
+        "node {0} does not have the same --shard as the leader: start it with the same flag and shard secret"
+    )]
+    OtherShard(u64),
     /// This member has not confirmed that it supports the new semantics level.
     #[error(
         "node {0} is unreachable or runs an older release, so the upgrade was not finalized: start \

@@ -48,6 +48,9 @@ pub struct Hello {
     /// How many bytes of data the sender can hold; 0 for no limit.
     #[prost(uint64, tag = "10")]
     pub capacity_bytes: u64,
+    /// The sender's `--shard`, or nothing.
+    #[prost(string, tag = "11")]
+    pub shard: String,
     /// The sender's `--cluster` list, only during bootstrap.
     #[prost(message, optional, tag = "20")]
     pub initial_list: Option<InitialList>,
@@ -150,6 +153,8 @@ pub struct NodeIdentity {
     pub level_reached: u32,
     /// How many bytes of data this node can hold; 0 for no limit.
     pub capacity_bytes: u64,
+    /// The name of this node's shard, or nothing.
+    pub shard: String,
 }
 
 /// The reason for rejecting the hello of an authenticated peer. The message is logged and sent back
@@ -219,6 +224,7 @@ impl NodeIdentity {
                 .map_or_else(Bytes::new, |_| self.member_list.encode().into()),
             level: self.level,
             capacity_bytes: self.capacity_bytes,
+            shard: self.shard.clone(),
             initial_list: None,
         }
     }
@@ -435,6 +441,7 @@ mod tests {
             level: 1,
             level_reached: 1,
             capacity_bytes: 0,
+            shard: String::new(),
         }
     }
 

@@ -548,6 +548,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         },
         adopt_copy: false,
         capacity_bytes: 0,
+        shard: String::new(),
         listen_time: Duration::from_secs(2),
     }
 }

@@ -50,6 +50,7 @@ fn identity(node_id: u64) -> NodeIdentity {
         level,
         level_reached,
         capacity_bytes: 0,
+        shard: String::new(),
     }
 }
 

@@ -543,6 +543,7 @@ impl Config {
             log: self.log_config(),
             adopt_copy: self.adopt_copy,
             capacity_bytes: self.data_limit_bytes(),
+            shard: self.shard.name.clone(),
             listen_time: self.listen_time,
         }
     }

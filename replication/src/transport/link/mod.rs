@@ -70,6 +70,8 @@ pub enum PeerEvent {
         level: u32,
         /// How many bytes of data the peer can hold; 0 for no limit.
         capacity_bytes: u64,
+        /// The name of the peer's shard, or nothing.
+        shard: String,
     },
     /// A peer has reported its cluster state.
     State {
@@ -676,7 +678,8 @@ impl LinkContext {
             return Ok(());
         }
         let Hello { from: peer, incarnation, level, capacity_bytes, .. } = *hello;
-        self.emit(PeerEvent::Handshake { peer, incarnation, level, capacity_bytes }).await
+        let shard = hello.shard.clone();
+        self.emit(PeerEvent::Handshake { peer, incarnation, level, capacity_bytes, shard }).await
     }
 
     /// Whether this peer's id is registered with a different storage id.
