@@ -140,13 +140,13 @@ impl GoldenRunner {
             self.world.now.wrapping_mul(index),
         );
         let payload = steadfast_core::entry::encode_entry(stamp, [op]);
-        world::recording::add(index, &payload);
         let mut sink = ReplySink::default();
         let world = &mut self.world;
         world
             .machine
             .apply(index, &payload, &mut world.sandbox, &mut sink)
             .expect("the entry is well formed");
+        world::recording::add(&world.machine, &payload);
         let (mirror, mut silent) =
             (&mut self.mirror, world::Recorded { muted: true, ..Default::default() });
         mirror

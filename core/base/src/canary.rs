@@ -539,6 +539,14 @@ pub enum Canary {
     JobsStayBehind,
     /// A move reports its keys as deleted.
     MoveEmitsEvents,
+    /// The target reserves no memory for the index entries of a batch.
+    IndexEntriesNotReserved,
+    /// A search merges its parts without comparing their slots.
+    SearchIgnoresSlots,
+    /// A recovered shard serves before the other shards have confirmed its slots.
+    RecoveredShardServes,
+    /// A shard does not record how far its revision is ahead of its log time.
+    RevisionLeadNotRecorded,
 }
 
 /// Whether this build supports injected bugs.

@@ -19,6 +19,7 @@ use core::ops::Range;
 use super::aggregate::{Row, Sorter};
 use super::execute::Searcher;
 use super::scalar::Scalar;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::VISIT;
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
@@ -204,7 +205,7 @@ pub fn covers_all_slots(parts: &[Vec<u8>]) -> bool {
     let mut ranges: Vec<_> = parts.flat_map(|part| part.coverage.slots).collect();
     ranges.sort_unstable_by_key(|slots| slots.start);
     let end = ranges.iter().try_fold(0, |end, slots| (slots.start == end).then_some(slots.end));
-    end == Some(SLOTS as u16)
+    end == Some(SLOTS as u16) || is_injected(Canary::SearchIgnoresSlots)
 }
 
 /// Checks that the parts cover each slot once, and come from the index with this

@@ -9,10 +9,10 @@ use prost::Message;
 use super::SlotSet;
 use super::map::{Shard, SlotMap, format_id};
 use super::moves::{Batch, BatchPhase, MovePlan};
-use super::slots::{NO_SLOTS, not_served};
+use super::slots::{NO_SLOTS, not_served, only_slot};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
-use crate::spec::Flags;
+use crate::spec::{Flags, Keys};
 
 /// The index of the shard that orders all changes to the users, settings, queue rules and indexes.
 pub const CONFIGURATION_SHARD: usize = 0;
@@ -30,7 +30,8 @@ const ALREADY_ASSIGNED: ReplyError = ReplyError::from_static(
      status` shows that layout",
 );
 const CANNOT_ADD: ReplyError = ReplyError::from_static(
-    "ERR another shard has this name or cluster id, or there are too many shards; nothing was changed",
+    "ERR another shard has this name or cluster id, or there are too many shards; nothing was \
+     changed. See `steadfast shard status`",
 );
 const NOT_CONFIGURATION_SHARD: ReplyError = ReplyError::from_static(
     "ERR only the configuration shard adds shards; nothing was changed. Use `steadfast shard add`",
@@ -194,6 +195,12 @@ impl Layout {
         &self.record.map.shards
     }
 
+    /// The cluster id with which the configuration shard has created the deployment, or `None` until
+    /// this shard has joined one.
+    pub fn deployment_id(&self) -> Option<&str> {
+        self.shards().get(CONFIGURATION_SHARD).map(|shard| &*shard.cluster_id)
+    }
+
     /// The position of this shard in [`Self::shards`], or `None` until it has joined a deployment.
     pub fn local_index(&self) -> Option<usize> {
         self.record.position.map(|position| position as usize)
@@ -247,6 +254,13 @@ impl Layout {
         self.served.contains(slot)
             || is_injected(Canary::SlotOwnerUnchecked) && !self.shards().is_empty()
             || is_injected(Canary::NewShardServes) && self.shards().is_empty()
+    }
+
+    /// Returns whether a command's first argument is its only key, and this shard serves it. That is
+    /// true of most commands, which then need no further check. `argv` must satisfy the arity.
+    #[inline]
+    pub fn serves_only_key(&self, keys: &Keys, argv: &[&[u8]]) -> bool {
+        only_slot(keys, argv).is_some_and(|slot| self.serves(slot))
     }
 
     /// The slots that this shard has stopped serving, and that it does not know another shard to
@@ -440,6 +454,10 @@ impl Layout {
             record.needs_repair |= is_newer && (old.owner == local || new.owner == local);
             is_newer.then_some(new)
         });
+        // A batch may have been on its way to a shard that was given up. Only a repair takes its slots.
+        let is_lost = |shard: &Shard| shard.is_removed && shard.last_revision == 0;
+        record.needs_repair |= local as usize == CONFIGURATION_SHARD
+            && record.map.ranges().any(|(_, it)| is_lost(&record.map.shards[it.owner as usize]));
         if record.needs_repair {
             record.raise_batch_number(local as usize, other.last_batch_of(local as usize));
         }

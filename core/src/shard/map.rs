@@ -41,7 +41,8 @@ pub struct Shard {
     /// Whether the shard has left the deployment. Its name is then free.
     #[prost(bool, tag = "4")]
     pub is_removed: bool,
-    /// For a removed shard, a revision that none of its fencing tokens has exceeded.
+    /// For a removed shard, a revision that none of its fencing tokens has exceeded. It is 0 if the
+    /// shard was lost and given up.
     #[prost(uint64, tag = "5")]
     pub last_revision: u64,
 }

@@ -45,19 +45,16 @@ pub fn unserved_slot(error: &ReplyError) -> Option<u16> {
 /// The keys are in several slots, or one shard cannot run the command.
 #[inline]
 pub fn slot_of_command<H>(spec: &CommandSpec<H>, argv: &[&[u8]]) -> Result<Option<u16>> {
-    slot_of_command_with(spec, argv, slot_of)
+    only_slot(&spec.keys, argv)
+        .map_or_else(|| slot_of_keys(spec.keys, spec.flags, argv), |it| Ok(Some(it)))
 }
 
-/// Like [`slot_of_command`], but `slot_of` finds the slot of a command's only key.
+/// Returns the slot of a command whose first argument is its only key.
 #[inline]
-pub(crate) fn slot_of_command_with<H>(
-    spec: &CommandSpec<H>,
-    argv: &[&[u8]],
-    slot_of: impl FnOnce(&[u8]) -> u16,
-) -> Result<Option<u16>> {
-    match spec.keys {
-        Keys::Range { first: 1, last: 1, .. } | Keys::Variable { .. } => Ok(Some(slot_of(argv[1]))),
-        keys => slot_of_keys(keys, spec.flags, argv),
+pub(super) fn only_slot(keys: &Keys, argv: &[&[u8]]) -> Option<u16> {
+    match keys {
+        Keys::Range { first: 1, last: 1, .. } | Keys::Variable { .. } => Some(slot_of(argv[1])),
+        _ => None,
     }
 }
 

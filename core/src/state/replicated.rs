@@ -16,7 +16,6 @@ use super::tables::shards::Definitions;
 use super::waiters::Waiters;
 use crate::acl::Users;
 use crate::base::canary::{Canary, is_injected};
-use crate::base::error::Result;
 use crate::base::key_hash::slot_of;
 use crate::base::stamp::{Stamp, UnixMillis};
 use crate::base::xxh3::xxh3_128;
@@ -27,8 +26,7 @@ use crate::keyspace::{Keyspace, is_charged};
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 use crate::search::indexes::Indexes;
-use crate::shard::{Layout, slot_of_command_with};
-use crate::spec::CommandSpec;
+use crate::shard::Layout;
 
 /// The state that is identical on all replicas at the same log index. Methods of this type have no
 /// access to node-local data.
@@ -116,15 +114,6 @@ impl Replicated {
     #[inline]
     pub fn shard(&self) -> Option<&Layout> {
         self.tables.layout()
-    }
-
-    /// Like [`crate::shard::slot_of_command`], but does not hash a key that was prefetched.
-    ///
-    /// # Errors
-    /// The keys are in several slots, or one shard cannot run the command.
-    #[inline]
-    pub fn slot_of_command<H>(&self, spec: &CommandSpec<H>, argv: &[&[u8]]) -> Result<Option<u16>> {
-        slot_of_command_with(spec, argv, |key| self.keyspace.slot_of(key))
     }
 
     /// Returns the data of the batch that this shard is sending, until it is aborted or finished.

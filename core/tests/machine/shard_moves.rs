@@ -552,3 +552,51 @@ fn request_that_was_blocked_before_the_group_became_a_shard_runs_once() {
     run_plan(&mut a, &mut b);
     assert_eq!(b.ask(local(2).once("s", 1), "BLPOP c 0"), "[c first]");
 }
+
+#[test]
+fn slots_that_were_on_their_way_to_a_lost_shard_get_an_owner() {
+    let (mut a, mut b) = shards();
+    assert_eq!([a.query("SHARD ADDSHARD c c -"), merge(&mut b, &a)], ["Ok"; 2]);
+    assert_eq!([b.query("SHARD MOVESLOTS c 9000"), ask(&mut b, "FREEZE")], ["Ok"; 2]);
+    let frozen = Frozen::of(&b).expect("a batch is frozen");
+    frozen.run(&mut b, "COMMIT");
+    a.recover();
+    assert_eq!(a.query("SHARD LEAVE c"), "Ok");
+    repair(&mut a, &mut b);
+    assert_eq!(merge(&mut b, &a), "Ok");
+    frozen.run(&mut b, "FINISH");
+    repair(&mut a, &mut b);
+    assert_eq!(merge(&mut b, &a), "Ok");
+    assert!(layout(&a).serves(9000) && layout(&b).owner_of(9000) == Some(0));
+}
+
+#[test]
+fn repair_keeps_the_result_of_a_finished_move() {
+    let (mut source, mut target) = shards();
+    move_slot(&mut source, &mut target);
+    source.recover();
+    repair(&mut source, &mut target);
+    assert_eq!(layout(&source).plan().unwrap().error, "");
+}
+
+#[test]
+fn target_gets_feeds_with_equal_names_but_not_too_many() {
+    for (own_feeds, expected) in [(14, "Ok"), (15, "-ERR")] {
+        let (mut source, mut target) = shards();
+        for key in ["events{c}", "events{f}"] {
+            assert_eq!(source.query(&format!("FEED SET {key} EVENTS A LOCAL")), "Ok");
+        }
+        for it in 0..own_feeds {
+            assert_eq!(target.query(&format!("FEED SET {{a}}{it} EVENTS x LOCAL")), "Ok");
+        }
+        assert_eq!(code(&freeze(&mut source).stage(&mut target)), expected);
+    }
+}
+
+#[test]
+fn long_ttl_does_not_use_up_a_rate_limit() {
+    let (mut shard, _) = shards();
+    shard.query("CL.THROTTLE b 10 10 1");
+    shard.query("EXPIRE b 3600");
+    assert_eq!(shard.query("CL.THROTTLE b 10 10 1"), "[:0 :11 :9 :-1 :1]");
+}

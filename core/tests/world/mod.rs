@@ -355,12 +355,12 @@ impl World {
         let wall_offset = WallOffset(self.wall_offset);
         let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
-        recording::add(index, &payload);
         let mut recorded = Recorded { muted: self.muted, ..Recorded::default() };
         let applied = self
             .machine
             .apply(index, &payload, &mut self.sandbox, &mut recorded)
             .expect("the entry is well formed");
+        recording::add(&self.machine, &payload);
         assert_eq!(applied.index, index);
         assert_eq!(self.machine.applied_index(), index);
         (recorded, applied)

@@ -33,11 +33,11 @@ use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands;
+use steadfast_core::shard::slot_of_command;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, Table, categories,
     flags,
 };
-use steadfast_core::state::Replicated;
 use steadfast_core::txn::Handler;
 
 pub(crate) use clients::killed_user;
@@ -221,14 +221,10 @@ impl ResolvedCommand {
 
     /// See [`slot_of_command`].
     #[inline]
-    pub(crate) fn slot(
-        self,
-        state: &Replicated,
-        argv: &[&[u8]],
-    ) -> Result<Option<u16>, ReplyError> {
+    pub(crate) fn slot(self, argv: &[&[u8]]) -> Result<Option<u16>, ReplyError> {
         match self {
-            Self::Core(spec) => state.slot_of_command(spec, argv),
-            Self::Local(spec) => state.slot_of_command(spec, argv),
+            Self::Core(spec) => slot_of_command(spec, argv),
+            Self::Local(spec) => slot_of_command(spec, argv),
         }
     }
 

@@ -322,9 +322,7 @@ impl EventLoop {
         if call.is_monitor && touches_keys(found) {
             return Err(errors::MONITOR_MODE);
         }
-        if self.machine().shard().is_some() {
-            shard::admit(self, call, found, argv)?;
-        }
+        shard::admit(self, call, found, argv)?;
         match found {
             ResolvedCommand::Core(spec) if spec.handler.is_write() => {
                 if matches!(spec.keys, Keys::Fenced { .. }) {

@@ -274,7 +274,8 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
         warn(
             "shard-recovering",
             "this shard was recovered, and serves no key until every other shard has confirmed its \
-             slots. Start or recover the shards that are down",
+             slots. Start or recover the shards that are down. If their addresses have changed, \
+             run `steadfast shard create`",
         );
     }
     let now = node.machine().last_stamp().time.0;

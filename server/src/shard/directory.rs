@@ -91,6 +91,11 @@ impl Directory {
         self.others.iter().copied()
     }
 
+    /// Returns whether this node's shard has left the deployment.
+    pub(super) fn is_removed(&self) -> bool {
+        self.local.is_some_and(|shard| self.shards[shard].is_removed)
+    }
+
     pub(super) fn link_count(&self) -> usize {
         self.reports.len()
     }

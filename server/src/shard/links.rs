@@ -349,6 +349,9 @@ impl Links {
     ) -> io::Result<()> {
         let (accepted, local) = (receiver.log_time(), self.directory.borrow().local_id());
         let peer = self.auth.accept(&mut stream, local).await?;
+        if self.directory.borrow().is_removed() {
+            return self.send_last_layout(stream, receiver).await;
+        }
         let shard = {
             let directory = self.directory.borrow();
             directory.others().find(|shard| directory.id_of(*shard) == peer)
@@ -384,6 +387,22 @@ impl Links {
             }
             _ => Err(unexpected_frame()),
         }
+    }
+
+    /// Answers only a request for the layout. A recovered shard may have forgotten that this shard was
+    /// removed, and would wait for it forever.
+    async fn send_last_layout(
+        &self,
+        mut stream: Box<dyn Stream>,
+        receiver: impl Receiver,
+    ) -> io::Result<()> {
+        let frame = connection::read(&mut stream, &self.input).await?;
+        let Some(Body::Request(RequestFrame { kind: Some(request @ Request::Layout(())) })) = frame
+        else {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        };
+        let response = receiver.respond(request, receiver.log_time()).await;
+        connection::write(&mut stream, response.map(Body::Response)).await
     }
 
     fn open_link(&self, shard: usize, direction: Direction) -> OpenLink<'_> {

@@ -118,7 +118,7 @@ def test_cluster_is_followed_into_shards_that_move_no_slot_meanwhile(redis_clust
         importer = processes.start([binary, "import", "--from", f"127.0.0.1:{redis_cluster[0].port}", "--port", shards.ports[1]])
         wait_for_output(importer, "following what is written")
         move = run_tool(binary, "shard", "move", "0", "--to", "b", "--port", str(shards.ports[0]))
-        assert move.returncode != 0 and "an import is running" in move.stdout + move.stderr
+        assert move.returncode != 0 and "during a restore or an import" in move.stdout + move.stderr
         load.wait_for_progress(1)
     importer.terminate()
     assert importer.wait(timeout=60) == 0

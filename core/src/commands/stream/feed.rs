@@ -15,12 +15,10 @@ use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 use crate::state::notify::EventClasses;
-use crate::state::tables::feeds::Feed;
+use crate::state::tables::feeds::{FEEDS_MAX, Feed};
 use crate::txn::{Handler, Txn, View};
 use crate::types::{Stream, StreamId};
 
-/// The maximum number of feeds. Every event and message is matched against all of them.
-const FEEDS_MAX: usize = 16;
 const DEFAULT_LENGTH_MAX: u64 = 10_000;
 
 const INVALID_LENGTH: ReplyError =

@@ -63,16 +63,16 @@ fn throttle(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     // log time during the import, so use the deadline as an upper bound.
     let deadline = tx.view().key_info(key).and_then(|info| info.expires_at);
     let empty_at = deadline.map_or(empty_at, |at| empty_at.min(i128::from(at.0) * NANOS_PER_MILLI));
-    // A move between shards converts only the deadline, and the other shard's clock may be behind.
-    let moved_at = deadline.filter(|_| tx.view().shard().is_some());
-    let empty_at =
-        moved_at.map_or(empty_at, |at| empty_at.max((i128::from(at.0) - 1) * NANOS_PER_MILLI));
-    let empty_at = empty_at.max(now);
     let interval = (i128::from(period) * NANOS_PER_SECOND / i128::from(count)).max(1);
     let limit = i128::from(burst) + 1;
     // Saturate, because an extremely low rate would overflow.
     let cost = interval.saturating_mul(i128::from(quantity));
     let capacity = interval.saturating_mul(limit);
+    // A move between shards converts only the deadline, and the other shard's clock may be behind.
+    // A deadline beyond the capacity was set by another command.
+    let lower_bound = deadline.map(|at| (i128::from(at.0) - 1) * NANOS_PER_MILLI);
+    let lower_bound = lower_bound.filter(|at| tx.view().shard().is_some() && at - now <= capacity);
+    let empty_at = empty_at.max(lower_bound.unwrap_or(now)).max(now);
     let new_empty_at = empty_at.saturating_add(cost);
     let excess = new_empty_at.saturating_sub(now).saturating_sub(capacity);
     let overflow =

@@ -66,8 +66,8 @@ const DEFINITIONS_TOO_LARGE: ReplyError = ReplyError::from_static(
      was changed",
 );
 const LOAD_RUNNING: ReplyError = ReplyError::from_static(
-    "ERR a restore or an import is running on this shard; no slot was assigned or moved. Try again \
-     when it has ended",
+    "ERR slots cannot be assigned or moved during a restore or an import. Wait for its end, or send \
+     LOAD ABORT if it was interrupted",
 );
 const NOT_CONFIGURATION_SHARD: ReplyError = ReplyError::from_static(
     "TRYAGAIN only the configuration shard changes users, settings, queue rules and indexes; the command was \
@@ -118,8 +118,20 @@ pub(super) fn admit_command(
     spec: &CommandSpec<Handler>,
     argv: &[&[u8]],
 ) -> Result<()> {
+    let is_admitted = state.shard().is_none_or(|layout| {
+        !spec.flags.contains(Flags::CHANGES_DEFINITIONS) && layout.serves_only_key(&spec.keys, argv)
+    });
+    if is_admitted { Ok(()) } else { admit_other_command(state, spec, argv) }
+}
+
+#[inline(never)]
+fn admit_other_command(
+    state: &mut State,
+    spec: &CommandSpec<Handler>,
+    argv: &[&[u8]],
+) -> Result<()> {
     let Some(layout) = state.shard() else { return Ok(()) };
-    match state.slot_of_command(spec, argv)? {
+    match slot_of_command(spec, argv)? {
         Some(_) if is_injected(Canary::SlotCheckedOnlyByGateway) => {}
         None => layout.check_all_slots(spec.flags)?,
         slot => layout.check_slot(slot)?,

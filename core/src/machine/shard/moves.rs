@@ -78,14 +78,17 @@ const BATCH_ENDED: ReplyError = ReplyError::from_static("TRYAGAIN the batch has 
 const TARGET_FULL: ReplyError = ReplyError::from_static(
     "OOM the target has no room for more keys. Give it more memory, delete keys, or allow eviction",
 );
-const TARGET_REMOVED: ReplyError = ReplyError::from_static("ERR the target has been removed");
+const TARGET_REMOVED: ReplyError =
+    ReplyError::from_static("ERR the target has been removed. Choose another shard");
 const TOO_SLOW: &str = "the target has repeatedly not accepted a batch in time. Check its health, \
                         its disks and the network between the shards";
 const INVALID_TARGET: ReplyError = ReplyError::from_static(
-    "ERR the target is not another shard of this deployment; no slot was moved",
+    "ERR the target is not another shard of this deployment; no slot was moved. See `steadfast \
+     shard status`",
 );
-const NOT_OWNED: ReplyError =
-    ReplyError::from_static("ERR this shard does not own all of these slots; no slot was moved");
+const NOT_OWNED: ReplyError = ReplyError::from_static(
+    "ERR this shard does not own all of these slots; no slot was moved. See `steadfast shard status`",
+);
 const ALREADY_MOVING: ReplyError = ReplyError::from_static(
     "ERR this shard is already moving slots; the new move was not started. See `steadfast shard status`",
 );
@@ -101,11 +104,7 @@ pub(super) fn with_plan(layout: &Layout, arguments: &[&[u8]]) -> Result<Layout> 
         core::str::from_utf8(slots).ok().and_then(SlotSet::parse).ok_or(ReplyError::SYNTAX)?;
     let running = layout.plan().filter(|plan| plan.is_running);
     if slots.is_empty() {
-        return Ok(layout.with(|record| {
-            if let Some(plan) = record.plan.as_mut().filter(|plan| plan.is_running) {
-                plan.stop("it was stopped");
-            }
-        }));
+        return Ok(layout.with(|record| stop_running_plan(record, "it was stopped")));
     }
     layout.check_not_repairing()?;
     let target = layout.position_of(target).filter(|at| layout.others().any(|it| it == *at));
@@ -128,6 +127,12 @@ pub(super) fn with_plan(layout: &Layout, arguments: &[&[u8]]) -> Result<Layout> 
     Ok(layout.with(|record| record.plan = Some(plan)))
 }
 
+fn stop_running_plan(layout: &mut LayoutRecord, error: &str) {
+    if let Some(plan) = layout.plan.as_mut().filter(|plan| plan.is_running) {
+        plan.stop(error);
+    }
+}
+
 /// Checks that no load is running, because it may have postponed the deadlines of keys.
 pub(super) fn check_no_load(state: &State) -> Result<()> {
     let is_active = current_load(state)
@@ -138,7 +143,9 @@ pub(super) fn check_no_load(state: &State) -> Result<()> {
 /// Stops a recovered shard from serving, because it may have forgotten that it gave slots away.
 pub(in crate::machine) fn begin_repair(state: &mut State) {
     if state.shard().is_some_and(|layout| layout.others().next().is_some()) {
-        change_layout(state, |layout| layout.needs_repair = true);
+        change_layout(state, |layout| {
+            layout.needs_repair = !is_injected(Canary::RecoveredShardServes);
+        });
         state.commit();
     }
 }
@@ -383,8 +390,8 @@ impl Executor<'_> {
             change_layout(self.state, |layout| {
                 (layout.needs_repair, layout.watch_revision_min) = (false, revision);
                 layout.sent_revision = revision;
+                stop_running_plan(layout, "the shard was recovered");
             });
-            change_plan(self.state, |plan| plan.stop("the shard was recovered"));
         }
     }
 }
@@ -416,7 +423,9 @@ fn time_shift(batch: &Batch) -> i64 {
 pub(super) fn raise_revision(state: &mut State, floor: u64) {
     state.raise_revision(floor.min(i64::MAX as u64));
     let lead = state.revision.saturating_sub(state.revision_of_log_time());
-    change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
+    if !is_injected(Canary::RevisionLeadNotRecorded) {
+        change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
+    }
 }
 
 /// Returns a revision that is higher than that of any earlier `WATCH`, and no higher than that of a
@@ -501,9 +510,13 @@ fn take_batch(state: &mut State, batch: Batch, key_bytes: u64) -> Result<()> {
 fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> Result<()> {
     check_no_load(state)?;
     delete_batch(state, Side::Incoming);
-    let (start, before, was_full) = (state.savepoint(), state.stored_bytes(), state.is_full());
+    let stored_bytes = |state: &State| {
+        let omits_indexes = is_injected(Canary::IndexEntriesNotReserved);
+        state.stored_bytes() - if omits_indexes { state.indexes.used_bytes() } else { 0 }
+    };
+    let (start, before, was_full) = (state.savepoint(), stored_bytes(state), state.is_full());
     load_slots(state, &bytes, &batch.slots(), LoadPurpose::Stage(time_shift(batch)))?;
-    let memory_bytes = state.stored_bytes().saturating_sub(before);
+    let memory_bytes = stored_bytes(state).saturating_sub(before);
     let exceeds_limit = state.memory_limit().is_some_and(|limit| state.used_bytes() > limit);
     // With eviction, the batch is admitted like a write, and the leader makes room afterwards.
     let is_too_much = if batch.may_evict && state.evicts() { was_full } else { exceeds_limit };

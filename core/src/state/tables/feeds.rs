@@ -32,9 +32,12 @@ const FEED_BYTES_MIN: u64 = 256 << 10;
 /// The estimated overhead of a buffered entry, in bytes.
 const ENTRY_BYTES: usize = 256;
 
-const KEY_IN_USE: ReplyError = ReplyError::from_static(
-    "ERR the target lacks a feed of the source, and the key for its stream is in use; the slots were \
-     not moved. Create the feed on the target",
+/// The maximum number of feeds. Every event and message is matched against all of them.
+pub(crate) const FEEDS_MAX: usize = 16;
+
+const CANNOT_ADD: ReplyError = ReplyError::from_static(
+    "ERR the target lacks a feed of the source, and has too many feeds or no free key for its stream. \
+     Compare FEED LIST on both shards, and delete a feed",
 );
 
 /// What a feed records, and how far it has come.
@@ -298,7 +301,7 @@ pub(super) fn restore_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) 
 /// of `slots` are still recorded after they have moved here. Its stream is in one of those slots.
 ///
 /// # Errors
-/// The key of a stream is in use. The other feeds are defined.
+/// There are too many feeds, or no key for a stream is free. The other feeds are defined.
 pub(super) fn add_missing_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) -> Result<()> {
     let (feeds, mut result) = (decode_feeds(list), Ok(()));
     for (at, feed) in feeds.iter().enumerate() {
@@ -307,23 +310,36 @@ pub(super) fn add_missing_feeds(state: &mut State, list: &[u8], slots: &Range<u1
         if all_feeds(state).filter(is_alike).count() > earlier {
             continue;
         }
-        let key = key_in_slots(feed.key, slots);
-        if can_hold::<Stream>(state, feed.db, &key) && find_feed(state, feed.db, &key).is_none() {
-            define_feed(state, Feed { key: &key, sequence: 0, last_id: StreamId::MIN, ..*feed });
-        } else {
-            result = Err(KEY_IN_USE);
+        let is_free = |key: &Vec<u8>| {
+            can_hold::<Stream>(state, feed.db, key) && find_feed(state, feed.db, key).is_none()
+        };
+        let key = keys_in_slots(feed.key, slots).find(is_free);
+        match key.filter(|_| all_feeds(state).count() < FEEDS_MAX) {
+            Some(key) => {
+                define_feed(
+                    state,
+                    Feed { key: &key, sequence: 0, last_id: StreamId::MIN, ..*feed },
+                );
+            }
+            None => result = Err(CANNOT_ADD),
         }
     }
     result
 }
 
-/// Returns `key` if it is in one of `slots`. Otherwise replaces the hash tag at its end, or adds one.
-fn key_in_slots(key: &[u8], slots: &Range<u16>) -> Vec<u8> {
+/// Returns keys in `slots` that resemble `key`: the key itself, the key with another hash tag, and
+/// then numbered keys, because the names of several feeds may differ only in their tags.
+fn keys_in_slots(key: &[u8], slots: &Range<u16>) -> impl Iterator<Item = Vec<u8>> {
     let old_tag = [b"{", hash_tag(key).unwrap_or_default(), b"}"].concat();
     let name = key.strip_suffix(&old_tag[..]).unwrap_or(key);
     let tag = [b"{", tag_for_slot(slots.start).as_bytes(), b"}"].concat();
-    let mut keys = [key.to_vec(), [name, &tag].concat()].into_iter();
-    keys.find(|key| slots.contains(&slot_of(key))).unwrap_or_else(|| [&tag, name].concat())
+    let tagged = Some([name, &tag].concat()).filter(|key| slots.contains(&slot_of(key)));
+    let tagged = tagged.unwrap_or_else(|| [&tag, name].concat());
+    let same = slots.contains(&slot_of(key)).then(|| key.to_vec());
+    let first = same.into_iter().chain([tagged.clone()]);
+    first.chain(
+        (2..=FEEDS_MAX).map(move |it| [&tagged, alloc::format!(":{it}").as_bytes()].concat()),
+    )
 }
 
 /// Records a published message in the feeds that match its channel.

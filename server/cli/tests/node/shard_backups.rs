@@ -75,6 +75,20 @@ fn backup_of_all_shards_is_restored_to_the_current_owners() {
 }
 
 #[test]
+fn file_of_one_shard_does_not_bring_back_a_deleted_user() {
+    let shards = Shards::start(2, 1, &[]);
+    let (b, dir) = (Some(&shards.nodes[1][0]), shards.dir.path().display());
+    for (shard, line) in [(0, "SET bar 1"), (1, "SET foo 1"), (1, "ACL SETUSER ann")] {
+        expect(&shards, shard, line, "OK");
+    }
+    check(b, &format!("backup {dir}/b.rdb --one-shard"), 0, "only shard b");
+    expect(&shards, 1, "DEL foo", "1");
+    expect(&shards, 1, "ACL DELUSER ann", "1");
+    check(b, &format!("restore {dir}/b.rdb"), 0, "restored 1 key");
+    expect(&shards, 0, "ACL USERS", "[default]");
+}
+
+#[test]
 fn copy_of_a_shard_names_the_slots_that_were_moving() {
     let mut shards = Shards::start(2, 1, &[]);
     let dir = shards.dir.path().display().to_string();

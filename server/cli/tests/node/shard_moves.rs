@@ -170,13 +170,21 @@ fn removed_shard_sends_its_clients_away() {
     move_slots(&mut b, "a 8192-16383");
     assert_eq!(query(&mut b, "CLUSTER LEAVE"), "OK");
     subscriber.assert_closed();
-    for line in ["SUBSCRIBE news", "PUBLISH news 1", "FT.SEARCH i *", "ACL SETUSER bob"] {
+    for line in [
+        "SUBSCRIBE news",
+        "PUBLISH news 1",
+        "FT.SEARCH i *",
+        "ACL SETUSER bob",
+        "FLUSHALL",
+        "SCAN 0",
+    ] {
         assert!(
             query(&mut b, line).starts_with("-CLUSTERDOWN this shard has been removed"),
             "{line}"
         );
     }
     assert!(query(&mut b, "GET foo").starts_with("-MOVED"));
+    crate::shard_tools::check(Some(&shards.nodes[1][0]), "shard status", 3, "was removed");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use steadfast_core::base::key_hash::slot_of;
 
-use crate::harness::{Node, free_port, query, steadfast, wait_for};
+use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
 use crate::shards::Shards;
 
 /// Runs a tool against `node`, or without a node. Returns its exit code and both of its outputs.
@@ -35,11 +35,11 @@ fn create(shards: &[(&str, &Node)]) -> String {
     })
 }
 
-/// Starts the only node of shard `b` in another directory.
-fn start_b(shards: &Shards, dir: &str) -> Node {
+/// Starts the only node of a shard in another directory.
+fn start_shard(shards: &Shards, name: &str, dir: &str) -> Node {
     let (members, port) = (format!("1=127.0.0.1:{}", free_port()), free_port().to_string());
     let secret = vec![("STEADFAST_SHARD_SECRET", PathBuf::from(crate::shards::SECRET))];
-    let flags = ["--shard", "b", "--node-id", "1", "--cluster", &members, "--cluster-port", &port];
+    let flags = ["--shard", name, "--node-id", "1", "--cluster", &members, "--cluster-port", &port];
     Node::start_with_env(secret, &shards.dir.path().join(dir), &flags)
 }
 
@@ -80,14 +80,86 @@ fn a_lost_shard_can_be_recovered_but_not_replaced() {
     wait_for("shard b is reported", || (run(Some(&a), "shard status").0 == 2).then_some(()));
     check(Some(&a), &format!("restore {dir}/a.rdb"), 1, "shard b is not available");
 
-    let empty = start_b(&shards, "empty");
+    let empty = start_shard(&shards, "b", "empty");
     check(None, &create(&[("a", &a), ("b", &empty)]), 1, "is not the Raft group");
     check(None, &format!("export {dir}/b.rdb --dir {dir}/b1"), 0, "only shard b");
     check(None, &format!("recover --dir {dir}/b1 --output {dir}/recovered"), 0, "--shard b");
-    let b = start_b(&shards, "recovered");
+    let b = start_shard(&shards, "b", "recovered");
     check(None, &create(&[("a", &a), ("b", &b)]), 0, "is connected");
     check(Some(&a), "shard status", 0, "health: healthy");
     check(None, &format!("cli -c -p {} GET foo", a.port), 0, "kept");
+}
+
+#[test]
+fn one_command_recovers_all_shards_or_none() {
+    let (mut shards, mut others) = (Shards::start(2, 3, &[]), Shards::start(2, 1, &[]));
+    assert_eq!(query(&mut shards.client(0), "SET bar first"), "OK");
+    assert_eq!(query(&mut shards.client(1), "SET foo second"), "OK");
+    shards.nodes.iter_mut().chain(&mut others.nodes).flatten().for_each(Node::kill);
+    let [dir, other] = [&shards, &others].map(|it| it.dir.path().display().to_string());
+    let recover = |rest: &str, code, expected| {
+        let line = format!("recover --output {dir}/new --dir {dir}/a1 {rest} --dir {dir}/a2");
+        check(None, &line, code, expected);
+    };
+    // A failure must remove the directory of shard a, or the next attempt would be refused.
+    recover(&format!("--dir {dir}/b1"), 1, "may be lost: in shard b, ");
+    recover(&format!("--dir {other}/b1"), 1, "not shards of one deployment");
+    recover(&format!("--dir {dir}/b1 --to 5"), 1, "entries of one log");
+    recover(&format!("--dir {dir}/b1 --dir {dir}/b3"), 0, "new/b --shard b");
+
+    let (mut a, b) = (start_shard(&shards, "a", "new/a"), start_shard(&shards, "b", "new/b"));
+    check(None, &create(&[("a", &a), ("b", &b)]), 0, "is connected");
+    for (node, key, value) in [(&a, "bar", "first"), (&b, "foo", "second")] {
+        let has_key = || query(&mut node.client(), &format!("GET {key}")) == value;
+        wait_for("the shard serves its key", || has_key().then_some(()));
+    }
+    a.kill();
+    let line = format!("recover --output {dir}/twice --dir {dir}/a1 --dir {dir}/new/a");
+    check(None, &line, 1, "both hold shard a");
+}
+
+#[test]
+fn recovery_from_before_a_move_warns_and_ends_with_one_owner() {
+    let mut shards = Shards::start(1, 1, &[]);
+    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
+    assert_eq!(query(&mut a.client(), "SET foo old"), "OK");
+    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old-a --once"), 0, "");
+    let b = start_shard(&shards, "b", "b1");
+    drop(b.client());
+    let add = format!("shard add b=127.0.0.1:{}", b.port);
+    check(Some(&a), &add, 0, "has joined");
+    check(None, &format!("archive --dir {dir}/b1 --to {dir}/old-b --once"), 0, "");
+    let library = "#!lua name=late\nredis.register_function('f', function() end)";
+    a.client().call(&["FUNCTION", "LOAD", library]).expect("a reply"); // the move must copy it
+    check(Some(&a), "shard move 12182 --to b", 0, "");
+    assert_eq!(query(&mut b.client(), "SET foo new"), "OK");
+    a.kill();
+
+    let recover = format!("recover --output {dir}/new --dir {dir}");
+    check(None, &format!("{recover}/a1 --dir {dir}/old-b"), 1, "received the slots 12182");
+    check(None, &format!("{recover}/old-a --accept-loss"), 0, "repeat `steadfast shard add`");
+    let a = start_shard(&shards, "a", "new");
+    drop(a.client());
+    check(Some(&a), &add, 0, "has joined");
+    assert_eq!(query(&mut a.client(), "GET foo"), format!("-MOVED 12182 127.0.0.1:{}", b.port));
+    assert_eq!(query(&mut b.client(), "GET foo"), "new");
+
+    // The old history of shard a has only slots of the empty shard, but the deployment is in use.
+    check(Some(&a), &format!("restore --to latest --dir {dir}/a1"), 1, "--other-cluster");
+}
+
+#[test]
+fn a_node_without_the_flag_cannot_join_a_shard() {
+    let dir = TempDir::new();
+    let file = dir.path().join("secret").display().to_string();
+    fs::write(&file, "the secret of this one cluster").expect("write file");
+    let secret = ["--cluster-secret-file", &file];
+    let shards = Shards::start(1, 1, &secret);
+    let member = format!("2=127.0.0.1:{}", free_port());
+    let flags = [&["--node-id", "2", "--cluster", &member, "--join"][..], &secret].concat();
+    let _new = Node::start_with_env(Vec::new(), &shards.dir.path().join("new"), &flags);
+    check(Some(&shards.nodes[0][0]), &format!("cluster add {member}"), 1, "the same --shard");
+    assert_eq!(query(&mut shards.client(0), "SET foo 1"), "OK");
 }
 
 #[test]
@@ -110,7 +182,7 @@ fn a_cluster_with_data_grows_and_shrinks() {
         "--shard-secret-file",
         &secret,
     ]);
-    let b = start_b(&shards, "b");
+    let b = start_shard(&shards, "b", "b");
     let (both, add) =
         (create(&[("a", &a), ("b", &b)]), format!("shard add b=127.0.0.1:{}", b.port));
     check(None, &both, 1, "shard a has data");
@@ -250,7 +322,9 @@ fn tools_can_cover_one_shard() {
         assert_eq!(query(&mut client, line), "1");
     }
     assert_eq!(query(&mut client, "FT.DROPINDEX i"), "OK");
-    check(a, &format!("restore {dir}/b.rdb --empty-first"), 0, "only shard b");
+    check(a, &format!("restore {dir}/b.rdb --empty-first"), 1, "covers only some shards");
+    assert_eq!(query(&mut shards.client(1), "FLUSHALL"), "OK");
+    check(a, &format!("restore {dir}/b.rdb"), 0, "only shard b");
     assert_eq!(query(&mut shards.client(0), "GET bar"), "1");
     assert_eq!(state(), before);
     assert_eq!(query(&mut client, "FLUSHALL"), "OK");

@@ -150,18 +150,40 @@ pub(super) struct Sharding {
 
 // ---- routing ----
 
+/// The commands that a removed shard refuses. A client that flushes or scans it has an old map, and
+/// may miss another shard.
+const NEEDS_DEPLOYMENT: Flags =
+    flags!(CHANGES_DEFINITIONS | ALL_SHARDS | ALL_SLOTS | PUBLISHES | SUBSCRIBES);
+
 /// Checks that this shard may run or queue a command.
-#[inline(never)]
+#[inline]
 pub(super) fn admit(
     node: &EventLoop,
     call: &CallState<'_>,
     found: ResolvedCommand,
     argv: &[&[u8]],
 ) -> Result<(), ReplyError> {
-    const NEEDS_LINKS: Flags = flags!(CHANGES_DEFINITIONS | ALL_SHARDS | PUBLISHES | SUBSCRIBES);
-    if found.flags().intersects(NEEDS_LINKS) {
+    let Some(layout) = node.machine().shard() else { return Ok(()) };
+    if let ResolvedCommand::Core(spec) = found
+        && !spec.flags.intersects(NEEDS_DEPLOYMENT)
+        && !redirects::has_retrying_clients(node)
+        && layout.serves_only_key(&spec.keys, argv)
+    {
+        return Ok(());
+    }
+    admit_other_command(node, call, found, argv)
+}
+
+#[inline(never)]
+fn admit_other_command(
+    node: &EventLoop,
+    call: &CallState<'_>,
+    found: ResolvedCommand,
+    argv: &[&[u8]],
+) -> Result<(), ReplyError> {
+    if found.flags().intersects(NEEDS_DEPLOYMENT) {
         let is_removed = node.machine().shard().is_some_and(Layout::is_removed);
-        if is_removed && found.slot(node.machine(), argv).ok().flatten().is_none() {
+        if is_removed && found.slot(argv).ok().flatten().is_none() {
             return Err(SHARD_REMOVED);
         }
         if found.flags().contains(Flags::CHANGES_DEFINITIONS) {
@@ -172,7 +194,7 @@ pub(super) fn admit(
             return if has_joined(node) { Ok(()) } else { Err(NO_SLOTS) };
         }
     }
-    match (found.slot(node.machine(), argv)?, call.once) {
+    match (found.slot(argv)?, call.once) {
         (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read(found) => Ok(()),
         (Some(slot), _)
             if redirects::ignores_move(found)
@@ -199,8 +221,7 @@ pub(super) fn admit_exec(
     call: &CallState<'_>,
     calls: &PackedCommands,
 ) -> Result<(), ReplyError> {
-    let has_key =
-        |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(node.machine(), &argv)) != Ok(None);
+    let has_key = |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(&argv)) != Ok(None);
     match call.once.filter(|_| node.machine().shard().is_some()) {
         Some(once) if !calls.commands().any(has_key) => {
             check_slot(node, call.client_id, slot_of(once.session))

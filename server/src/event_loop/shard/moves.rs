@@ -164,7 +164,8 @@ impl ShardNode {
     async fn finish(&self, batch: Batch) -> Result<(), ReplyError> {
         let target = batch.target as usize;
         if self.with_layout(|it| Some(it.shards()[target].is_removed)) == Some(true) {
-            // A shard leaves only when it has activated or discarded its last batch.
+            // A shard leaves only when it has activated or discarded its last batch. If it was lost
+            // instead, the configuration shard takes its slots.
         } else if batch.phase() == BatchPhase::Committed {
             let activated = self.log_in(target, ["ACTIVATE".into(), batch.to_bytes().into()]).await;
             if activated.as_ref().is_err_and(|error| *error == UNKNOWN_BATCH) {

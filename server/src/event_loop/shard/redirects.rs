@@ -133,7 +133,7 @@ fn needs_frozen_slot(
             ResolvedCommand::Local(spec) if matches!(spec.handler, LocalHandler::Once) => {
                 parse_once_query(&argv, false).ok()?.key.map(slot_of)
             }
-            _ => found.slot(node.machine(), &argv).ok()?,
+            _ => found.slot(&argv).ok()?,
         });
     }
     slot.or_else(|| once.map(|id| slot_of(id.session))).is_some_and(|slot| frozen.contains(&slot))
@@ -161,6 +161,12 @@ pub(super) fn check_slot(node: &EventLoop, client: u64, slot: u16) -> Result<(),
         Err(error) if unserved_slot(&error).is_none() => Err(error),
         _ => Err(redirect(node, client, slot)),
     }
+}
+
+/// Returns whether [`check_slot`] may redirect a command although its slot is served.
+#[inline]
+pub(super) fn has_retrying_clients(node: &EventLoop) -> bool {
+    node.sharding.as_ref().is_some_and(|sharding| !sharding.redirects.retrying.is_empty())
 }
 
 #[inline]
@@ -206,9 +212,7 @@ pub(in crate::event_loop) fn check_read(
     let slot = match read.purpose {
         _ if is_injected(Canary::WaitingReadIgnoresMove) => return Ok(true),
         _ if is_injected(Canary::SlotOwnerUncheckedByReads) => return Ok(true),
-        ReadPurpose::Command | ReadPurpose::Script | ReadPurpose::Watch => {
-            found.slot(node.machine(), argv)?
-        }
+        ReadPurpose::Command | ReadPurpose::Script | ReadPurpose::Watch => found.slot(argv)?,
         ReadPurpose::Search | ReadPurpose::SearchPart => None,
         ReadPurpose::SearchAllShards | ReadPurpose::Dump | ReadPurpose::Publish => return Ok(true),
     };

@@ -150,7 +150,8 @@ impl ShardNode {
             // A new shard may lack the index. It is asked only if it may have got its first slots.
             let has_slots =
                 |at: &usize| self.with_layout(|it| it.slots_of(*at).iter().next()).is_some();
-            let shards = self.members().into_iter().filter(|at| attempts > 1 || has_slots(at));
+            let is_asked = |at: &usize| has_slots(at) || attempts > 1 && self.is_available(*at);
+            let shards = self.members().into_iter().filter(is_asked);
             let gathered = self.collect_once(shards.collect(), command, deadline).await?;
             let is_last = attempts >= MOVE_ATTEMPTS_MIN && Instant::now() >= deadline;
             if is_last || covers_all_slots(&gathered.parts) {
@@ -160,6 +161,14 @@ impl ShardNode {
             sleep(if attempts > MOVE_ATTEMPTS_MIN { RETRY_PAUSE } else { Duration::ZERO }).await;
             attempts += 1;
         }
+    }
+
+    fn is_available(&self, shard: usize) -> bool {
+        let is_available = |layout: &Layout| {
+            layout.local_index() == Some(shard)
+                || self.links.view(shard, &layout.shards()[shard]).status.is_available
+        };
+        self.with_layout(|layout| Some(is_available(layout))) == Some(true)
     }
 
     async fn collect_once(

@@ -28,6 +28,13 @@ pub(super) fn run(
         return Err(ShardError::TooManyShards);
     }
     for shard in &mut added {
+        if shard.layout().deployment_id().is_some() {
+            // A recovered configuration shard may have forgotten this shard, and its slots.
+            first.merge(shard.layout())?;
+        }
+        if first.layout().needs_repair() && first.report().shard(shard.name()).is_some() {
+            continue;
+        }
         copy_functions(first, shard)?;
         let ShardReport { name, cluster_id, encoded_nodes, .. } = shard.report();
         first.call(&["CLUSTER", "ADDSHARD", name, cluster_id, encoded_nodes])?;
@@ -51,13 +58,22 @@ fn check(report: &ShardReport, layout: &Layout) -> Result<(), ShardError> {
         _ if report.is_unsharded => Err(ShardError::HasData(name)),
         _ if report.layout.is_removed() => Err(ShardError::WasRemoved(name)),
         Some(listed) if listed.cluster_id != report.cluster_id => Err(ShardError::NameInUse(name)),
-        None if !report.shards.is_empty() => Err(ShardError::OtherDeployment(name)),
+        None if report
+            .layout
+            .deployment_id()
+            .is_some_and(|id| Some(id) != layout.deployment_id()) =>
+        {
+            Err(ShardError::OtherDeployment(name))
+        }
         _ => Ok(()),
     }
 }
 
 /// Slots move only between shards with the same function libraries.
-fn copy_functions(source: &mut ShardClient, target: &mut ShardClient) -> Result<(), ShardError> {
+pub(super) fn copy_functions(
+    source: &mut ShardClient,
+    target: &mut ShardClient,
+) -> Result<(), ShardError> {
     let has_libraries = |shard: &mut ShardClient| {
         shard.call(&["FUNCTION", "LIST"]).map(|reply| !reply.list().is_empty())
     };

@@ -8,8 +8,8 @@ use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::is_valid_name;
 use steadfast_server::config::{address, parse_address};
 
-use super::deployment::ShardClient;
-use super::error::ShardError;
+use super::deployment::{ShardClient, retry_if};
+use super::error::{NodeError, ShardError};
 use super::moves::describe_slots;
 use super::report::{ShardNode, ShardReport};
 use crate::client::args::NodeArgs;
@@ -100,15 +100,21 @@ pub(super) fn connect_all(
         if clients.iter().any(|client| client.name() == shard.name) {
             return Err(ShardError::DuplicateName(shard.name.clone()));
         }
-        clients.push(ShardClient::new(connect(options, shard)?, timeout));
+        clients.push(ShardClient::new(connect(options, shard, timeout)?, timeout));
     }
     Ok(clients)
 }
 
-fn connect(options: &NodeArgs, shard: &NewShard) -> Result<ShardNode, ShardError> {
+/// Waits for a node that is starting.
+fn connect(
+    options: &NodeArgs,
+    shard: &NewShard,
+    timeout: Duration,
+) -> Result<ShardNode, ShardError> {
     let NewShard { name, host, port } = shard.clone();
     let address = address(&host, port);
-    match ShardNode::connect(&options.with_address(host, port)).and_then(ShardNode::synchronize) {
+    let args = options.with_address(host, port);
+    match retry_if(NodeError::is_loading, timeout, || ShardNode::connect(&args)?.synchronize()) {
         Ok(seed) if seed.report.name == name => Ok(seed),
         Ok(seed) => Err(ShardError::WrongShard { name, address, found: seed.report.name }),
         Err(source) => Err(ShardError::Unavailable { name, source }),

@@ -143,13 +143,22 @@ impl ShardClient {
 
 fn retry<T>(
     timeout: Duration,
+    attempt: impl FnMut() -> Result<T, NodeError>,
+) -> Result<T, NodeError> {
+    retry_if(|error| !error.is_rejection(), timeout, attempt)
+}
+
+/// Repeats `attempt` while its error is temporary, for at most `timeout`.
+pub(super) fn retry_if<T>(
+    is_temporary: fn(&NodeError) -> bool,
+    timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, NodeError>,
 ) -> Result<T, NodeError> {
     let mut polls = polls(timeout);
     polls.next();
     loop {
         match attempt() {
-            Err(error) if !error.is_rejection() && polls.next().is_some() => {}
+            Err(error) if is_temporary(&error) && polls.next().is_some() => {}
             result => return result,
         }
     }

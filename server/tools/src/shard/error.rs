@@ -20,6 +20,10 @@ impl NodeError {
         Self { address: "an unknown address".to_owned(), reason }
     }
 
+    pub(super) fn is_loading(&self) -> bool {
+        self.reason.starts_with("LOADING ")
+    }
+
     /// Returns whether the node has replied with an error that another attempt would also get.
     pub(super) fn is_rejection(&self) -> bool {
         let code = self.reason.split(' ').next().unwrap_or_default();
@@ -34,7 +38,9 @@ pub(crate) enum ShardError {
     NoShardList(#[source] NodeError),
     #[error("shard {name} is not available at {source}. Nothing was changed")]
     Unavailable { name: String, source: NodeError },
-    #[error("shard {0} has no slots. Nothing was changed. Run `steadfast shard create` first")]
+    #[error(
+        "shard {0} has no slots. Nothing was changed. Run `steadfast shard create` or `add` first"
+    )]
     NoLayout(String),
     #[error("shard {0} is listed twice. Nothing was changed")]
     DuplicateName(String),
@@ -52,7 +58,7 @@ pub(crate) enum ShardError {
         "shard {name} is not the Raft group that shard {known_by} knows by that name, so it does \
          not have the data of its slots. Nothing was changed. Start the original nodes of shard \
          {name}. If their disks are lost, run `steadfast recover` on a copy or an archive, or \
-         create a new cluster and restore the backup of each shard"
+         create a new cluster and restore the backup of all shards"
     )]
     Replacement { name: String, known_by: String },
     #[error(
@@ -62,7 +68,7 @@ pub(crate) enum ShardError {
     )]
     OtherDefinitions { name: String, first: String },
     #[error(
-        "shard {0} has data, so it can only be the first shard of a deployment. Nothing was changed. \
+        "shard {0} has data, so it must begin a deployment on its own. Nothing was changed. \
          Run `steadfast shard create` with only this shard, and add empty shards afterwards"
     )]
     HasData(String),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use steadfast_core::shard::{Layout, SlotSet};
 use steadfast_server::import::report::format_bytes;
 
+use super::add::copy_functions;
 use super::deployment::ShardClient;
 use super::error::ShardError;
 use super::plan::Move;
@@ -59,6 +60,14 @@ impl Mover {
         moves: &[Move],
         may_evict: bool,
     ) -> Result<SlotSet, ShardError> {
+        // Clients and restores send no function to a shard without slots.
+        for planned in moves {
+            if let Ok([source, target]) = shards.get_disjoint_mut([planned.source, planned.target])
+                && target.layout().owned_slots().is_empty()
+            {
+                copy_functions(source, target)?;
+            }
+        }
         // A slot that was too large may fit into the memory that the first round has freed.
         for takes_feeds in [false, false, true] {
             for planned in moves {

@@ -35,9 +35,18 @@ struct ShardStatus<'a> {
 /// Prints the status and returns the health as an exit code.
 pub(super) fn run(node: &NodeArgs, as_json: bool) -> ExitCode {
     let seed = ShardNode::connect(node);
-    let shards = seed.as_ref().map(assess).unwrap_or_default();
+    let shards = seed
+        .as_ref()
+        .ok()
+        .filter(|it| !it.report.layout.is_removed())
+        .map(assess)
+        .unwrap_or_default();
     let (health, problems) = match &seed {
         Err(error) => (Health::Unknown, vec![format!("cannot get the shards from {error}")]),
+        Ok(seed) if seed.report.layout.is_removed() => {
+            let name = &seed.report.name;
+            (Health::Unknown, vec![format!("shard {name} was removed. Connect to another shard")])
+        }
         Ok(seed) if shards.is_empty() => {
             let name = &seed.report.name;
             let problem =

@@ -47,6 +47,10 @@ impl Input {
     }
 }
 
+fn covered_slots(inputs: &[Input]) -> SlotSet {
+    inputs.iter().flat_map(|input| input.slots.ranges()).collect()
+}
+
 /// The keys that go from one input to one target. The first part also has the definitions.
 pub(super) struct Part {
     /// The position of the input.
@@ -63,7 +67,7 @@ impl Part {
         targets: &mut Vec<Target>,
         is_emptied: bool,
     ) -> Result<Vec<Self>, TransferError> {
-        let covered: SlotSet = inputs.iter().flat_map(|input| input.slots.ranges()).collect();
+        let covered = covered_slots(inputs);
         targets.retain(|target| !target.slots.intersection(&covered).is_empty());
         let mut parts = Vec::new();
         for (at, target) in targets.iter().enumerate() {
@@ -223,7 +227,18 @@ async fn load(
             *input = Input::new(input.files.clone());
         }
     }
+    let is_partial = has_shards
+        && covered_slots(&inputs) != SlotSet::all()
+        && targets.iter().any(|target| target.status.keys() > 0);
     let parts = Part::assign(&inputs, &mut targets, is_emptied)?;
+    if is_partial && is_emptied {
+        return Err(TransferError::PartialFlush);
+    }
+    if is_partial && options.users.take().is_some() {
+        print_notice(
+            "note: users are not restored, because other shards are in use and share them",
+        );
+    }
     Load::begin(&targets, CopyOptions { existing, ..CopyOptions::default() }).await?;
     let mut plans = Vec::new();
     for part in &parts {

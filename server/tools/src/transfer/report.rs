@@ -65,6 +65,12 @@ pub(super) enum TransferError {
          Nothing was changed. Restore the data of all shards, or keep the existing keys"
     )]
     UncoveredSlots(SlotSet),
+    #[error(
+        "the data covers only some shards, but --empty-first can delete functions and indexes that \
+         the others need. Nothing was changed. Restore the data of all shards, or delete the keys of \
+         this shard first"
+    )]
+    PartialFlush,
     #[error("cannot reach the target node {address}: {}. Nothing was changed", io_error_message(.source))]
     Connect { address: String, source: io::Error },
     #[error(transparent)]

@@ -29,6 +29,9 @@ use super::targets::{Load, Target};
 use crate::offline::past::{self, DirArgs};
 use crate::progress::{Progress, Unit, print_notice};
 
+/// Flushes of two shards that are further apart do not come from one call of a client.
+const FLUSH_GAP_MS_MAX: u64 = 60_000;
+
 /// What is known about the state in an [`Input`].
 struct Origin {
     cluster_id: u128,
@@ -53,10 +56,11 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let mut targets = Target::find_all(&args.target).await?;
     let ids: Vec<_> = targets.iter().map(|target| target.status.cluster_id()).collect();
     let (origins, inputs) = read_all(args, point, mode, &ids)?;
+    // This includes the shards that get no keys, because they would get the users.
+    let is_empty = targets.iter().all(|target| target.status.keys() == 0);
     let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // After a flush, the wrong target may be empty too.
     let is_foreign = origins.iter().all(|origin| !ids.contains(&origin.cluster_id));
-    let is_empty = targets.iter().all(|target| target.status.keys() == 0);
     if is_foreign && !args.other_cluster && (is_undo(point) || !is_empty) {
         return Err(TransferError::OtherCluster);
     }
@@ -177,9 +181,10 @@ fn read(
 /// Checks that several states belong to different shards of one deployment, and returns their layouts.
 fn check_histories(origins: &[Origin], has_db: bool) -> Result<Vec<&Layout>, TransferError> {
     let layouts: Vec<_> = origins.iter().filter_map(|origin| origin.layout.as_ref()).collect();
-    let deployment = |layout: &Layout| layout.shards().first().map(|it| it.cluster_id.clone());
-    let is_same =
-        |it: &&Layout| deployment(it).is_some() && deployment(it) == deployment(layouts[0]);
+    let is_same = |it: &&Layout| {
+        it.deployment_id().is_some() && it.deployment_id() == layouts[0].deployment_id()
+    };
+    let is_other_flush = |it: &Origin| it.unix_ms.abs_diff(origins[0].unix_ms) > FLUSH_GAP_MS_MAX;
     Err(TransferError::Histories(
         if layouts.len() < origins.len() || !layouts.iter().all(is_same) {
             "at that point, they did not all belong to shards of the same cluster"
@@ -189,6 +194,9 @@ fn check_histories(origins: &[Origin], has_db: bool) -> Result<Vec<&Layout>, Tra
             && origins.iter().any(|it| it.flushed_databases != origins[0].flushed_databases)
         {
             "their last flushes emptied different databases. Add --db, or undo one shard at a time"
+        } else if origins[0].flushed_databases.is_some() && origins.iter().any(is_other_flush) {
+            "their last flushes are more than a minute apart. A flush of an empty shard does not count. \
+             See `steadfast history list`, and undo one shard at a time"
         } else {
             return Ok(layouts);
         },

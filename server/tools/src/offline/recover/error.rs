@@ -18,12 +18,24 @@ pub(super) enum RecoverError {
     DuplicateInput(PathBuf),
     #[error("cannot determine which cluster {} belongs to. Omit it, or pass it as the only --dir.", .0.display())]
     UnknownCluster(PathBuf),
-    #[error("{} and {} belong to different clusters.", .0.display(), .1.display())]
+    #[error(
+        "{} and {} belong to different clusters that are not shards of one deployment, or one is an \
+         archive. Pass either the directories of a cluster or its archive.",
+        .0.display(), .1.display()
+    )]
     DifferentClusters(PathBuf, PathBuf),
     #[error(
-        "an archive must be the only --dir, and does not work with --skip. To stop before a request, use --to."
+        "{} and {} both hold shard {name}, but cannot be combined. Pass either the directories of \
+         its latest nodes or one archive.",
+        .dirs[0].display(), .dirs[1].display()
     )]
-    ArchiveNotAlone,
+    ShardTwice { name: String, dirs: [PathBuf; 2] },
+    #[error(
+        "--to and --skip name entries of one log, but the inputs have several. Recover that cluster or shard on its own."
+    )]
+    SeveralLogs,
+    #[error("an archive does not work with --skip. To stop before a request, use --to.")]
+    SkipInArchive,
     #[error("{0}.")]
     Archive(#[from] HistoryError),
     #[error("no snapshot or log entry can be recovered. Restore a backup.")]
@@ -52,6 +64,8 @@ pub(super) enum RecoverError {
     Replay(#[from] ReplayError),
     #[error("acknowledged writes may be lost: {}. To recover anyway, repeat the command with --accept-loss.", .0.join("; "))]
     LossNotAccepted(Vec<String>),
+    #[error("interrupted.")]
+    Interrupted,
     #[error("cannot generate a random ID: {0}.")]
     Entropy(#[source] io::Error),
     #[error("cannot start: {0}.")]

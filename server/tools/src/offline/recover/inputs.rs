@@ -24,6 +24,11 @@ impl InputDir<'_> {
         self.log.meta().map(|meta| meta.node_id)
     }
 
+    /// Returns the record that identifies the node's cluster, or nothing if it is unknown.
+    fn formation(&self) -> &[u8] {
+        self.log.meta().map_or(&[], |meta| &meta.formation)
+    }
+
     /// Returns whether the node was removed from the cluster or has moved to another disk, or its
     /// state had diverged and was never repaired.
     fn is_excluded(&self) -> bool {
@@ -42,24 +47,35 @@ impl InputDir<'_> {
     }
 }
 
-/// The input directories. There is at least one, and they all belong to the same cluster.
+/// The input directories of one cluster or shard. There is at least one.
 pub(super) struct InputDirs<'a> {
     all: Vec<InputDir<'a>>,
     source: usize,
 }
 
 impl<'a> InputDirs<'a> {
-    pub(super) fn open(dirs: &'a [PathBuf]) -> Result<Self, RecoverError> {
-        let mut all = Vec::new();
+    /// Opens the directories, and groups them by their cluster.
+    pub(super) fn open_groups(dirs: &[&'a PathBuf]) -> Result<Vec<Self>, RecoverError> {
+        let mut groups: Vec<Vec<InputDir<'a>>> = Vec::new();
         let mut seen = BTreeSet::new();
-        for dir in dirs {
+        for &dir in dirs {
             if !seen.insert(dir.canonicalize().unwrap_or_else(|_| dir.clone())) {
                 return Err(RecoverError::DuplicateInput(dir.clone()));
             }
             replay::check_import_finished(dir)?;
-            all.push(InputDir { dir, log: replay::open(dir)?, is_replaced: false });
+            let input = InputDir { dir, log: replay::open(dir)?, is_replaced: false };
+            if input.formation().is_empty() && dirs.len() > 1 {
+                return Err(RecoverError::UnknownCluster(dir.clone()));
+            }
+            match groups.iter_mut().find(|group| group[0].formation() == input.formation()) {
+                Some(group) => group.push(input),
+                None => groups.push(vec![input]),
+            }
         }
-        check_same_cluster(&all)?;
+        groups.into_iter().map(Self::new).collect()
+    }
+
+    fn new(mut all: Vec<InputDir<'a>>) -> Result<Self, RecoverError> {
         mark_replaced_disks(&mut all);
         let best = |only_reliable: bool| {
             let candidates = all.iter().enumerate().rev();
@@ -195,19 +211,4 @@ fn reliable_nodes(all: &[InputDir<'_>]) -> BTreeSet<u64> {
 /// holds every committed entry.
 fn has_majority(all: &[InputDir<'_>], input: &InputDir<'_>) -> bool {
     input.log.voters().is_majority(&reliable_nodes(all))
-}
-
-fn check_same_cluster(all: &[InputDir<'_>]) -> Result<(), RecoverError> {
-    let cluster = |input: &InputDir<'_>| {
-        let formation = input.log.meta().map(|meta| meta.formation.clone());
-        formation
-            .filter(|formation| !formation.is_empty())
-            .ok_or_else(|| RecoverError::UnknownCluster(input.dir.into()))
-    };
-    for (one, other) in all.iter().zip(all.iter().skip(1)) {
-        if cluster(one)? != cluster(other)? {
-            return Err(RecoverError::DifferentClusters(one.dir.into(), other.dir.into()));
-        }
-    }
-    Ok(())
 }

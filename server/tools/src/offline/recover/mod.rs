@@ -1,23 +1,23 @@
 //! `steadfast recover`: builds the data directory for a new single-node cluster from the
 //! directories of stopped nodes. The input directories are never modified. If acknowledged writes
-//! may be missing, nothing is written unless `--accept-loss` is given. See
-//! docs/disaster-recovery.md.
+//! may be missing, nothing is written unless `--accept-loss` is given. With the directories of
+//! several shards, it builds one directory for each. See docs/disaster-recovery.md.
 #![allow(clippy::print_stdout)] // command-line tool
 
 mod error;
 mod inputs;
 mod omitted;
 mod output;
+mod shard;
 mod trial;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::machine::StateMachine;
-use steadfast_core::shard::Layout;
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::Point;
 use steadfast_server::os::logging::format_date;
@@ -25,6 +25,7 @@ use steadfast_server::os::{fill_entropy, temporary_dir_on_disk};
 
 use error::RecoverError;
 use inputs::InputDirs;
+use shard::{SeenShards, ShardOutputs};
 
 use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};
@@ -38,10 +39,11 @@ use crate::signals::{StopSignals, on_stop_signal};
 pub(crate) struct RecoverArgs {
     /// The data directory of a stopped node, or a copy of it. Repeat this option for every
     /// directory that is still available. If none is, pass an archive, which may be
-    /// `s3://BUCKET/PATH`.
+    /// `s3://BUCKET/PATH`. The directories and archives may belong to several shards.
     #[arg(long = "dir", value_name = "DIR", required = true, value_parser = PathKind::LocalOrBucket)]
     pub(crate) dirs: Vec<PathBuf>,
-    /// The new data directory. It must be empty or not exist.
+    /// The new data directory. It must be empty or not exist. With several shards, it gets one
+    /// subdirectory for each.
     #[arg(long, value_name = "NEW_DIR", value_parser = PathKind::Local)]
     pub(crate) output: PathBuf,
     /// Stop after this log entry, and omit all later ones.
@@ -73,20 +75,113 @@ pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
         return exit_code(trial::run(&args.dirs[0], &args.skips.iter().copied().collect(), target));
     }
     let outcome = "Nothing was recovered, and the input was not changed.";
+    let outputs = ShardOutputs::default();
+    let interrupted_outputs = outputs.clone();
     // Without the handler, a signal ends the process in the same way, but silently.
     let _handler = on_stop_signal(move |signal| {
+        interrupted_outputs.remove_all();
         print_notice(format!("steadfast: interrupted. {outcome}"));
         signal.exit()
     });
-    exit_code(recover(args).map_err(|error| format!("{error}\n{outcome}")))
+    let result = recover(args, &outputs).inspect_err(|_| outputs.remove_all());
+    // The listener stays, because a signal must no longer report a failure.
+    exit_code(result.map(std::mem::forget).map_err(|error| format!("{error}\n{outcome}")))
 }
 
-fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
-    output::check(&args.output, &args.dirs)?;
-    if args.dirs.iter().any(|dir| past::is_archive(dir)) {
-        return recover_archive(args);
+/// The input of one cluster or shard.
+enum Input<'a> {
+    Dirs(InputDirs<'a>),
+    Archive(&'a Path),
+}
+
+impl Input<'_> {
+    fn path(&self) -> &Path {
+        match self {
+            Self::Dirs(dirs) => dirs.source().dir,
+            Self::Archive(path) => path,
+        }
     }
-    let inputs = InputDirs::open(&args.dirs)?;
+
+    fn read(&self, args: &RecoverArgs) -> Result<RecoveredState, RecoverError> {
+        let state = match self {
+            Self::Dirs(dirs) => read_dirs(args, dirs)?,
+            Self::Archive(path) => read_archive(args, path)?,
+        };
+        let (machine, to) = (&state.machine, state.machine.applied_index());
+        if machine.cluster_id() == 0 {
+            return Err(RecoverError::NoState(to));
+        }
+        let (keys, time) =
+            (machine.memory_stats().keys, format_date(machine.last_stamp().wall_ms() / 1000));
+        println!("The state at entry {to}, written on {time}, has {keys} keys.");
+        if state.risks.is_empty() {
+            println!(
+                "No acknowledged write is missing, unless a directory is a copy that was taken before its node stopped."
+            );
+        }
+        state.risks.iter().for_each(|risk| println!("Possible loss: {risk}."));
+        Ok(state)
+    }
+}
+
+/// What an [`Input`] holds.
+struct RecoveredState {
+    machine: StateMachine,
+    /// The latest stamp of the old cluster, even if its entry was omitted.
+    newest_stamp: Stamp,
+    /// The reasons why acknowledged writes may be missing.
+    risks: Vec<String>,
+}
+
+/// Writes all new directories. Returns the listener that has held back signals since the last one.
+fn recover(
+    args: &RecoverArgs,
+    outputs: &ShardOutputs,
+) -> Result<Option<StopSignals>, RecoverError> {
+    output::check(&args.output, &args.dirs)?;
+    let (archives, dirs): (Vec<_>, Vec<_>) = args.dirs.iter().partition(|it| past::is_archive(it));
+    let dirs = InputDirs::open_groups(&dirs)?.into_iter().map(Input::Dirs);
+    let inputs: Vec<_> = dirs.chain(archives.into_iter().map(|it| Input::Archive(it))).collect();
+    if inputs.len() > 1 && (args.to.is_some() || !args.skips.is_empty()) {
+        return Err(RecoverError::SeveralLogs);
+    }
+    let (mut shards, mut signals) = (SeenShards::default(), None::<StopSignals>);
+    let (mut unaccepted, mut instructions) = (Vec::new(), Vec::new());
+    // All shards together may not fit into memory, so each is written before the next is read.
+    for (at, input) in inputs.iter().enumerate() {
+        if signals.take().is_some_and(|signals| signals.has_arrived()) {
+            return Err(RecoverError::Interrupted);
+        }
+        let RecoveredState { mut machine, newest_stamp, risks } = input.read(args)?;
+        let other = inputs.get(usize::from(at == 0));
+        let name = other.map(|it| shards.add(&machine, [input.path(), it.path()])).transpose()?;
+        let label = name.as_ref().map_or_else(String::new, |name| format!("in shard {name}, "));
+        unaccepted
+            .extend(risks.iter().filter(|_| !args.accept_loss).map(|it| format!("{label}{it}")));
+        if !unaccepted.is_empty() {
+            continue; // the operator needs the risks of all shards
+        }
+        let dir = name.as_ref().map_or_else(|| args.output.clone(), |it| args.output.join(it));
+        machine.move_to_new_cluster(random_id()?, newest_stamp, &mut ());
+        let signals = signals.insert(StopSignals::listen().map_err(RecoverError::Runtime)?);
+        output::write(&dir, random_id()?, &mut machine, signals)?;
+        instructions.push(how_to_start(&dir, &machine));
+        if name.is_some() {
+            outputs.add(dir);
+        }
+    }
+    for risk in shards.risks() {
+        println!("Possible loss: {risk}.");
+        unaccepted.extend((!args.accept_loss).then_some(risk));
+    }
+    if !unaccepted.is_empty() {
+        return Err(RecoverError::LossNotAccepted(unaccepted));
+    }
+    instructions.iter().for_each(|text| println!("{text}"));
+    Ok(signals)
+}
+
+fn read_dirs(args: &RecoverArgs, inputs: &InputDirs<'_>) -> Result<RecoveredState, RecoverError> {
     inputs.print();
     let source = inputs.source();
     let end = source.log.end().index;
@@ -136,68 +231,49 @@ fn recover(args: &RecoverArgs) -> Result<(), RecoverError> {
              Without the skip they might have succeeded."
         );
     }
-    finish(args, machine, inputs.newest_stamp(), risks)
+    Ok(RecoveredState { machine, newest_stamp: inputs.newest_stamp(), risks })
 }
 
-fn recover_archive(args: &RecoverArgs) -> Result<(), RecoverError> {
-    let ([dir], []) = (&args.dirs[..], &args.skips[..]) else {
-        return Err(RecoverError::ArchiveNotAlone);
-    };
+fn read_archive(args: &RecoverArgs, dir: &Path) -> Result<RecoveredState, RecoverError> {
+    if !args.skips.is_empty() {
+        return Err(RecoverError::SkipInArchive);
+    }
     let state = past::load(&DirArgs::new(dir), args.to.map_or(Point::Latest, Point::Index), None)?;
     let risk =
         format!("the cluster may have acknowledged writes after entry {}", state.position.index);
-    let stamp = state.machine.last_stamp();
-    finish(args, state.machine, stamp, vec![risk])
+    let newest_stamp = state.machine.last_stamp();
+    Ok(RecoveredState { machine: state.machine, newest_stamp, risks: vec![risk] })
 }
 
-/// Writes the new directory, if the operator accepts the risks.
-fn finish(
-    args: &RecoverArgs,
-    mut machine: StateMachine,
-    newest_stamp: Stamp,
-    risks: Vec<String>,
-) -> Result<(), RecoverError> {
-    let to = machine.applied_index();
-    if machine.cluster_id() == 0 {
-        return Err(RecoverError::NoState(to));
-    }
-    let (keys, time) =
-        (machine.memory_stats().keys, format_date(machine.last_stamp().wall_ms() / 1000));
-    println!("The state at entry {to}, written on {time}, has {keys} keys.");
-    confirm(risks, args.accept_loss)?;
-
-    machine.move_to_new_cluster(random_id()?, newest_stamp, &mut ());
-    let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
-    output::write(&args.output, random_id()?, &mut machine, &signals)?;
-    let dir = args.output.display();
-    match machine.shard().map(Layout::name) {
-        None => println!(
+/// Returns what the operator must do with a new directory.
+fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
+    let (dir, to) = (dir.display(), machine.applied_index());
+    let Some(layout) = machine.shard() else {
+        return format!(
             "Wrote {dir}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {dir}`."
-        ),
-        Some(name) => println!(
-            "Wrote {dir}: the new node 1 of shard {name}. This covers only shard {name}. Keep the shard's old nodes stopped, and \
-             start it with the shard secret and `steadfast server --dir {dir} --shard {name} --node-id 1 --cluster 1=HOST:PORT`.\n\
-             The shard serves once it has reached all other shards. It then deletes the keys of the slots that have left it \
-             since entry {to}. The slots that have arrived since then are empty."
-        ),
-    }
-    drop(machine); // takes a while, and a signal must no longer report a failure
-    Ok(())
-}
-
-/// Prints the risks of losing acknowledged writes, and fails unless the operator has accepted them.
-fn confirm(risks: Vec<String>, accept_loss: bool) -> Result<(), RecoverError> {
-    if risks.is_empty() {
-        println!(
-            "No acknowledged write is missing, unless a directory is a copy that was taken before its node stopped."
         );
-        return Ok(());
+    };
+    let name = layout.name();
+    if layout.is_removed() {
+        return format!(
+            "Wrote {dir}, but shard {name} had been removed. It has no keys, and need not be started."
+        );
     }
-    risks.iter().for_each(|risk| println!("Possible loss: {risk}."));
-    if accept_loss {
-        return Ok(());
-    }
-    Err(RecoverError::LossNotAccepted(risks))
+    let next = if layout.needs_repair() {
+        format!(
+            "The shard serves once it has reached all other shards. If their addresses have changed too, run `steadfast shard create`. \
+             It then deletes the keys of the slots that have left it since entry {to}. The slots that have arrived since then are empty."
+        )
+    } else {
+        format!(
+            "Warning: at entry {to}, this shard knew of no other, so it waits for none. If shards were added later, repeat \
+             `steadfast shard add` before clients connect, or two shards serve the same slots."
+        )
+    };
+    format!(
+        "Wrote {dir}: the new node 1 of shard {name}. Keep the shard's old nodes stopped, and start it with the shard secret and \
+         `steadfast server --dir {dir} --shard {name} --node-id 1 --cluster 1=HOST:PORT`.\n{next}"
+    )
 }
 
 /// Returns a random nonzero ID.
