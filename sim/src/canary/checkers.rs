@@ -89,6 +89,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("definitions"),
     checker("conservation"),
     checker("moves-end"),
+    checker("complete-search"),
     checker("stability"),
     checker("disk-usage"),
     checker("memory"),

@@ -810,6 +810,10 @@ pub const ALL: &[CanarySpec] = &[
     moves::WAITER_SURVIVES,
     moves::JOBS_STAY,
     moves::EMITS_EVENTS,
+    moves::INDEX_NOT_RESERVED,
+    moves::SEARCH_IGNORES_SLOTS,
+    moves::RECOVERED_SERVES,
+    moves::LEAD_NOT_RECORDED,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

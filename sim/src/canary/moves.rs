@@ -165,3 +165,36 @@ pub(super) const EMITS_EVENTS: CanarySpec = CanarySpec::new(
     &["final-state"],
 )
 .found_in("moves", 40);
+
+pub(super) const INDEX_NOT_RESERVED: CanarySpec = CanarySpec::new(
+    "index-entries-not-reserved",
+    InjectedBug::Product(Canary::IndexEntriesNotReserved),
+    "the target reserves no memory for the index entries of a batch",
+    &["capacity"],
+)
+.found_in("moves", 40);
+
+pub(super) const SEARCH_IGNORES_SLOTS: CanarySpec = CanarySpec::new(
+    "search-ignores-slots",
+    InjectedBug::Product(Canary::SearchIgnoresSlots),
+    "a search merges its parts without comparing their slots",
+    &["complete-search"],
+)
+.found_in("moves", 40)
+.alone();
+
+pub(super) const RECOVERED_SERVES: CanarySpec = CanarySpec::new(
+    "recovered-shard-serves",
+    InjectedBug::Product(Canary::RecoveredShardServes),
+    "a recovered shard serves before the others have confirmed its slots",
+    &["one-owner"],
+)
+.found_in("shard-recovery", 40);
+
+pub(super) const LEAD_NOT_RECORDED: CanarySpec = CanarySpec::new(
+    "revision-lead-not-recorded",
+    InjectedBug::Product(Canary::RevisionLeadNotRecorded),
+    "a shard does not record how far its revision is ahead of its log time",
+    &["fence"],
+)
+.found_in("shard-recovery", 100);

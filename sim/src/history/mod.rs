@@ -187,6 +187,11 @@ impl Request {
         matches!(self, Self::Command(call) if is_definition(call))
     }
 
+    /// Returns whether the request is a command that involves all shards, if there are any.
+    pub fn needs_all_shards(&self) -> bool {
+        matches!(self, Self::Command(call) if needs_all_shards(call))
+    }
+
     /// Returns the request that `ONCE` wraps, or else the request itself.
     pub fn without_once(&self) -> &Self {
         if let Self::Once(_, request) = self { request } else { self }
@@ -229,11 +234,16 @@ impl Request {
 
 /// Returns whether a call changes a user, a setting or a queue rule. All shards share these
 /// definitions.
-pub fn is_definition(call: &Argv) -> bool {
+fn is_definition(call: &Argv) -> bool {
     matches!(
         value::slices(call)[..],
         [b"ACL" | b"CONFIG" | b"QUEUE", b"SET" | b"DEL" | b"SETUSER" | b"DELUSER", ..]
     )
+}
+
+/// Returns whether a call changes a definition, creates an index or searches.
+pub fn needs_all_shards(call: &Argv) -> bool {
+    is_definition(call) || call.first().is_some_and(|name| name.starts_with(b"FT."))
 }
 
 /// The reason that is recorded when a client disconnects after sending only part of a request.

@@ -5,7 +5,7 @@ use steadfast_core::shard::SlotSet;
 
 use super::{ExecutedRequest, Item, Model, fields, scripts};
 use crate::history::value::{Argv, Value, overwrite, range, slices};
-use crate::history::{ConnectionId, is_definition};
+use crate::history::{ConnectionId, needs_all_shards};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -116,7 +116,7 @@ impl Model {
                 }
             }
             [b"SHARD" | b"MOVESTEP", ..] => {}
-            _ if self.shard.name.is_none() || !is_definition(call) => return false,
+            _ if self.shard.name.is_none() || !needs_all_shards(call) => return false,
             [b"QUEUE", ..] if !is_late => drop(self.command(call)),
             [b"ACL", ..] if !is_late => self.moves.change_users(),
             _ => {}

@@ -129,6 +129,8 @@ pub enum WorkloadKind {
     /// `FLUSHALL` on one shard: `workload/shard.rs`. Only workloads that tolerate the loss of their
     /// keys can run with it.
     ShardFlushes,
+    /// Searches for documents on all shards: `workload/shard.rs`.
+    ShardSearch,
 }
 
 impl WorkloadKind {
@@ -164,7 +166,8 @@ impl WorkloadKind {
     ];
 
     /// The workloads that need shards.
-    pub const ONLY_SHARDED: &[Self] = &[Self::Slots, Self::Definitions, Self::ShardFlushes];
+    pub const ONLY_SHARDED: &[Self] =
+        &[Self::Slots, Self::Definitions, Self::ShardFlushes, Self::ShardSearch];
 }
 
 /// The workloads of a run and their parameters.

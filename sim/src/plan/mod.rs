@@ -27,7 +27,7 @@ pub use fault::{
 };
 pub use injected_bug::InjectedBug;
 pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};
-pub use shard::{LAST_SLOT, Layout, PlannedShard, key_in_slot, shard_name};
+pub use shard::{LAST_SLOT, Layout, PlannedRecovery, PlannedShard, key_in_slot, shard_name};
 pub use validate::PlanError;
 
 /// The number of clients in a connection storm that request large replies and never read them. They
@@ -68,6 +68,9 @@ pub struct PlanHeader {
     /// Whether an operator keeps moving slots between the shards (`workload/moves.rs`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moves_slots: bool,
+    /// The shards that are recovered after the run (`world/recovery.rs`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<PlannedRecovery>,
     /// The number of spare nodes. They are the last nodes in the list, are not initial members, and
     /// wait to be added.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -314,6 +317,7 @@ mod tests {
             clients: 4,
             checks_service: true,
             backup_ms: Some(3000),
+            recovery: None,
             mix: WorkloadMix::all_workloads(),
             steps: BTreeMap::new(),
             skipped: BTreeMap::from([("c1".to_owned(), vec![(3, 5)])]),

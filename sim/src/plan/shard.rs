@@ -27,6 +27,16 @@ pub struct PlannedShard {
     pub last_slot: u16,
 }
 
+/// An outage of all nodes in which some shards lose their disks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlannedRecovery {
+    /// The time of the outage, unless the run ends earlier.
+    pub outage_ms: u64,
+    /// The number of each lost shard, and the time of the state to which it is recovered.
+    pub shards: Vec<(usize, u64)>,
+}
+
 /// The Raft groups of a run, which are numbered from 0.
 #[derive(Debug, Clone)]
 pub struct Layout {
@@ -161,6 +171,12 @@ pub(super) fn invalid_reason(plan: &Plan) -> Option<String> {
     let kinds = || header.mix.kinds.iter();
     if header.moves_slots && (shards.len() < 2 || header.checks_service) {
         return Some("`moves_slots` needs two shards, and excludes `checks_service`".to_owned());
+    }
+    let can_recover = kinds().any(|it| *it == WorkloadKind::ShardSearch) && plan.faults.is_empty();
+    if header.recovery.is_some() && !can_recover {
+        return Some(
+            "`recovery` needs the workload `shard-search`, and excludes faults".to_owned(),
+        );
     }
     let Some(last) = shards.last() else {
         let kind = kinds().find(|kind| WorkloadKind::ONLY_SHARDED.contains(kind))?;

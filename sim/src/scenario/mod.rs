@@ -607,6 +607,11 @@ pub const ALL: &[Scenario] = &[
         description: "a leader loses its peers during a move, so its steps arrive after an abort",
         plan: shard::late_steps,
     },
+    Scenario {
+        name: "shard-recovery",
+        description: "shards lose their disks, and are recovered to a state before some moves",
+        plan: shard::recovery,
+    },
 ];
 
 /// Returns the scenario with the given name.
@@ -662,6 +667,7 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         clients: rng.between(4, 6),
         checks_service: false,
         backup_ms: None,
+        recovery: None,
         maxmemory: 0,
         memory_limit: 0,
         mix: WorkloadMix {

@@ -6,7 +6,7 @@ use super::{production, swarm};
 use crate::base::rng::SimRng;
 use crate::plan::{
     CutDirection, CutFrom, Fault, FaultClass, LAST_SLOT, MoveStep, Plan, PlanHeader, PlannedFault,
-    PlannedShard, Target, Trigger, WorkloadKind,
+    PlannedRecovery, PlannedShard, Target, Trigger, WorkloadKind,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -53,7 +53,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
 }
 
 /// Returns a plan in which slots keep moving between two shards, and often a third that is added and
-/// removed. Odd seeds have full caches, and every eighth seed has flushes.
+/// removed. Odd seeds have full caches, half of the seeds have searches, and every eighth has flushes.
 pub(super) fn moves(seed: u64) -> Plan {
     use WorkloadKind::{Definitions, Expiry, Fields, LargeEntries, Queues, ShardFlushes, Slots};
     let mut rng = SimRng::new(seed, "moving slots");
@@ -61,8 +61,7 @@ pub(super) fn moves(seed: u64) -> Plan {
     let mut plan = with_moves(seed, &mut rng, &sizes);
     let header = &mut plan.header;
     if let nodes @ 1.. = rng.pick(&[0, 0, 0, 0, 1, 1, 1, 3]) {
-        header.shards.push(PlannedShard { nodes, last_slot: LAST_SLOT });
-        header.clocks.extend((0..nodes).map(|_| super::bounded_clock(&mut rng)));
+        add_empty_shard(header, nodes, &mut rng);
     }
     if seed % 2 == 1 {
         use_full_cache(header);
@@ -71,6 +70,9 @@ pub(super) fn moves(seed: u64) -> Plan {
     } else {
         let others = WorkloadKind::ALSO_SHARDED.iter().chain(&[Slots, Definitions]);
         header.mix.kinds.extend(others.filter(|it| **it != LargeEntries && rng.chance(50)));
+    }
+    if (2..6).contains(&(seed % 8)) {
+        add_searches(header);
     }
     let has_wild_clocks = rng.chance(50);
     add_random_faults(&mut plan, &mut rng, has_wild_clocks, 30);
@@ -117,6 +119,46 @@ pub(super) fn late_steps(seed: u64) -> Plan {
         fault: Fault::Cut { node, direction, from, held: true },
     });
     plan
+}
+
+/// Returns a plan with moves, after which one or both of the first two shards are recovered. A third
+/// shard is often added and removed. Odd seeds have full caches.
+pub(super) fn recovery(seed: u64) -> Plan {
+    let mut rng = SimRng::new(seed, "shard recovery");
+    let sizes = rng.pick(&[[1, 1], [1, 1], [1, 3], [3, 1]]);
+    let mut plan = with_moves(seed, &mut rng, &sizes);
+    let header = &mut plan.header;
+    if rng.chance(60) {
+        add_empty_shard(header, 1, &mut rng);
+    }
+    (header.mix.kinds, header.heal_ms) = (vec![WorkloadKind::Counters, WorkloadKind::Fences], 6000);
+    if seed % 2 == 1 {
+        use_full_cache(header);
+    }
+    add_searches(header);
+    // The clients continue after the third shard has left.
+    header.steps = (1..=header.clients).map(|number| (format!("c{number}"), 250)).collect();
+    let outage_ms = rng.between(LINKED_MS + 1000, header.heal_ms + 2000);
+    let lost = rng.pick::<&[usize]>(&[&[0], &[1], &[0, 1]]).iter().map(|shard| {
+        // A short loss ends between the steps of the last batch.
+        let loss_ms_max = rng.pick(&[50, 300, outage_ms - LINKED_MS]);
+        (*shard, outage_ms - rng.below(loss_ms_max))
+    });
+    header.recovery = Some(PlannedRecovery { outage_ms, shards: lost.collect() });
+    if rng.chance(70) {
+        set_clocks_apart(&mut plan, &mut rng);
+    }
+    plan
+}
+
+fn add_empty_shard(header: &mut PlanHeader, nodes: u64, rng: &mut SimRng) {
+    header.shards.push(PlannedShard { nodes, last_slot: LAST_SLOT });
+    header.clocks.extend((0..nodes).map(|_| super::bounded_clock(rng)));
+}
+
+fn add_searches(header: &mut PlanHeader) {
+    header.mix.kinds.extend([WorkloadKind::ShardSearch; 2]);
+    header.mix.resp3 = false; // the checker reads only the RESP2 reply
 }
 
 /// Returns a plan without faults in which slots move. It is shorter than usual, and has no

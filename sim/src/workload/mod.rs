@@ -245,6 +245,7 @@ impl WorkloadClient {
             WorkloadKind::Slots => shard::use_slots(self).await,
             WorkloadKind::Definitions => shard::change_definition(self).await,
             WorkloadKind::ShardFlushes => shard::flush_shard(self).await,
+            WorkloadKind::ShardSearch => shard::use_documents(self).await,
         }
     }
 
@@ -268,6 +269,9 @@ impl WorkloadClient {
         }
         if self.mix.kinds.contains(&WorkloadKind::Definitions) {
             shard::finish_definitions(self).await;
+        }
+        if self.mix.kinds.contains(&WorkloadKind::ShardSearch) {
+            shard::finish_searches(self).await;
         }
         self.connection.request_final_states();
         let (value, layout) = (self.unique_value(), self.connection.layout().clone());

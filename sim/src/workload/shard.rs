@@ -1,6 +1,6 @@
 //! What clients do only with shards: an operator assigns the slots, clients send requests at the
-//! limits of what a shard may serve, and they change the definitions that all shards share.
-//! `check/shard` verifies the outcomes.
+//! limits of what a shard may serve, they change the definitions that all shards share, and they
+//! search. `check/shard` verifies the outcomes.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,6 +19,11 @@ use crate::plan::{Layout, key_in_slot};
 
 /// The latest start of the assignment. Until then, clients meet shards without slots.
 const ASSIGNMENT_MS_MAX: u64 = 1500;
+
+/// The prefix `own:` protects the documents from eviction.
+const CREATE_INDEX: &str = "FT.CREATE all ON JSON PREFIX 1 own:document: SCHEMA $.text TEXT NOSTEM";
+/// Enough different words for the index entries of a document to be larger than the document.
+const DOCUMENT_WORDS: usize = 24;
 
 /// Assigns the slots as `steadfast shard create` does, and retries for as long as necessary.
 pub async fn assign_slots(layout: Layout, seed: u64, shared: Rc<RefCell<SharedClientState>>) {
@@ -135,6 +140,44 @@ pub(super) async fn define(client: &mut WorkloadClient, call: Argv) {
             sleep(Duration::from_millis(50)).await;
         }
     }
+}
+
+/// Writes one of the client's two documents, each of which has its own slot, or searches.
+pub(super) async fn use_documents(client: &mut WorkloadClient) {
+    client.leave_abandoned_node();
+    let is_member = !client.shared.borrow().awaits_slots && !uses_added_shard(client);
+    if is_member && !client.progress.has_created_indexes {
+        let outcome = client.call(Request::Command(create_index())).await;
+        client.progress.has_created_indexes = outcome.reply().is_some();
+    } else if is_member && client.rng.chance(30) {
+        client.call(search_request()).await;
+    } else {
+        let (name, step) = (&client.name, client.at.0);
+        let words: Vec<_> = (0..DOCUMENT_WORDS).map(|it| format!("{name}s{step}w{it}")).collect();
+        let key = format!("own:document:{name}:{}", client.rng.below(2));
+        let json = format!(r#"{{"text":"{}"}}"#, words.join(" "));
+        client.call(Request::command([b"JSON.SET", key.as_bytes(), b"$", json.as_bytes()])).await;
+    }
+}
+
+/// Searches after all faults have healed, until that succeeds.
+pub(super) async fn finish_searches(client: &mut WorkloadClient) {
+    loop {
+        define(client, create_index()).await;
+        if client.call(search_request()).await.reply().is_some_and(|reply| !reply.is_error("")) {
+            return;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+fn create_index() -> Argv {
+    CREATE_INDEX.split(' ').map(Vec::from).collect()
+}
+
+/// Returns a search for all documents.
+pub fn search_request() -> Request {
+    Request::command([b"FT.SEARCH", b"all", b"*", b"LIMIT", b"0", b"1000"])
 }
 
 /// Returns whether the client's node may be outside the deployment, and have its own definitions.

@@ -150,6 +150,7 @@ impl World<'_> {
             backups: Vec::new(),
             fault_counters: FaultCounts::default(),
             poisons,
+            outage: None,
         };
         world.note(plan.to_string());
         world

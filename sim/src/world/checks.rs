@@ -111,9 +111,10 @@ impl FinishedRun<'_> {
         if self.all_healed {
             let mut operations = self.without_expected_refusals(operations);
             // The simulated network does not retransmit, so a link between shards that has lost a
-            // packet is replaced only after a long silence. The run ends with a definition instead.
+            // packet is replaced only after a long silence. The run ends with a definition and a
+            // search instead.
             if self.plan.is_sharded() && !self.plan.faults.is_empty() {
-                operations.retain(|operation| !operation.request.is_definition());
+                operations.retain(|operation| !operation.request.needs_all_shards());
             }
             violations.extend(availability::check(
                 &operations,

@@ -57,6 +57,7 @@ impl World<'_> {
             self.throttle();
             self.supervise(now);
             self.sample_clocks(now);
+            self.record_outage(now);
             self.groups.iter().for_each(|group| self.sample_statuses(group, now));
             let panicked = panics::take_recorded().into_iter();
             self.violations.extend(panicked.map(|text| Violation::new("no-panic", text)));

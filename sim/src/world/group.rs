@@ -72,10 +72,10 @@ impl Group {
 
     /// Returns the record of a run that has ended. `history` has the requests to all groups.
     pub(super) fn finish(self, history: &History, recorder: &Recorder) -> FinishedGroup {
-        // Any shard accepts a definition, but only the configuration shard logs it.
+        // The log of the shard that has accepted a definition or a search does not explain its reply.
         let is_own = |operation: &&Operation| {
             self.ids.contains(&operation.connection.node)
-                && !(self.plan.is_sharded() && operation.request.is_definition())
+                && !(self.plan.is_sharded() && operation.request.needs_all_shards())
         };
         let History { operations, subscriptions } = history;
         let log = std::mem::take(&mut self.observations.borrow_mut().log);

@@ -39,6 +39,7 @@ mod expected_exits;
 mod faults;
 mod group;
 mod poison;
+mod recovery;
 mod restore;
 mod service;
 mod stops;
@@ -145,6 +146,7 @@ struct World<'a> {
     backups: Vec<faults::Backup>,
     fault_counters: FaultCounts,
     poisons: Rc<RefCell<poison::Poisons>>,
+    outage: Option<recovery::Outage>,
 }
 
 /// Runs `plan`, optionally with an injected bug, and checks the result.
@@ -164,6 +166,8 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.append(&mut shared.borrow_mut().violations);
     let simulated = world.sim.elapsed();
     let mut fault_counters = world.fault_counters();
+    world.record_outage(Duration::MAX);
+    let outage = world.outage.take();
 
     let (all_healed, groups) = (world.lost_nodes().is_empty(), std::mem::take(&mut world.groups));
     // Dropping the world also drops its clients, which share the recorder.
@@ -179,6 +183,7 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     violations.extend(run.check_liveness(&shared, trace.events()));
     if violations.is_empty() {
         violations = restore::check(plan, &run.groups[0].log);
+        violations.extend(outage.iter().flat_map(|outage| recovery::check(&run, outage)));
     }
     violations.extend(run.check_groups(service::check));
     Report {

@@ -84,7 +84,7 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
 }
 
 /// Applies the log up to the first entry that `is_last` accepts, or to its end.
-fn replay(
+pub(super) fn replay(
     log: &BTreeMap<u64, LogRecord>,
     is_last: impl Fn(&LogRecord, &StateMachine) -> bool,
 ) -> StateMachine {

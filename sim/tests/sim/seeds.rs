@@ -60,6 +60,12 @@ fn slots_move_and_batches_are_aborted() {
     assert!(counts.get(BATCHES_MOVED) > 10 && counts.get(BATCHES_ABORTED) > 0, "{counts:?}");
 }
 
+/// In this seed, both remaining shards forget that the third was removed.
+#[test]
+fn recovered_shards_agree_on_their_slots() {
+    assert_eq!(run_scenario("shard-recovery", 32, None).violations, []);
+}
+
 #[test]
 fn failovers_are_fast_safe_and_necessary() {
     for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {

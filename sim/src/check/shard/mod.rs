@@ -13,6 +13,7 @@
 mod definitions;
 mod messages;
 mod moves;
+mod search;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ pub use definitions::{SETTINGS, check_convergence};
 pub use messages::{check as check_messages, without_forwarded};
 use moves::MoveObserver;
 pub use moves::{Deployment, check_moves_ended, is_moving};
+pub use search::Documents;
 
 use super::observer::LogRecord;
 use crate::base::Violation;
@@ -139,11 +141,16 @@ impl ShardObserver {
         })
     }
 
+    /// Returns whether the shard was recovered, and does not know yet which of its keys it may keep.
+    fn is_repairing(&self) -> bool {
+        self.moves.is_none() && self.applied.as_ref().is_some_and(shard::Layout::needs_repair)
+    }
+
     /// Describes a key in a slot that the shard does not serve.
     fn foreign_key(&mut self, machine: &StateMachine) -> Option<String> {
         // KEYS visits all slots, which takes a quarter of a run if it follows every entry.
         let counts = self.used_slots.iter().map(|slot| machine.keys_of_slot((*slot).into(), 0).1);
-        if counts.sum::<usize>() == machine.key_count(0) {
+        if counts.sum::<usize>() == machine.key_count(0) || self.is_repairing() {
             return None;
         }
         read_array(machine, &[b"KEYS", b"*"]).iter().find_map(|key| {
@@ -217,8 +224,8 @@ fn read_array<'a>(machine: &'a StateMachine, argv: &[&[u8]]) -> Vec<Reply<'a>> {
     }
 }
 
-/// Runs `one-owner` and `definitions` on the clients' history. `shards` has the observers of all
-/// shards, and is empty in a run without shards.
+/// Runs `one-owner`, `definitions` and `complete-search` on the clients' history. `shards` has the
+/// observers of all shards, and is empty in a run without shards.
 pub fn check(operations: &[Operation], shards: &[ShardObserver]) -> Vec<Violation> {
     let mut watched: BTreeMap<ConnectionId, BTreeSet<u16>> = BTreeMap::new();
     let misrouted = operations.iter().find_map(|operation| {
@@ -232,7 +239,8 @@ pub fn check(operations: &[Operation], shards: &[ShardObserver]) -> Vec<Violatio
         }
         Some(Violation::new("one-owner", format!("{}: {}", problem?, operation.readable())))
     });
-    misrouted.into_iter().chain(definitions::check(operations, shards)).collect()
+    let incomplete = shards.first().and_then(|_| search::check(operations));
+    misrouted.into_iter().chain(definitions::check(operations, shards)).chain(incomplete).collect()
 }
 
 fn shard_of<'a>(operation: &Operation, shards: &'a [ShardObserver]) -> Option<&'a ShardObserver> {

@@ -4,7 +4,8 @@
 //!   slots only after the source has committed them.
 //! * `conservation`: after `ACTIVATE` or `ABORT`, the slots have the keys, values and deadlines that
 //!   the model had at `FREEZE`, apart from the shift of log time.
-//! * `capacity`: without `EVICT`, a target accepts no batch that exceeds its memory limit.
+//! * `capacity`: without `EVICT`, a target accepts no batch that exceeds its memory limit. It
+//!   reserves the memory that the keys and their index entries need.
 //! * `moves-end`: a move stops only for a reason that the run has caused, and no late step brings
 //!   back a batch. After the faults have healed, no shard keeps a batch, and all maps are equal.
 
@@ -26,6 +27,9 @@ use crate::trace::readable;
 /// Parts of the errors with which a move may stop.
 const EXPECTED_ERRORS: [&str; 4] =
     ["it was stopped", "not accepted a batch in time", "has no room", "has been removed"];
+
+/// Other keys change between `STAGE` and `ACTIVATE`, and with them the cost of shared structures.
+const RESERVATION_MARGIN_BYTES: u64 = 1024;
 
 /// What the observers of all shards share.
 #[derive(Debug, Default)]
@@ -58,6 +62,10 @@ pub(super) struct MoveObserver {
     model: Model,
     /// The memory of the keys after the last entry.
     used_bytes: u64,
+    /// The memory of the whole state after the last entry.
+    stored_bytes: u64,
+    /// The memory that the incoming batch has taken, if it is known and the indexes are still the same.
+    reserved_bytes: Option<u64>,
     /// The digest of the users after the last entry.
     users_digest: u128,
 }
@@ -81,7 +89,9 @@ impl MoveObserver {
         let users = machine.users().digest();
         let users_digests = [std::mem::replace(&mut self.users_digest, users), users];
         record.moves = MoveInputs { outgoing, incoming: staged, users_digests };
-        record.apply_to(&mut self.model, index).ok()?; // the log checker reports an invalid entry
+        // The log checker reports an invalid entry.
+        let has_requests = !record.apply_to(&mut self.model, index).ok()?.is_empty();
+        let stored_before = std::mem::replace(&mut self.stored_bytes, machine.stored_bytes());
         let used_before = std::mem::replace(&mut self.used_bytes, machine.used_bytes());
         let (before, after) = before.zip(machine.shard()).filter(|(one, other)| one != other)?;
         if let Some((batch, data)) = self.model.outgoing_batch() {
@@ -94,7 +104,17 @@ impl MoveObserver {
         // Otherwise the memory at the time of the step is unknown.
         let is_steady = used_before == self.used_bytes && staged_batch(before).is_none();
         let accepted = staged_batch(after).filter(|_| is_steady);
+        let is_comparable = !has_requests && before.version() == after.version();
+        let reserved = self.reserved_bytes.take().filter(|_| is_comparable);
+        let is_first_part =
+            before.incoming().is_none() && steps(before, after).eq([MoveStep::Stage]);
+        if is_comparable && is_first_part && accepted.is_some() {
+            self.reserved_bytes = self.stored_bytes.checked_sub(stored_before);
+        }
+        let is_activated = steps(before, after).eq([MoveStep::Activate]);
+        let loaded = self.used_bytes.checked_sub(used_before).filter(|_| is_activated);
         self.check_slots(before, after, machine)
+            .or_else(|| check_reservation(index, loaded?, reserved?))
             .or_else(|| check_room(deployment, accepted?, machine))
             .or_else(|| check_plan(after))
             .or_else(|| check_not_ended(before, after))
@@ -163,6 +183,13 @@ fn check_room(deployment: &Deployment, batch: Batch, machine: &StateMachine) -> 
     })
 }
 
+fn check_reservation(index: u64, loaded: u64, reserved: u64) -> Option<Violation> {
+    (loaded > reserved + RESERVATION_MARGIN_BYTES).then(|| {
+        let text = format!("entry {index} loads {loaded} bytes, but {reserved} were reserved");
+        Violation::new("capacity", text)
+    })
+}
+
 fn check_not_ended(before: &Layout, after: &Layout) -> Option<Violation> {
     let batch = after.incoming().filter(|_| before.incoming().is_none())?;
     (batch.number <= before.last_batch_of(batch.source as usize))
@@ -184,12 +211,14 @@ pub fn is_moving(layout: &Layout) -> bool {
         || layout.incoming().is_some()
 }
 
-/// Returns a violation if `other` takes part in a move, or has another map than `first`.
+/// Returns a violation if `other` takes part in a move or a repair, or has another map than `first`.
 pub fn check_moves_ended(first: &ShardObserver, other: &ShardObserver) -> Option<Violation> {
-    let (first, layout) = first.layout().zip(other.layout()).filter(|_| other.moves.is_some())?;
+    let (first, layout) = first.layout().zip(other.layout())?;
     let text = if is_moving(layout) {
         let (plan, outgoing, incoming) = (layout.plan(), layout.outgoing(), layout.incoming());
         format!("still has the move {plan:?}, and the batches {outgoing:?} and {incoming:?}")
+    } else if layout.needs_repair() {
+        "has not repaired its layout".to_owned()
     } else if !layout.is_removed() && layout.map_digest() != first.map_digest() {
         "does not have the map of shard 0".to_owned()
     } else {

@@ -111,6 +111,7 @@ impl DiskImage {
     /// files get new inodes, while a rolled-back volume keeps the old ones.
     pub fn restore_from(&mut self, backup: &Self, mode: RestoreMode) {
         self.wipe();
+        self.next_inode = self.next_inode.max(backup.next_inode);
         for (name, id) in &backup.names {
             let cached = backup.inodes.get(id).map_or_else(Vec::new, |inode| inode.cached.clone());
             self.next_inode += 1;
