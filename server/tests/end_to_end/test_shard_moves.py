@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from harness.clients import background
-from harness.cluster_clients import Applications, write_documents
+from harness.cluster_clients import CLIENTS, Applications, write_documents
 from harness.moves import STEPS, Move, Progress, stopped
 from harness.plain_client import connect
 from harness.processes import wait_until
@@ -22,14 +22,14 @@ ATTEMPTS_MAX = 5
 class Scenario:
     """A cluster with data that has become the only shard, while the applications were running."""
 
-    def __init__(self, processes, binary):
+    def __init__(self, processes, binary, clients):
         def fill(node):
             with connect(node.port) as client:
                 client.mset(OLD_KEYS)
                 write_documents(client)
 
         self.shards = Shards.from_cluster(processes, binary, fill, FLAGS)
-        self.applications = Applications(processes, self.shards.ports, TAGS)
+        self.applications = Applications(processes, self.shards.ports, TAGS, clients=clients)
         self.applications.wait_for_progress()
         self.shards.create()
 
@@ -85,9 +85,9 @@ class Scenario:
 
 
 @pytest.fixture
-def scenario(processes, binary, require):
+def scenario(processes, binary, require, request):
     require("redis-cli")
-    return Scenario(processes, binary)
+    return Scenario(processes, binary, CLIENTS | {"redis-rs"} if request.node.get_closest_marker("full") else CLIENTS)
 
 
 def test_clients_get_no_error_while_slots_move_and_lose_nothing_when_leaders_are_killed(scenario):
@@ -117,7 +117,7 @@ def test_clients_get_no_error_while_slots_move_and_lose_nothing_when_leaders_are
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_clients_lose_nothing_when_leaders_are_killed_at_each_step_of_a_move(scenario):
     shards = scenario.shards
     for sides in (["source"], ["target"]):

@@ -1,10 +1,11 @@
-"""Runs the applications in apps/shards.py and apps/shards.js, and checks what they have recorded."""
+"""Runs the applications in apps/shards.py, apps/shards.js and server/cli/examples/cluster_client.rs, and checks what they have recorded."""
 
 import collections
 import contextlib
 import itertools
 import json
 import os
+import subprocess
 from pathlib import Path
 
 from .job_workers import SUITE
@@ -13,9 +14,10 @@ from .plain_client import connect
 from .processes import wait_until
 
 TOOLS = Path(os.environ.get("STEADFAST_TOOLS", ROOT / "target/tools")).resolve()
-LOCKING_CLIENTS = frozenset({"redis-py-5", "redis-py-8", "ioredis", "node-redis", "steadfast"})
-CLIENTS = LOCKING_CLIENTS | {"bullmq"}
+CLIENTS = frozenset({"redis-py-5", "redis-py-8", "ioredis", "node-redis", "steadfast", "bullmq"})
 ACTIVITIES = ("write", "batch", "pop", "subscribe", "search")
+# The clients that have a single activity. redis-rs is not in CLIENTS, because it must be compiled.
+OWN_ACTIVITIES = {"bullmq": ["job"], "redis-rs": ["write"]}
 DOCUMENTS = 300
 
 
@@ -29,7 +31,7 @@ def write_documents(client):
 
 
 class Applications:
-    """One process for each of `clients`. Each repeats all `activities` with each of the hash tags `tags`. BullMQ has only its jobs."""
+    """One process for each of `clients`. Each repeats all `activities` with each of the hash tags `tags`."""
 
     _numbers = itertools.count()
 
@@ -50,6 +52,10 @@ class Applications:
     def _program(name):
         if environment := {"redis-py-5": "base", "redis-py-8": "latest", "steadfast": "latest"}.get(name):
             return [TOOLS / f"python-{environment}/bin/python", "-m", "apps.shards"]
+        if name == "redis-rs":
+            argv = ["cargo", "build", "--locked", "--workspace", "--example", "cluster_client", "--message-format", "json"]
+            lines = subprocess.run(argv, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
+            return [next(filter(None, (json.loads(line).get("executable") for line in lines)))]
         assert (TOOLS / "node-packages/node_modules/bullmq").is_dir(), "this test needs Node.js: run `.ci/install node`"
         return [TOOLS / "node/bin/node", SUITE / "apps/shards.js"]
 
@@ -79,7 +85,7 @@ class Applications:
     def wait_for_progress(self, tags=None):
         """Waits until every activity has succeeded twice more with each of `tags`. It has begun the second time after this call."""
         seen = len(self.events())
-        activities = [(name, activity) for name in self._running for activity in (["job"] if name == "bullmq" else self._activities)]
+        activities = [(name, activity) for name in self._running for activity in OWN_ACTIVITIES.get(name, self._activities)]
 
         def stalled():
             assert not [name for name, process in self._running.items() if process.poll() is not None], "a client has exited"
@@ -94,7 +100,7 @@ class Applications:
         """Checks everything that the clients have recorded so far."""
 
         def all_have_held_a_lock():
-            return {event["client"] for event in self.events() if event.get("token")} == LOCKING_CLIENTS & set(self._running)
+            return {event["client"] for event in self.events() if event.get("token")} == set(self._running) - {"bullmq"}
 
         wait_until("every client has held a lock", all_have_held_a_lock, interval=0.1)
         events = self.events()
