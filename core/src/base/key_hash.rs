@@ -30,14 +30,14 @@ const fn crc16_tables() -> [[u16; 256]; 8] {
 }
 
 /// Processes eight bytes at a time, with independent table lookups.
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs for every key
 fn crc16(bytes: &[u8]) -> u16 {
     let (chunks, rest) = bytes.as_chunks::<8>();
     let crc = chunks.iter().fold(0_u16, |crc, chunk| {
-        let eight = u64::from_be_bytes(*chunk) ^ u64::from(crc) << 48;
-        let tables = CRC16.iter().enumerate();
-        tables.fold(0, |sum, (distance, table)| {
-            sum ^ table[(eight >> (8 * distance)) as usize & 0xFF]
-        })
+        let [high, low] = crc.to_be_bytes();
+        let first = CRC16[7][usize::from(chunk[0] ^ high)] ^ CRC16[6][usize::from(chunk[1] ^ low)];
+        (2..8).fold(first, |sum, at| sum ^ CRC16[7 - at][usize::from(chunk[at])])
     });
     rest.iter().fold(crc, |crc, byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
@@ -55,7 +55,9 @@ pub(crate) const fn equal_bytes(word: u64, byte: u8) -> u64 {
 fn has_brace(key: &[u8]) -> bool {
     let contains_brace = |chunk: &[u8; 8]| equal_bytes(u64::from_le_bytes(*chunk), b'{') != 0;
     match key.last_chunk() {
-        Some(last) => contains_brace(last) || key.as_chunks().0.iter().any(contains_brace),
+        Some(last) => {
+            contains_brace(last) || key[..key.len() - 1].as_chunks().0.iter().any(contains_brace)
+        }
         None => key.contains(&b'{'),
     }
 }
@@ -63,9 +65,11 @@ fn has_brace(key: &[u8]) -> bool {
 /// Returns the cluster hash slot of a key: the CRC16 (XMODEM) of its hash tag, or of the whole key
 /// if it has none.
 pub fn slot_of(key: &[u8]) -> u16 {
-    if !has_brace(key) {
-        return crc16(key) % SLOTS as u16;
-    }
+    if has_brace(key) { slot_of_tagged(key) } else { crc16(key) % SLOTS as u16 }
+}
+
+#[inline(never)]
+fn slot_of_tagged(key: &[u8]) -> u16 {
     crc16(hash_tag(key).unwrap_or(key)) % SLOTS as u16
 }
 

@@ -100,6 +100,18 @@ impl Keyspace {
         }
     }
 
+    /// Returns the slot of a key, from the prefetch cache if possible.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // a call would cost much of what the cache saves
+    pub(crate) fn slot_of(&self, key: &[u8]) -> u16 {
+        let PrefetchCache { bytes, keys, current } = &*self.prefetched.borrow();
+        // Before its lookup, a key is the one that was last looked up or the next one.
+        let is_key = |cached: &&PrefetchedKey| cached.matches(key, bytes);
+        let cached =
+            keys.get(*current + 1).filter(is_key).or_else(|| keys.get(*current).filter(is_key));
+        cached.map_or_else(|| slot_of(key), |cached| cached.slot)
+    }
+
     /// Returns the slot and the hash of a key, from the prefetch cache if possible.
     #[inline]
     pub(crate) fn slot_and_hash(&self, key: &[u8]) -> (u16, u64) {

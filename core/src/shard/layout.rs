@@ -9,10 +9,10 @@ use prost::Message;
 use super::SlotSet;
 use super::map::{Shard, SlotMap, format_id};
 use super::moves::{Batch, BatchPhase, MovePlan};
-use super::slots::{NO_SLOTS, not_served, only_slot};
+use super::slots::{NO_SLOTS, not_served};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
-use crate::spec::{Flags, Keys};
+use crate::spec::Flags;
 
 /// The index of the shard that orders all changes to the users, settings, queue rules and indexes.
 pub const CONFIGURATION_SHARD: usize = 0;
@@ -254,13 +254,6 @@ impl Layout {
         self.served.contains(slot)
             || is_injected(Canary::SlotOwnerUnchecked) && !self.shards().is_empty()
             || is_injected(Canary::NewShardServes) && self.shards().is_empty()
-    }
-
-    /// Returns whether a command's first argument is its only key, and this shard serves it. That is
-    /// true of most commands, which then need no further check. `argv` must satisfy the arity.
-    #[inline]
-    pub fn serves_only_key(&self, keys: &Keys, argv: &[&[u8]]) -> bool {
-        only_slot(keys, argv).is_some_and(|slot| self.serves(slot))
     }
 
     /// The slots that this shard has stopped serving, and that it does not know another shard to

@@ -18,7 +18,7 @@ pub use map::{SHARDS_MAX, Shard, is_valid_name};
 pub use moves::{Batch, BatchPhase, MovePlan};
 pub use slot_set::SlotSet;
 pub use slots::{CROSS_SLOT, NO_SLOTS, slot_of_command, unserved_slot};
-pub(crate) use slots::{is_pattern_in_slot, merge_slots, not_served};
+pub(crate) use slots::{is_pattern_in_slot, merge_slots, not_served, only_key};
 
 /// The semantics level that introduced shards.
 pub const LEVEL: u32 = 2;

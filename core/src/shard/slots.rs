@@ -45,17 +45,16 @@ pub fn unserved_slot(error: &ReplyError) -> Option<u16> {
 /// The keys are in several slots, or one shard cannot run the command.
 #[inline]
 pub fn slot_of_command<H>(spec: &CommandSpec<H>, argv: &[&[u8]]) -> Result<Option<u16>> {
-    only_slot(&spec.keys, argv)
-        .map_or_else(|| slot_of_keys(spec.keys, spec.flags, argv), |it| Ok(Some(it)))
+    match only_key(&spec.keys, argv) {
+        Some(key) => Ok(Some(slot_of(key))),
+        None => slot_of_keys(spec.keys, spec.flags, argv),
+    }
 }
 
-/// Returns the slot of a command whose first argument is its only key.
+/// Returns the first argument of a command, if that is its only key.
 #[inline]
-pub(super) fn only_slot(keys: &Keys, argv: &[&[u8]]) -> Option<u16> {
-    match keys {
-        Keys::Range { first: 1, last: 1, .. } | Keys::Variable { .. } => Some(slot_of(argv[1])),
-        _ => None,
-    }
+pub(crate) fn only_key<'a>(keys: &Keys, argv: &[&'a [u8]]) -> Option<&'a [u8]> {
+    matches!(keys, Keys::Range { first: 1, last: 1, .. } | Keys::Variable { .. }).then(|| argv[1])
 }
 
 #[inline(never)]

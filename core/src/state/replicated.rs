@@ -26,7 +26,8 @@ use crate::keyspace::{Keyspace, is_charged};
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 use crate::search::indexes::Indexes;
-use crate::shard::Layout;
+use crate::shard::{Layout, only_key};
+use crate::spec::Keys;
 
 /// The state that is identical on all replicas at the same log index. Methods of this type have no
 /// access to node-local data.
@@ -114,6 +115,15 @@ impl Replicated {
     #[inline]
     pub fn shard(&self) -> Option<&Layout> {
         self.tables.layout()
+    }
+
+    /// Returns whether a command's first argument is its only key, and this shard serves it. That is
+    /// true of most commands, which then need no further check. `argv` must satisfy the arity.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs for every command on a shard
+    pub fn serves_only_key(&self, keys: &Keys, argv: &[&[u8]]) -> bool {
+        let (Some(layout), Some(key)) = (self.shard(), only_key(keys, argv)) else { return false };
+        layout.serves(self.keyspace.slot_of(key))
     }
 
     /// Returns the data of the batch that this shard is sending, until it is aborted or finished.

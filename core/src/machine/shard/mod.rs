@@ -118,9 +118,9 @@ pub(super) fn admit_command(
     spec: &CommandSpec<Handler>,
     argv: &[&[u8]],
 ) -> Result<()> {
-    let is_admitted = state.shard().is_none_or(|layout| {
-        !spec.flags.contains(Flags::CHANGES_DEFINITIONS) && layout.serves_only_key(&spec.keys, argv)
-    });
+    let is_admitted = state.shard().is_none()
+        || !spec.flags.contains(Flags::CHANGES_DEFINITIONS)
+            && state.serves_only_key(&spec.keys, argv);
     if is_admitted { Ok(()) } else { admit_other_command(state, spec, argv) }
 }
 

@@ -163,11 +163,13 @@ pub(super) fn admit(
     found: ResolvedCommand,
     argv: &[&[u8]],
 ) -> Result<(), ReplyError> {
-    let Some(layout) = node.machine().shard() else { return Ok(()) };
+    if node.machine().shard().is_none() {
+        return Ok(());
+    }
     if let ResolvedCommand::Core(spec) = found
         && !spec.flags.intersects(NEEDS_DEPLOYMENT)
         && !redirects::has_retrying_clients(node)
-        && layout.serves_only_key(&spec.keys, argv)
+        && node.machine().serves_only_key(&spec.keys, argv)
     {
         return Ok(());
     }
