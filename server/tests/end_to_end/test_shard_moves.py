@@ -47,11 +47,14 @@ class Scenario:
         """Moves the slot of a tag to another one of two shards, and kills the leaders of `sides` right after a step."""
         for _ in range(ATTEMPTS_MAX):
             move = self.move_to(next(shard for shard in pair if shard is not self.shards.owner(TAGS[0])))
+            listed_leaders = {shard.leader() for shard in self.shards if len(shard.slots) > 1}
             with move.held_at(step) as is_held:
                 for side in sides if is_held else ():
                     move.leaders[side].kill()
             move.wait()
-            self.applications.wait_for_progress()  # without the killed nodes
+            # CLUSTER SLOTS has omitted the stopped followers, and redis-py forgets all nodes that it does not list.
+            if listed_leaders - {move.leaders[side] for side in sides}:
+                self.applications.wait_for_progress()  # without the killed nodes
             self.settle()
             if is_held:
                 return
