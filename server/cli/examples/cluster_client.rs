@@ -16,6 +16,7 @@ const LOCK_TTL_MS: u64 = 3_600_000;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 struct Writer<'a> {
+    client: &'a ClusterClient,
     connection: ClusterConnection,
     journal: &'a File,
     name: &'a str,
@@ -39,6 +40,12 @@ impl Writer<'_> {
                 Err(error) if error.code() != Some("FENCED") => {
                     self.record(json!({ "error": error.to_string() }));
                     thread::sleep(INTERVAL);
+                    // A synchronous connection reads the slots again only after a reply such as MOVED.
+                    if error.is_io_error()
+                        && let Ok(connection) = self.client.get_connection()
+                    {
+                        self.connection = connection;
+                    }
                 }
                 _ => return None,
             }
@@ -75,11 +82,11 @@ fn main() {
     let path = env::var("JOURNAL").expect("JOURNAL names a file");
     let journal = &File::options().append(true).open(path).expect("open the journal");
     let urls = ports.split(',').map(|port| format!("redis://127.0.0.1:{port}"));
-    let client = ClusterClient::new(urls).expect("the ports are valid");
+    let client = &ClusterClient::new(urls).expect("the ports are valid");
     thread::scope(|scope| {
         for tag in tags.split(',') {
             let connection = client.get_connection().expect("connect to the cluster");
-            let mut writer = Writer { connection, journal, name, tag };
+            let mut writer = Writer { client, connection, journal, name, tag };
             scope.spawn(move || (0..u64::MAX).for_each(|number| writer.write(number)));
         }
     });

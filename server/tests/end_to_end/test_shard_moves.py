@@ -1,7 +1,9 @@
 """Unchanged cluster clients keep working while a cluster becomes a shard, grows to three shards and shrinks to two."""
 
 import itertools
+import math
 import subprocess
+import time
 
 import pytest
 
@@ -32,6 +34,7 @@ class Scenario:
         self.applications = Applications(processes, self.shards.ports, TAGS, clients=clients)
         self.applications.wait_for_progress()
         self.shards.create()
+        self._first_fault_at = math.inf
 
     def move_to(self, target, tag=TAGS[0]):
         return Move(key_slot(tag), self.shards.owner(tag), target)
@@ -45,6 +48,7 @@ class Scenario:
 
     def kill_at(self, step, sides, pair):
         """Moves the slot of a tag to another one of two shards, and kills the leaders of `sides` right after a step."""
+        self._first_fault_at = min(self._first_fault_at, time.monotonic())
         for _ in range(ATTEMPTS_MAX):
             move = self.move_to(next(shard for shard in pair if shard is not self.shards.owner(TAGS[0])))
             listed_leaders = {shard.leader() for shard in self.shards if len(shard.slots) > 1}
@@ -71,7 +75,8 @@ class Scenario:
         running.result()
 
     def verify(self):
-        self.applications.verify(self.shards)
+        # After TRYAGAIN or a broken connection, clients retry the commands of a pipeline separately.
+        self.applications.verify(self.shards, ordered_until=self._first_fault_at)
         assert not self.applications.errors({"steadfast"})
         for shard in self.shards:
             keys = [key for key in OLD_KEYS if key_slot(key) in shard.slots]

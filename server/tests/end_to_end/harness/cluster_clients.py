@@ -4,6 +4,7 @@ import collections
 import contextlib
 import itertools
 import json
+import math
 import os
 import subprocess
 from pathlib import Path
@@ -96,15 +97,16 @@ class Applications:
             wait_until("all clients work", lambda: not stalled(), interval=0.1)
         assert not stalled(), f"the errors were {self.errors()}"
 
-    def verify(self, shards):
-        """Checks everything that the clients have recorded so far."""
+    def verify(self, shards, ordered_until=math.inf):
+        """Checks everything that the clients have recorded so far. After the time `ordered_until`, a pipeline may run out of order."""
 
         def all_have_held_a_lock():
             return {event["client"] for event in self.events() if event.get("token")} == set(self._running) - {"bullmq"}
 
         wait_until("every client has held a lock", all_have_held_a_lock, interval=0.1)
         events = self.events()
-        assert not [event for event in events if event.get("is_wrong")], "a client got a wrong reply"
+        wrong = [event for event in events if event.get("is_wrong")]
+        assert not [event for event in wrong if event["activity"] != "batch" or event["end"] < ordered_until], "a client got a wrong reply"
         for tag in self._tags:
             with connect(shards.owner(tag).leader().port) as client:
                 _verify_tag(client, tag, [event for event in events if "error" not in event and event["tag"] == tag])
