@@ -57,6 +57,13 @@ impl MovePlan {
         self.skipped = alloc::format!("{skipped}");
     }
 
+    /// Drops slots that have come back. Two plans in opposite directions would otherwise never end.
+    pub(crate) fn forget(&mut self, returned: Range<u16>) {
+        let mut slots = SlotSet::parse(&self.slots).unwrap_or_default();
+        slots.set(returned, false);
+        self.slots = alloc::format!("{slots}");
+    }
+
     /// Lets no further batch begin. `error` is empty if there is nothing left to move.
     pub(crate) fn stop(&mut self, error: &str) {
         (self.is_running, self.error) = (false, error.into());

@@ -600,3 +600,11 @@ fn long_ttl_does_not_use_up_a_rate_limit() {
     shard.query("EXPIRE b 3600");
     assert_eq!(shard.query("CL.THROTTLE b 10 10 1"), "[:0 :11 :9 :-1 :1]");
 }
+
+#[test]
+fn plan_does_not_move_a_returned_slot_again() {
+    let (mut a, mut b) = shards();
+    freeze(&mut a).complete(&mut a, &mut b);
+    freeze(&mut b).complete(&mut b, &mut a);
+    assert_eq!(run_plan(&mut a, &mut b), 0);
+}

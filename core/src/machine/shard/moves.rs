@@ -349,6 +349,9 @@ impl Executor<'_> {
             layout.transfer(&batch);
             layout.raise_batch_number(batch.source as usize, batch.number);
             (layout.incoming, layout.watch_revision_min) = (None, layout.sent_revision);
+            if let Some(plan) = layout.plan.as_mut().filter(|plan| plan.is_running) {
+                plan.forget(batch.slots());
+            }
         });
         self.state.commit();
     }
