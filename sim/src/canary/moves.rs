@@ -172,7 +172,7 @@ pub(super) const INDEX_NOT_RESERVED: CanarySpec = CanarySpec::new(
     "the target reserves no memory for the index entries of a batch",
     &["capacity"],
 )
-.found_in("moves", 40);
+.found_in("document-moves", 40);
 
 pub(super) const SEARCH_IGNORES_SLOTS: CanarySpec = CanarySpec::new(
     "search-ignores-slots",

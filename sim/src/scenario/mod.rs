@@ -603,6 +603,11 @@ pub const ALL: &[Scenario] = &[
         plan: shard::large_moves,
     },
     Scenario {
+        name: "document-moves",
+        description: "slots with large indexed documents keep moving",
+        plan: shard::document_moves,
+    },
+    Scenario {
         name: "late-steps",
         description: "a leader loses its peers during a move, so its steps arrive after an abort",
         plan: shard::late_steps,

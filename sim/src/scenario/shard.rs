@@ -101,6 +101,16 @@ pub(super) fn large_moves(seed: u64) -> Plan {
     plan
 }
 
+/// Returns a plan without faults in which most of the memory of a batch is that of index entries.
+pub(super) fn document_moves(seed: u64) -> Plan {
+    let mut plan = with_moves(seed, &mut SimRng::new(seed, "document moves"), &[1, 1]);
+    let header = &mut plan.header;
+    (header.mix.kinds, header.mix.large_values) = (Vec::new(), true);
+    (header.clients, header.heal_ms) = (1, 6000);
+    add_searches(header);
+    plan
+}
+
 /// Returns a plan in which a leader loses its peers when a batch is frozen. It still reaches the other
 /// shard, and logs its steps once the batch has been aborted.
 pub(super) fn late_steps(seed: u64) -> Plan {

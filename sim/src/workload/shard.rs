@@ -24,6 +24,8 @@ const ASSIGNMENT_MS_MAX: u64 = 1500;
 const CREATE_INDEX: &str = "FT.CREATE all ON JSON PREFIX 1 own:document: SCHEMA $.text TEXT NOSTEM";
 /// Enough different words for the index entries of a document to be larger than the document.
 const DOCUMENT_WORDS: usize = 24;
+/// Enough different words for those entries to be larger than all other memory of a batch.
+const LARGE_DOCUMENT_WORDS: usize = 400;
 
 /// Assigns the slots as `steadfast shard create` does, and retries for as long as necessary.
 pub async fn assign_slots(layout: Layout, seed: u64, shared: Rc<RefCell<SharedClientState>>) {
@@ -153,7 +155,8 @@ pub(super) async fn use_documents(client: &mut WorkloadClient) {
         client.call(search_request()).await;
     } else {
         let (name, step) = (&client.name, client.at.0);
-        let words: Vec<_> = (0..DOCUMENT_WORDS).map(|it| format!("{name}s{step}w{it}")).collect();
+        let count = if client.mix.large_values { LARGE_DOCUMENT_WORDS } else { DOCUMENT_WORDS };
+        let words: Vec<_> = (0..count).map(|it| format!("{name}s{step}w{it}")).collect();
         let key = format!("own:document:{name}:{}", client.rng.below(2));
         let json = format!(r#"{{"text":"{}"}}"#, words.join(" "));
         client.call(Request::command([b"JSON.SET", key.as_bytes(), b"$", json.as_bytes()])).await;
