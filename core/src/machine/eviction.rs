@@ -52,6 +52,18 @@ impl StateMachine {
         VictimSearch::new(&self.state, bytes, count, seed).run()
     }
 
+    /// Continues a search after [`Self::choose_victims`] has found nothing, because that examines only
+    /// some of the keys. Call it with the parts 0, 1 and so on, which together cover about a million
+    /// keys. Returns `None` after the last part.
+    pub fn choose_victims_in_part(
+        &self,
+        bytes: u64,
+        count: usize,
+        part: u64,
+    ) -> Option<Vec<Victim>> {
+        VictimSearch::new(&self.state, bytes, count, part).run_part(part)
+    }
+
     /// Sets whether subsequent reads leave LRU and LFU data unchanged (CLIENT NO-TOUCH).
     pub fn set_no_touch(&self, no_touch: bool) {
         self.state.local.lru.set_no_touch(no_touch);

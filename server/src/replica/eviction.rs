@@ -32,6 +32,8 @@ pub(crate) struct Evictor {
     last_eviction_sequence: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
+    /// The part of the keys at which an unsuccessful search continues in the next iteration.
+    next_part: u64,
     /// The sequence number of the last eviction for a client's large request or reply.
     client_eviction_sequence: u64,
     /// No further keys are evicted for a client before this time.
@@ -48,6 +50,7 @@ impl Evictor {
     /// On the leader, proposes an eviction if memory use exceeds the limit. Returns true if client
     /// requests must wait for an eviction to be applied.
     pub(crate) fn evict_if_needed(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
+        let part = std::mem::take(&mut self.next_part);
         let Some(limit) = replica.machine.memory_limit().filter(|_| replica.machine.evicts())
         else {
             return false;
@@ -84,7 +87,19 @@ impl Evictor {
             return false;
         }
         let (clock, seed) = (replica.log_time(&front.env), replica.read_seed());
-        let victims = replica.machine.choose_victims(excess, VICTIMS_MAX, clock, seed);
+        let mut victims = replica.machine.choose_victims(excess, VICTIMS_MAX, clock, seed);
+        // A few large values among many protected keys must be found before a write is refused.
+        if victims.is_empty()
+            && replica.machine.awaits_eviction()
+            && let Some(found) = replica.machine.choose_victims_in_part(excess, VICTIMS_MAX, part)
+        {
+            if found.is_empty() {
+                self.next_part = part + 1;
+                front.env.request_flush();
+                return true;
+            }
+            victims = found;
+        }
         if victims.is_empty() {
             coverage::reached(Mark::NothingToEvict);
             self.retry_at = now + RETRY_DELAY;

@@ -25,6 +25,8 @@ const SAMPLES_MAX: usize = 16;
 const HEAVIER_SAMPLES_MAX: usize = 4;
 /// The number of keys that each fallback scan examines when sampling finds no victim.
 const SCANNED_MAX: usize = 16_384;
+/// The maximum number of scans before a write is refused. Writes wait for all of them.
+const SCANS_MAX: u64 = 64;
 
 /// The state of one search for eviction victims.
 pub(crate) struct VictimSearch<'a> {
@@ -75,10 +77,23 @@ impl<'a> VictimSearch<'a> {
             }
         }
         if self.victims.is_empty() {
-            let scanned = self.scan();
+            let first = self.rng.below(self.keys);
+            let scanned = self.scan(first);
             self.choose_from(scanned);
         }
         self.victims
+    }
+
+    /// Searches one part of the keys that [`Self::run`] may have missed. Returns `None` if there is no
+    /// part with this number.
+    pub(crate) fn run_part(mut self, part: u64) -> Option<Vec<Victim>> {
+        let parts = self.keys.div_ceil(SCANNED_MAX as u64).min(SCANS_MAX);
+        // A volatile policy finds its keys in the expiry index.
+        (parts > 1 && part < parts && !self.state.settings().policy().is_volatile()).then(|| {
+            let scanned = self.scan(part);
+            self.choose_from(scanned);
+            self.victims
+        })
     }
 
     fn order(&self) -> EvictionOrder {
@@ -125,9 +140,9 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// Returns up to `count` keys at equal distances, starting at a random one.
-    fn spaced(&mut self, count: u64) -> impl Iterator<Item = Location> + use<'a> {
-        let (state, keys, first) = (self.state, self.keys, self.rng.below(self.keys));
+    /// Returns up to `count` keys at equal distances, starting at the rank `first`.
+    fn spaced(&self, first: u64, count: u64) -> impl Iterator<Item = Location> + use<'a> {
+        let (state, keys) = (self.state, self.keys);
         let count = count.min(keys);
         (0..count).filter_map(move |step| location_at(state, (first + step * keys / count) % keys))
     }
@@ -194,7 +209,8 @@ impl<'a> VictimSearch<'a> {
             return None;
         }
         for _ in 0..HEAVIER_SAMPLES_MAX {
-            let sample = self.spaced(SAMPLE_KEYS);
+            let first = self.rng.below(self.keys);
+            let sample = self.spaced(first, SAMPLE_KEYS);
             let heaviest = sample
                 .filter(|location| !state.local.lru.was_reused(lru_word(state, *location)))
                 .filter_map(|candidate| {
@@ -225,10 +241,10 @@ impl<'a> VictimSearch<'a> {
 
     /// Finds evictable keys when almost all keys are protected, and returns them best first. It
     /// examines both ends of the expiry index first, so that keys without a TTL cannot crowd out
-    /// keys with one. It then examines keys from all slots. Last-resort keys are returned only
-    /// if there are no others.
-    fn scan(&mut self) -> Vec<Location> {
-        let spaced = self.spaced(SCANNED_MAX as u64);
+    /// keys with one. It then examines keys from all slots, starting at the rank `first`.
+    /// Last-resort keys are returned only if there are no others.
+    fn scan(&self, first: u64) -> Vec<Location> {
+        let spaced = self.spaced(first, SCANNED_MAX as u64);
         let expiring = self.state.keyspace.databases().numbered().flat_map(|(db, database)| {
             let deadlines = database.deadlines();
             let rest = (deadlines.count() as usize).saturating_sub(SCANNED_MAX);

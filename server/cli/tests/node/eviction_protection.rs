@@ -42,6 +42,28 @@ fn assert_cache_takes_writes(client: &mut Client) {
     assert_eq!(query(client, "LLEN queue"), "100");
 }
 
+/// One search examines only a third of these keys.
+#[test]
+fn few_large_values_are_found_among_many_protected_keys() {
+    let dir = TempDir::new();
+    let args = ["--evict-protect-keys", "named:*", "--maxmemory-policy", "allkeys-lru"];
+    let node = Node::start(dir.path(), &args);
+    let (mut client, value) = (node.client(), "x".repeat(30_000));
+    let pairs: Vec<_> = (0..50).map(|it| format!("named:{it}:# 1")).collect();
+    flood(&mut client, 1000, &format!("MSET {}", pairs.join(" ")));
+    let limit = metric(&node, "used_memory") + 45_000;
+    assert_eq!(query(&mut client, &format!("CONFIG SET maxmemory {limit}")), "OK");
+    for page in 0..30 {
+        assert_eq!(query(&mut client, &format!("SET page:{page} {value}")), "OK");
+    }
+    assert!(metric(&node, "evicted_keys") >= 25);
+
+    // With only protected keys, the search must still end.
+    assert_eq!(query(&mut client, "CONFIG SET maxmemory 1mb"), "OK");
+    let is_refused = || query(&mut client, "SET named:new 1").starts_with("-OOM").then_some(());
+    wait_for("writes are refused", is_refused);
+}
+
 /// The patterns come from the command line. The node reports that lock-like keys were evicted.
 #[test]
 fn a_single_node_keeps_taking_writes() {
