@@ -20,7 +20,7 @@ use super::keys::KeyPacker;
 use super::later_writes::encode_note;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
 use super::report::{ImportStats, describe_key, display_key};
-use super::shard::ShardFilter;
+use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
 use crate::commands::find;
@@ -95,6 +95,7 @@ pub struct Copier {
     status: TargetStatus,
     /// Set if the target is a shard.
     filter: Option<ShardFilter>,
+    source_shards: SourceShards,
     /// Whether [`Self::hold_slots`] has begun the load.
     holds_slots: bool,
     packer: KeyPacker,
@@ -123,6 +124,7 @@ impl Copier {
             options: CopyOptions::default(),
             status: TargetStatus::default(),
             filter: None,
+            source_shards: SourceShards::default(),
             holds_slots: false,
             packer: KeyPacker::new(LoadMode::Replace, 0),
             evicted_keys: None,
@@ -503,6 +505,18 @@ impl Copier {
         Ok(())
     }
 
+    fn add_feed(&mut self, db: u64, command: Argv) {
+        if self.source_shards.add_feed(db, &command) {
+            // A feed continues the numbers in its stream, which has not arrived yet.
+            self.deferred.push((db, command));
+        } else {
+            let key = display_key(&command[2]);
+            let text =
+                format!("the feed `{key}`, whose events an equal feed of another shard records");
+            self.stats.skipped.insert(text);
+        }
+    }
+
     async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
         match item {
             RdbItem::Key(entry) => self.send_key(&entry).await?,
@@ -518,7 +532,9 @@ impl Copier {
             RdbItem::StreamDatabase(_) => {} // a replication client sends SELECT instead
             RdbItem::Skipped(description) => drop(self.stats.skipped.insert(description)),
             RdbItem::Shard(shard) => {
-                self.stats.source_shard = Some(*shard).filter(|it| it.slots != SlotSet::all());
+                let is_only = self.source_shards.begin(&shard.name) == 1;
+                self.stats.source_shard =
+                    Some(*shard).filter(|it| is_only && it.slots != SlotSet::all());
             }
             RdbItem::Setting(_) | RdbItem::User(_) if self.options.skips_definitions => {}
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
@@ -533,8 +549,7 @@ impl Copier {
             }
             RdbItem::Setting(text) => self.add_setting(&text).await?,
             RdbItem::Definition(line) => match Definition::parse(&line) {
-                // A feed continues the numbers in its stream, which has not arrived yet.
-                Some(Definition::Feed(db, command)) => self.deferred.push((db, command)),
+                Some(Definition::Feed(db, command)) => self.add_feed(db, command),
                 _ if self.options.skips_definitions => {}
                 Some(Definition::Index(command) | Definition::IndexAlias(command)) => {
                     self.create_index(&command).await?;

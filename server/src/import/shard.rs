@@ -1,6 +1,8 @@
 //! Selects the part of a load that belongs to one shard: the keys and the commands of its slots.
 //! Each shard has its own `copier`, which gets all steps of the source.
 
+use std::collections::BTreeSet;
+
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::commands::resolve;
 use steadfast_core::shard::{SlotSet, slot_of_command};
@@ -67,6 +69,40 @@ fn route(args: &[Vec<u8>]) -> Result<Route, ImportError> {
 /// The command needs the keys of several slots.
 pub fn check_command(args: &[Vec<u8>]) -> Result<(), ImportError> {
     route(args).map(drop)
+}
+
+/// The shards that have written the data of a load, and their feeds.
+#[derive(Debug, Default)]
+pub(super) struct SourceShards {
+    names: BTreeSet<String>,
+    /// The database, the name without its hash tag, and the options of each feed that the target gets.
+    feeds: Vec<(u64, Argv)>,
+    /// The feeds of earlier shards to which no feed of the current shard is equal so far.
+    unmatched: Vec<(u64, Argv)>,
+}
+
+impl SourceShards {
+    /// Records that the next items are from the shard `name`. Returns the number of shards so far.
+    pub(super) fn begin(&mut self, name: &str) -> usize {
+        if self.names.insert(name.to_owned()) {
+            self.unmatched.clone_from(&self.feeds);
+        }
+        self.names.len()
+    }
+
+    /// Takes a `FEED SET` command, and returns whether the target needs it. Equal feeds of different
+    /// shards have recorded different events, but in one target each would record all of them.
+    pub(super) fn add_feed(&mut self, db: u64, command: &Argv) -> bool {
+        let (key, options) = (&command[2], &command[3..]);
+        let name = key.strip_suffix(b"}").and_then(|it| it.rsplitn(2, |byte| *byte == b'{').nth(1));
+        let feed = (db, [&[name.unwrap_or(key).to_vec()], options].concat());
+        let equal = self.unmatched.iter().position(|it| *it == feed);
+        match equal {
+            Some(at) => drop(self.unmatched.swap_remove(at)),
+            None => self.feeds.push(feed),
+        }
+        equal.is_none()
+    }
 }
 
 /// Selects the steps for one shard.

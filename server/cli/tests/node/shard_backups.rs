@@ -75,6 +75,32 @@ fn backup_of_all_shards_is_restored_to_the_current_owners() {
 }
 
 #[test]
+fn one_node_records_each_event_once_for_equal_feeds_of_all_shards() {
+    let shards = Shards::start(2, 1, &[]);
+    let (a, dir) = (&shards.nodes[0][0], shards.dir.path().display());
+    let feeds =
+        ["audit", "events"].map(|it| check(Some(a), &format!("shard feed {it} EVENTS $"), 0, it));
+    let other = format!("alerts:{}", shards.key(1, ""));
+    expect(&shards, 1, &format!("FEED SET {other} EVENTS $ LOCAL"), "OK");
+    check(Some(a), &format!("backup {dir}/all"), 0, "2 shards");
+    let loads = [format!("restore {dir}/all"), format!("import --from 127.0.0.1:{}", a.port)];
+    for (at, load) in loads.iter().enumerate() {
+        let whole = Node::start(&shards.dir.path().join(at.to_string()), &[]);
+        let mut client = whole.client();
+        let output = check(Some(&whole), load, 0, "an equal feed of another shard");
+        assert!(!output.contains("covers only"), "{output}");
+        assert_eq!(query(&mut client, "SET foo 1"), "OK");
+        assert_eq!(query(&mut client, &format!("XLEN {other}")), "1");
+        for streams in &feeds {
+            let lengths = streams.lines().map(|key| query(&mut client, &format!("XLEN {key}")));
+            let mut lengths: Vec<_> = lengths.collect();
+            lengths.sort(); // an import reads the shards in any order
+            assert_eq!(lengths, ["0", "1"], "{load}");
+        }
+    }
+}
+
+#[test]
 fn file_of_one_shard_does_not_bring_back_a_deleted_user() {
     let shards = Shards::start(2, 1, &[]);
     let (b, dir) = (Some(&shards.nodes[1][0]), shards.dir.path().display());

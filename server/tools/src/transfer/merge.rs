@@ -86,11 +86,8 @@ impl<'a> MergedFeed<'a> {
 
     /// Adds an item of a shard's data. A library that an earlier shard also has is left out.
     pub(super) fn push_item(&mut self, item: RdbItem) -> Result<(), SourceError> {
-        match item {
-            RdbItem::Shard(shard) => {
-                self.steadfast_shards.push(shard.slots);
-                return Ok(());
-            }
+        match &item {
+            RdbItem::Shard(shard) => self.steadfast_shards.push(shard.slots.clone()),
             // The limit of one shard says nothing about the size of all of them.
             RdbItem::DataLimit(_) if !self.steadfast_shards.is_empty() => return Ok(()),
             RdbItem::User(_) if self.steadfast_shards.len() > 1 => return Ok(()), // all have the same

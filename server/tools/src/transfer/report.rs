@@ -67,8 +67,8 @@ pub(super) enum TransferError {
     UncoveredSlots(SlotSet),
     #[error(
         "the data covers only some shards, but --empty-first can delete functions and indexes that \
-         the others need. Nothing was changed. Restore the data of all shards, or delete the keys of \
-         this shard first"
+         the others need. Nothing was changed. Restore the data of all shards, or use `steadfast \
+         import FILE --keep`, which overwrites only the keys in the file"
     )]
     PartialFlush,
     #[error("cannot reach the target node {address}: {}. Nothing was changed", io_error_message(.source))]
