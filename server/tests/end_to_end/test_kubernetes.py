@@ -18,6 +18,7 @@ from harness.helm_release import PODS, Release, Writer, documented, eventually, 
 from harness.kubernetes import CORE, kubernetes
 from harness.machine import ADDRESS, NEXT_TAG
 from harness.processes import Processes
+from harness.workers import Workers
 from production.data import Data
 
 pytestmark = [pytest.mark.full, pytest.mark.kubernetes, pytest.mark.timeout(1200)]
@@ -539,9 +540,45 @@ def test_shards_are_installed_resized_and_restored(api, release, bucket):
     uninstall()
     shell(documented("Uninstall"))
     release.deploy("--wait")
-    for shard, name in SHARDS.items():
-        shell(documented("Restore from a bucket").replace(PODS[0], f"{name}-0").replace("/cache", f"/cache/{shard}"))
+    shell(documented("Restore shards"))
     check(1, password="other")
+
+
+def test_shards_are_added_and_removed_while_a_client_writes(release):
+    def write():
+        key = f"written:{len(written)}"
+        client.set(key, key)
+        written[key] = key
+        time.sleep(0.02)  # leaves CPU time for Kubernetes
+
+    def check(names):
+        release.configure(shards=len(names))
+        release.wait()
+        status = json.loads(release.execute(f"{SHARDS['a']}-0", "steadfast", "shard", "status", "--json"))
+        assert [shard["name"] for shard in status["shards"] if shard["keys"]] == list(names)
+        assert release.connect_to_shards().mget_nonatomic(list(written)) == list(written.values())
+
+    add = documented("Change the number of shards")
+    remove, lower, delete_volumes = documented("Change the number of shards", 1).strip().splitlines()
+    release.deploy(shards=2, replicas=1)
+    release.wait()
+    client, written = release.connect_to_shards(), dict(KEYS)
+    client.mset_nonatomic(written)
+    with Workers([write]) as writer:
+        shell(add)
+        writer.wait_for_progress(50)
+    check("abc")
+
+    assert "run 'steadfast shard remove c' first" in shell(lower, fails=True)
+    with Workers([write]) as writer:
+        shell(remove)
+        writer.wait_for_progress(50)
+    shell(lower)
+    check("ab")
+
+    shell(f"{delete_volumes} --ignore-not-found")  # each shard has only one pod
+    shell(add)
+    check("abc")
 
 
 def test_upgrade_completes_an_installation_of_shards_with_tls(release, tmp_path):

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import functools
 import itertools
 import json
 import random
@@ -138,10 +139,11 @@ class Release:
 
     def connect_to_shards(self, **options):
         """Connects a cluster client through the client Service. The tests cannot resolve the names of the pods."""
-        seed, addresses = self.connect(**options).get_connection_kwargs(), self.addresses()
+        seed = self.connect(**options).get_connection_kwargs()
 
+        @functools.cache  # redis-py calls this for every slot
         def resolve(address):
-            return addresses[address[0].split(".")[0]], address[1]
+            return self.addresses()[address[0].split(".")[0]], address[1]
 
         return redis.RedisCluster(seed["host"], password=seed["password"], decode_responses=True, address_remap=resolve, **self.tls)
 
