@@ -35,21 +35,32 @@ pub(super) struct PrefetchCache {
 #[derive(Debug)]
 struct PrefetchedKey {
     bytes: Range<usize>,
-    tail: u32,
+    tail: u64,
     slot: u16,
     hash: u64,
 }
 
 impl PrefetchedKey {
-    #[inline]
+    /// Compares eight bytes at a time, because a call of `memcmp` costs more for a key of usual length.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs for every lookup
     fn matches(&self, key: &[u8], bytes: &[u8]) -> bool {
-        self.tail == tail_of(key) && bytes[self.bytes.clone()] == *key
+        self.tail == tail_of(key) && {
+            let own = &bytes[self.bytes.clone()];
+            // The tail covers the bytes after these words.
+            let words = key[..key.len().saturating_sub(1)].as_chunks::<8>().0;
+            own.len() == key.len() && words.iter().zip(own.as_chunks().0).all(|(a, b)| a == b)
+        }
     }
 }
 
-/// Returns the last four bytes of a key, which distinguish most keys cheaply.
-fn tail_of(key: &[u8]) -> u32 {
-    key.last_chunk().map_or(0, |tail| u32::from_le_bytes(*tail))
+/// Returns the last eight bytes of a key, or all of a shorter one. They distinguish most keys.
+#[inline]
+fn tail_of(key: &[u8]) -> u64 {
+    match key.last_chunk() {
+        Some(tail) => u64::from_le_bytes(*tail),
+        None => key.iter().fold(0, |tail, byte| tail << 8 | u64::from(*byte)),
+    }
 }
 
 impl Keyspace {
@@ -130,6 +141,23 @@ impl Keyspace {
 mod tests {
     use super::*;
     use crate::base::rng::Rng;
+
+    #[test]
+    fn cached_key_matches_only_the_same_bytes() {
+        let zeros = [0; 26];
+        for length in 0..zeros.len() {
+            let (bytes, tail) = (0..length, tail_of(&zeros[..length]));
+            let cached = PrefetchedKey { bytes, tail, slot: 0, hash: 0 };
+            for other in 0..zeros.len() {
+                assert_eq!(cached.matches(&zeros[..other], &zeros), other == length);
+            }
+            for at in 0..length {
+                let mut key = zeros;
+                key[at] = 1;
+                assert!(!cached.matches(&key[..length], &zeros), "byte {at} of {length}");
+            }
+        }
+    }
 
     /// Covers wrong predictions, any lookup order, and a change of the hash key.
     #[test]
