@@ -111,7 +111,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: >-
-            The recovered shard {{ $labels.shard }} of {{ $labels.job }} serves no key until it reaches all other shards.
+            The recovered shard {{ $labels.shard }} of {{ $labels.job }} serves no key until its slots are confirmed.
             Run `steadfast shard status`
       # `steadfast archive` and `steadfast backup --every` serve these metrics. Of a cluster's archivers, one is enough.
       # The tools have no label `shard`, so the scrape configuration must add it, or use a job for each shard.

@@ -29,6 +29,7 @@ use crate::base::reply::Reply;
 use crate::commands::server::acl;
 use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
 use crate::entry::UnblockMode;
+use crate::shard::Layout;
 use crate::spec::local_commands::CLIENT_UNBLOCK;
 use crate::state::State;
 use crate::state::eviction::{EVICT, MAKE_ROOM, REMOVED, USED};
@@ -164,7 +165,9 @@ impl Executor<'_> {
             }
             [USED, pairs @ ..] => merge_read_reports(self.state, db, pairs),
             [CONFIGURE, arguments @ ..] => {
+                // An operator may need the new password to list the shards. The version stays low.
                 if arguments.len() > 1
+                    && !self.state.shard().is_some_and(Layout::may_lack_shards)
                     && let Err(error) = shard::begin_change(self.state)
                 {
                     return Ok(Some(Reply::Error(error)));

@@ -17,6 +17,10 @@ use crate::spec::Flags;
 /// The index of the shard that orders all changes to the users, settings, queue rules and indexes.
 pub const CONFIGURATION_SHARD: usize = 0;
 
+/// The version of the definitions of a recovered shard that may have forgotten other shards. It is
+/// lower than theirs, so their definitions replace its own.
+pub const UNCONFIRMED_VERSION: u64 = 1;
+
 const INVALID_LAYOUT: ReplyError = ReplyError::from_static(
     "ERR the layout is invalid; no slot was assigned. It needs 1 to 64 shards with different names \
      and cluster ids, whose ascending ranges cover all slots. Use `steadfast shard create`",
@@ -47,6 +51,10 @@ const CANNOT_GIVE_UP: ReplyError = ReplyError::from_static(
 const REPAIRING: ReplyError = ReplyError::from_static(
     "CLUSTERDOWN this shard was recovered, and serves once every other shard has confirmed its \
      slots; the command was not applied. See `steadfast shard status`",
+);
+const MAY_LACK_SHARDS: ReplyError = ReplyError::from_static(
+    "CLUSTERDOWN this shard was recovered, and may have forgotten other shards; the command was not \
+     applied. Repeat `steadfast shard add` if there are any, and otherwise `steadfast shard create`",
 );
 const SLOTS_MOVING: ReplyError = ReplyError::from_static(
     "TRYAGAIN some slots of this shard are moving; the command was not applied. Retry it",
@@ -87,6 +95,9 @@ pub(crate) struct LayoutRecord {
     /// since an older `WATCH`.
     #[prost(uint64, tag = "12")]
     pub(crate) watch_revision_min: u64,
+    /// See [`Layout::may_lack_shards`].
+    #[prost(bool, tag = "13")]
+    pub(crate) may_lack_shards: bool,
 }
 
 impl LayoutRecord {
@@ -269,9 +280,21 @@ impl Layout {
         self.record.needs_repair
     }
 
+    /// Returns whether this shard was recovered to a state in which it was the only one. No other
+    /// shard can then confirm its slots, so the repair waits until an operator lists the shards.
+    pub const fn may_lack_shards(&self) -> bool {
+        self.record.may_lack_shards
+    }
+
     /// The last move that this shard was asked to make.
     pub const fn plan(&self) -> Option<&MovePlan> {
         self.record.plan.as_ref()
+    }
+
+    /// The slots of the last move that still belong to this shard.
+    pub fn remaining_slots(&self) -> SlotSet {
+        let planned = self.plan().and_then(|plan| SlotSet::parse(&plan.slots));
+        planned.unwrap_or_default().intersection(&self.owned_slots())
     }
 
     /// The batch that this shard is sending.
@@ -312,8 +335,7 @@ impl Layout {
     fn refusal(&self, slot: u16) -> ReplyError {
         match self.record.position {
             None => NO_SLOTS,
-            Some(_) if self.needs_repair() => REPAIRING,
-            Some(_) => not_served(slot),
+            Some(_) => self.check_not_repairing().err().unwrap_or_else(|| not_served(slot)),
         }
     }
 
@@ -325,7 +347,7 @@ impl Layout {
     pub fn check_all_slots(&self, flags: Flags) -> Result<()> {
         match (self.needs_repair(), self.frozen.is_empty()) {
             _ if !flags.intersects(Flags::ALL_SLOTS | Flags::ALL_SHARDS) => Ok(()),
-            (true, _) => Err(REPAIRING),
+            (true, _) => self.check_not_repairing(),
             (_, false) if !is_injected(Canary::FlushDuringMove) => Err(SLOTS_MOVING),
             _ => Ok(()),
         }
@@ -361,6 +383,7 @@ impl Layout {
         }
         Ok(self.with(|record| {
             self.members().zip(map.shards).for_each(|(at, shard)| record.map.shards[at] = shard);
+            record.may_lack_shards = false;
         }))
     }
 
@@ -420,8 +443,16 @@ impl Layout {
         })
     }
 
-    pub(crate) const fn check_not_repairing(&self) -> Result<()> {
-        if self.needs_repair() { Err(REPAIRING) } else { Ok(()) }
+    /// Checks that this shard does not wait for a confirmation of its slots.
+    ///
+    /// # Errors
+    /// It was recovered, and does.
+    pub const fn check_not_repairing(&self) -> Result<()> {
+        match (self.needs_repair(), self.may_lack_shards()) {
+            (false, _) => Ok(()),
+            (true, false) => Err(REPAIRING),
+            (true, true) => Err(MAY_LACK_SHARDS),
+        }
     }
 
     /// Returns the layout with what only `other` knows about shards and slots. A new shard joins the
@@ -439,6 +470,7 @@ impl Layout {
             return Some(layout).filter(|it| it.served.is_empty()).ok_or(NOT_LISTED);
         };
         record.map.merge_shards(theirs).ok_or(ALREADY_ASSIGNED)?;
+        record.may_lack_shards &= record.map.shards.len() == self.shards().len();
         // The target may report a batch before this shard has logged its end.
         let committed = self.outgoing().is_some_and(|it| it.phase() == BatchPhase::Committed);
         record.map.rewrite(|slot, old| {

@@ -126,9 +126,11 @@ impl SlotMap {
             && self.ranges.iter().all(|range| (range.owner as usize) < self.shards.len())
     }
 
-    /// Returns whether no slot has moved, and no shard was added.
+    /// Returns whether no slot has moved, and no shard was added or removed.
     pub(super) fn is_initial(&self) -> bool {
-        self.ranges.len() == self.shards.len() && self.ranges.iter().all(|it| it.epoch == 0)
+        self.ranges.len() == self.shards.len()
+            && self.ranges.iter().all(|it| it.epoch == 0)
+            && self.shards.iter().all(|it| !it.is_removed)
     }
 
     pub(super) fn ranges(&self) -> impl Iterator<Item = (Range<u16>, SlotRange)> {

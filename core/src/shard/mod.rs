@@ -13,7 +13,7 @@ mod slots;
 
 pub use crate::base::key_hash::tag_for_slot;
 pub(crate) use layout::LayoutRecord;
-pub use layout::{CONFIGURATION_SHARD, Layout};
+pub use layout::{CONFIGURATION_SHARD, Layout, UNCONFIRMED_VERSION};
 pub use map::{SHARDS_MAX, Shard, is_valid_name};
 pub use moves::{Batch, BatchPhase, MovePlan};
 pub use slot_set::SlotSet;

@@ -531,6 +531,48 @@ fn recovered_configuration_shard_can_give_up_a_shard_that_is_gone() {
 }
 
 #[test]
+fn shard_that_has_given_up_the_others_can_be_recovered_again() {
+    let (mut a, _) = shards();
+    a.recover();
+    assert_eq!(a.query("SHARD LEAVE b"), "Ok");
+    a.recover();
+    assert_eq!([a.query("SHARD ASSIGN a a 0 16383 -"), ask(&mut a, "REPAIR 0 0")], ["Ok"; 2]);
+    assert_eq!(a.query("SET a 1"), "Ok");
+}
+
+#[test]
+fn recovered_only_shard_serves_once_it_knows_whether_there_are_others() {
+    let [mut a, mut alone, mut forgetful] = [0; 3].map(|_| {
+        let mut shard = TwoGateways::of(world::<0xA>);
+        assert_eq!(
+            ["SET b old", "SHARD ASSIGN a a 0 16383 -"].map(|it| shard.query(it)),
+            ["Ok"; 2]
+        );
+        shard
+    });
+    let mut b = TwoGateways::of(world::<0xB>);
+    assert_eq!([a.query("SHARD ADDSHARD b b -"), b.query("SHARD NAME b")], ["Ok"; 2]);
+    assert_eq!(merge(&mut b, &a), "Ok");
+    for shard in [&mut alone, &mut forgetful] {
+        shard.recover();
+        assert_eq!(code(&ask(shard, "REPAIR 0 0")), "-TRYAGAIN");
+        for line in ["GET b", "FLUSHALL", "SHARD ADDSHARD c c -", "ACL DELUSER ann"] {
+            assert!(shard.query(line).contains("may have forgotten other shards"), "{line}");
+        }
+    }
+    assert_eq!(
+        [alone.query("SHARD ASSIGN a a 0 16383 -"), ask(&mut alone, "REPAIR 0 0")],
+        ["Ok"; 2]
+    );
+    assert_eq!(alone.query("GET b"), "old");
+
+    move_slot(&mut a, &mut b);
+    repair(&mut forgetful, &mut b);
+    assert_eq!([forgetful.query("GET c"), forgetful.query("KEYS *")], ["Nil", "[]"]);
+    assert_eq!(layout(&forgetful).owner_of(SLOT), Some(1));
+}
+
+#[test]
 fn remaining_shards_stay_ahead_of_the_tokens_of_a_removed_one() {
     let (mut a, mut b) = shards();
     plan(&mut b, "8192-16383");

@@ -9,7 +9,7 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
 
-use super::{NodeView, SectionContext, SectionFields};
+use super::{NodeView, SectionContext, SectionFields, topology};
 use crate::shard::LinkProblems;
 
 /// How long a starting node may apply no entry, although it has a leader.
@@ -270,7 +270,19 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
              `steadfast shard add`",
         );
     }
-    if layout.needs_repair() {
+    if topology::has_forgotten_shard(node) {
+        warn(
+            "shard-recovering",
+            "this shard was recovered, and serves no key because it has forgotten a running shard. \
+             Repeat `steadfast shard add`",
+        );
+    } else if layout.may_lack_shards() {
+        warn(
+            "shard-recovering",
+            "this shard was recovered, and serves no key because it may have forgotten other shards. \
+             Repeat `steadfast shard add` if there are any, and otherwise `steadfast shard create`",
+        );
+    } else if layout.needs_repair() {
         warn(
             "shard-recovering",
             "this shard was recovered, and serves no key until every other shard has confirmed its \

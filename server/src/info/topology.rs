@@ -243,8 +243,13 @@ pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard
 /// If this shard is moving slots, returns the name of their target and the slots that have not moved.
 pub(crate) fn open_move(layout: &Layout) -> Option<(&str, SlotSet)> {
     let plan = layout.plan().filter(|plan| plan.is_running)?;
-    let remaining = SlotSet::parse(&plan.slots)?.intersection(&layout.owned_slots());
-    Some((&layout.shards()[plan.target as usize].name, remaining))
+    Some((&layout.shards()[plan.target as usize].name, layout.remaining_slots()))
+}
+
+/// Returns whether this shard was recovered, and knows of no other although one has connected.
+pub(crate) fn has_forgotten_shard(node: NodeView<'_>) -> bool {
+    node.replica.machine().shard().is_some_and(Layout::may_lack_shards)
+        && node.front.links.as_ref().is_some_and(|links| links.has_met_unknown_shard())
 }
 
 fn is_available(node: NodeView<'_>) -> bool {

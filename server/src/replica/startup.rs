@@ -221,8 +221,12 @@ impl Startup {
                  flags and config files do not specify one"
             );
         }
-        let shard = replica.machine.shard().and_then(Layout::local_index);
-        if !changes.is_empty() && shard.is_some_and(|it| it != CONFIGURATION_SHARD) {
+        // A recovered configuration shard must not change old definitions, which would then spread.
+        let is_shared = |layout: &Layout| {
+            layout.needs_repair()
+                || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
+        };
+        if !changes.is_empty() && replica.machine.shard().is_some_and(is_shared) {
             self.shared_changes =
                 SharedChanges::Due(configure_request(NO_RECORD.to_vec(), changes));
             return;

@@ -80,6 +80,7 @@ pub(crate) struct Links {
     /// Notified when the outbox has removed a link.
     overflowed: Notify,
     overflow_count: Cell<u64>,
+    has_met_unknown_shard: Cell<bool>,
     faults: RefCell<Faults>,
     input: Semaphore,
     copies: Semaphore,
@@ -112,6 +113,7 @@ impl Links {
             has_output: Notify::new(),
             overflowed: Notify::new(),
             overflow_count: Cell::new(0),
+            has_met_unknown_shard: Cell::new(false),
             faults: RefCell::default(),
             input: Semaphore::new(INPUT_BYTES_MAX),
             copies: Semaphore::new(COPIES_MAX),
@@ -143,6 +145,11 @@ impl Links {
     /// Returns how many links were closed because too many published messages were waiting.
     pub(crate) const fn overflow_count(&self) -> u64 {
         self.overflow_count.get()
+    }
+
+    /// Returns whether a shard that the layout did not list has ever connected to this process.
+    pub(crate) const fn has_met_unknown_shard(&self) -> bool {
+        self.has_met_unknown_shard.get()
     }
 
     /// Waits until `find` returns a value. It is called again after every change of a status.
@@ -356,6 +363,7 @@ impl Links {
             let directory = self.directory.borrow();
             directory.others().find(|shard| directory.id_of(*shard) == peer)
         };
+        self.has_met_unknown_shard.update(|has_met| has_met || shard.is_none());
         let link =
             self.open_link(shard.ok_or(io::ErrorKind::PermissionDenied)?, Direction::Accepted);
         keep_open.set(true);

@@ -112,7 +112,8 @@ pub(super) fn slot_of_request(request: &Request<'_>, slot_of_keys: Option<u16>) 
 }
 
 /// Checks that this shard may run a command, which must run next.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always)] // runs for every write
 pub(super) fn admit_command(
     state: &mut State,
     spec: &CommandSpec<Handler>,
@@ -143,11 +144,12 @@ fn admit_other_command(
 /// changes its own definitions.
 ///
 /// # Errors
-/// Another shard is the configuration shard.
+/// Another shard is the configuration shard, or may have newer definitions that this one has forgotten.
 #[cold]
 pub(super) fn begin_change(state: &mut State) -> Result<()> {
     let Some(layout) = state.shard() else { return Ok(()) };
     match layout.local_index() {
+        _ if layout.may_lack_shards() => layout.check_not_repairing(),
         Some(CONFIGURATION_SHARD) => {
             raise_version(state);
             Ok(())
@@ -215,13 +217,17 @@ pub(super) fn run(state: &mut State, arguments: &[&[u8]], sink: &mut dyn Sink) -
         }
         _ => return Err(ReplyError::SYNTAX),
     };
+    let is_confirmed_alone =
+        arguments[0] == b"ASSIGN" && state.shard().is_some_and(Layout::may_lack_shards);
     put_layout(state, &layout);
     // A repair asks only the remaining shards for their highest token.
     let removed = layout.shards().iter().map(|shard| shard.last_revision).max();
     if let Some(revision) = removed.filter(|it| *it > state.revision) {
         moves::raise_revision(state, revision);
     }
-    if layout.local_index() == Some(CONFIGURATION_SHARD) && layout.version() == 0 {
+    if layout.local_index() == Some(CONFIGURATION_SHARD) && layout.version() == 0
+        || is_confirmed_alone
+    {
         raise_version(state); // the other shards then fetch their first copy
     }
     Ok(())

@@ -32,7 +32,8 @@ use crate::machine::jobs::return_and_report;
 use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::{Executor, Outcome, Sink};
 use crate::shard::{
-    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet, not_served,
+    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet,
+    UNCONFIRMED_VERSION, not_served,
 };
 use crate::state::State;
 use crate::state::load::LoadPhase;
@@ -142,12 +143,16 @@ pub(super) fn check_no_load(state: &State) -> Result<()> {
 
 /// Stops a recovered shard from serving, because it may have forgotten that it gave slots away.
 pub(in crate::machine) fn begin_repair(state: &mut State) {
-    if state.shard().is_some_and(|layout| layout.others().next().is_some()) {
-        change_layout(state, |layout| {
-            layout.needs_repair = !is_injected(Canary::RecoveredShardServes);
-        });
-        state.commit();
-    }
+    let is_member = |layout: &&Layout| layout.local_index().is_some() && !layout.is_removed();
+    let Some(layout) = state.shard().filter(is_member) else { return };
+    let is_alone = layout.others().next().is_none();
+    change_layout(state, |layout| {
+        layout.needs_repair = !is_injected(Canary::RecoveredShardServes);
+        if is_alone {
+            (layout.may_lack_shards, layout.version) = (true, UNCONFIRMED_VERSION);
+        }
+    });
+    state.commit();
 }
 
 fn change_plan(state: &mut State, change: impl FnOnce(&mut MovePlan)) {
@@ -181,7 +186,7 @@ impl Executor<'_> {
             [b"DISCARD", source, number] => {
                 discard(self.state, layout, parse_number(source)?, parse_number(number)?);
             }
-            [b"REPAIR", revision, number] if layout.needs_repair() => {
+            [b"REPAIR", revision, number] if layout.needs_repair() && !layout.may_lack_shards() => {
                 self.repair(parse_number(revision)?, parse_number(number)?);
             }
             _ if layout.needs_repair() => return Err(REPAIRING),

@@ -119,7 +119,7 @@ fn one_command_recovers_all_shards_or_none() {
 }
 
 #[test]
-fn recovery_from_before_a_move_warns_and_ends_with_one_owner() {
+fn recovery_from_before_a_move_never_gives_a_slot_two_owners() {
     let mut shards = Shards::start(1, 1, &[]);
     let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
     assert_eq!(query(&mut a.client(), "SET foo old"), "OK");
@@ -139,13 +139,85 @@ fn recovery_from_before_a_move_warns_and_ends_with_one_owner() {
     check(None, &format!("{recover}/a1 --dir {dir}/old-b"), 1, "received the slots 12182");
     check(None, &format!("{recover}/old-a --accept-loss"), 0, "repeat `steadfast shard add`");
     let a = start_shard(&shards, "a", "new");
-    drop(a.client());
+    assert!(query(&mut a.client(), "GET foo").starts_with("-CLUSTERDOWN"));
+    let c = start_shard(&shards, "c", "c1");
+    drop(c.client());
+    let add_new = format!("shard add c=127.0.0.1:{}", c.port);
+    check(None, &create(&[("a", &a), ("b", &b)]), 1, "may have forgotten other shards");
+    for (line, code) in [("shard status", 2), ("shard rebalance", 1), (&add_new, 1)] {
+        check(Some(&a), line, code, "may have forgotten other shards");
+    }
     check(Some(&a), &add, 0, "has joined");
     assert_eq!(query(&mut a.client(), "GET foo"), format!("-MOVED 12182 127.0.0.1:{}", b.port));
     assert_eq!(query(&mut b.client(), "GET foo"), "new");
 
     // The old history of shard a has only slots of the empty shard, but the deployment is in use.
     check(Some(&a), &format!("restore --to latest --dir {dir}/a1"), 1, "--other-cluster");
+}
+
+/// Deletes the user `revoked`, and restarts the shard `a` from the archive `old`, with a new flag.
+fn revoke_and_recover(a: &mut Node, dir: &str) {
+    assert_eq!(query(&mut a.client(), "ACL DELUSER revoked"), "1");
+    a.kill();
+    fs::remove_dir_all(format!("{dir}/a1")).expect("remove the directory");
+    check(None, &format!("recover --dir {dir}/old --output {dir}/a1 --accept-loss"), 0, "");
+    a.restart_once_with(&["--maxmemory-policy", "allkeys-lfu"]);
+}
+
+fn assert_flag_holds_and_user_stays_deleted(nodes: [&Node; 2]) {
+    for mut client in nodes.map(Node::client) {
+        let mut policy = || query(&mut client, "CONFIG GET maxmemory-policy");
+        wait_for("the flag holds", || policy().contains("allkeys-lfu").then_some(()));
+        assert_eq!(query(&mut client, "ACL USERS"), "[default]");
+    }
+}
+
+#[test]
+fn new_flag_of_a_recovered_shard_does_not_bring_back_a_deleted_user() {
+    let mut shards = Shards::start(2, 1, &[]);
+    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
+    assert_eq!(query(&mut a.client(), "ACL SETUSER revoked"), "OK");
+    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old --once"), 0, "");
+    revoke_and_recover(&mut a, &dir);
+    assert_flag_holds_and_user_stays_deleted([&shards.nodes[1][0], &a]);
+}
+
+#[test]
+fn shard_that_has_forgotten_another_does_not_spread_its_old_state() {
+    let mut shards = Shards::start(1, 1, &[]);
+    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
+    assert_eq!(query(&mut a.client(), "ACL SETUSER revoked"), "OK");
+    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old --once"), 0, "");
+    let b = start_shard(&shards, "b", "b1");
+    drop(b.client());
+    let add = format!("shard add b=127.0.0.1:{}", b.port);
+    check(Some(&a), &add, 0, "has joined");
+    revoke_and_recover(&mut a, &dir);
+
+    assert!(query(&mut a.client(), "ACL SETUSER late").starts_with("-CLUSTERDOWN"));
+    check(Some(&a), &format!("backup {dir}/backup"), 1, "may have forgotten other shards");
+    let has_met_b = || run(Some(&a), "shard status").1.contains("has forgotten a running shard");
+    wait_for("shard b has connected", || has_met_b().then_some(()));
+    check(None, &create(&[("a", &a)]), 1, "is not the only one");
+    check(Some(&a), &add, 0, "has joined");
+    assert_flag_holds_and_user_stays_deleted([&b, &a]);
+}
+
+#[test]
+fn only_shard_serves_after_its_recovery_is_confirmed() {
+    let mut shards = Shards::start(1, 1, &[]);
+    assert_eq!(query(&mut shards.client(0), "SET foo kept"), "OK");
+    shards.nodes[0][0].kill();
+    let dir = shards.dir.path().display();
+    check(
+        None,
+        &format!("recover --dir {dir}/a1 --output {dir}/new"),
+        0,
+        "`steadfast shard create`",
+    );
+    let a = start_shard(&shards, "a", "new");
+    check(None, &create(&[("a", &a)]), 0, "is connected");
+    assert_eq!(query(&mut a.client(), "GET foo"), "kept");
 }
 
 #[test]

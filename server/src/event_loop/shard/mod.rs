@@ -23,7 +23,8 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Principal;
 use steadfast_core::machine::shard::{BATCH_TOO_LARGE, SHARD};
-use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS};
+use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS, UNCONFIRMED_VERSION};
+use steadfast_core::spec::local_commands::CLUSTER_ASSIGN;
 use steadfast_core::spec::{Flags, flags};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
@@ -85,6 +86,10 @@ const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
 );
 const SHARD_REMOVED: ReplyError = ReplyError::from_static(
     "CLUSTERDOWN this shard has been removed; the command was not applied. Connect to another shard",
+);
+const SHARD_FORGOTTEN: ReplyError = ReplyError::from_static(
+    "ERR this recovered shard is not the only one, because another has connected to it; nothing was \
+     changed. Repeat `steadfast shard add`, or stop the other shard for good and restart this node",
 );
 const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
     "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
@@ -195,6 +200,9 @@ fn admit_other_command(
         if found.flags().contains(Flags::ALL_SHARDS) && !call.in_multi && node.sharding.is_some() {
             return if has_joined(node) { Ok(()) } else { Err(NO_SLOTS) };
         }
+    }
+    if found.name() == CLUSTER_ASSIGN.name && topology::has_forgotten_shard(node.view()) {
+        return Err(SHARD_FORGOTTEN);
     }
     match (found.slot(argv)?, call.once) {
         (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read(found) => Ok(()),
@@ -493,6 +501,19 @@ impl ShardNode {
     /// Applies this node's changed flags and config files. The node serves once its own shard has
     /// them, so that it does not depend on any shard but the configuration shard.
     async fn change_for_startup(&self, change: &Command) {
+        let may_lack_shards = || self.with_layout(|it| Some(it.may_lack_shards())) == Some(true);
+        let is_unconfirmed = may_lack_shards();
+        self.apply_flags(change).await;
+        if is_unconfirmed {
+            // The definitions of a forgotten shard replace those with the changed flags.
+            while may_lack_shards() {
+                sleep(RETRY_PAUSE).await;
+            }
+            self.apply_flags(change).await;
+        }
+    }
+
+    async fn apply_flags(&self, change: &Command) {
         let version = loop {
             let outcome = self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await;
             match outcome.map(|response| response.to_reply().map(|_| response.version)) {
@@ -564,9 +585,9 @@ impl ShardNode {
         let shards = self.members();
         match shards.iter().filter_map(|at| self.links.version_of(*at)).max() {
             Some(newest) => newest <= self.version(),
-            None => {
-                shards.len() == 1 || self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT
-            }
+            None if shards.len() == 1 => true,
+            None if self.version() == UNCONFIRMED_VERSION => false,
+            None => self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT,
         }
     }
 

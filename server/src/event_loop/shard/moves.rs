@@ -84,7 +84,7 @@ impl ShardNode {
         self.is_leader().then_some(())?;
         self.with_layout(|layout| {
             if layout.needs_repair() {
-                return Some(Work::Repair);
+                return (!layout.may_lack_shards()).then_some(Work::Repair);
             }
             if let Some(batch) = layout.outgoing() {
                 return Some(Work::Send(batch));

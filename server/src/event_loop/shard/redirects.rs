@@ -214,7 +214,9 @@ pub(in crate::event_loop) fn check_read(
         _ if is_injected(Canary::SlotOwnerUncheckedByReads) => return Ok(true),
         ReadPurpose::Command | ReadPurpose::Script | ReadPurpose::Watch => found.slot(argv)?,
         ReadPurpose::Search | ReadPurpose::SearchPart => None,
-        ReadPurpose::SearchAllShards | ReadPurpose::Dump | ReadPurpose::Publish => return Ok(true),
+        // A backup would claim slots that this shard may have given away.
+        ReadPurpose::Dump => return layout.check_not_repairing().map(|()| true),
+        ReadPurpose::SearchAllShards | ReadPurpose::Publish => return Ok(true),
     };
     let Err(error) = layout.check_slot(slot).and_then(|()| layout.check_all_slots(found.flags()))
     else {

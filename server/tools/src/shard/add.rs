@@ -27,11 +27,11 @@ pub(super) fn run(
     if first.report().shards.len() + unlisted.count() > SHARDS_MAX {
         return Err(ShardError::TooManyShards);
     }
+    // A recovered configuration shard may have forgotten these shards, and their slots.
+    let mut joined = added.iter().filter(|shard| shard.layout().deployment_id().is_some());
+    joined.try_for_each(|shard| first.merge(shard.layout()))?;
+    first.check_knows_shards()?;
     for shard in &mut added {
-        if shard.layout().deployment_id().is_some() {
-            // A recovered configuration shard may have forgotten this shard, and its slots.
-            first.merge(shard.layout())?;
-        }
         if first.layout().needs_repair() && first.report().shard(shard.name()).is_some() {
             continue;
         }

@@ -82,7 +82,7 @@ pub(crate) fn run_if_needed(
     timeout: Duration,
 ) -> Result<(), ShardError> {
     let mut clients = connect_all(options, shards, timeout)?;
-    if clients.iter().any(|client| client.layout().shards().is_empty()) {
+    if clients.iter().any(|it| it.layout().shards().is_empty() || it.layout().may_lack_shards()) {
         return run(options, shards, timeout).map(drop);
     }
     clients.retain(|client| !client.layout().is_removed());
@@ -155,6 +155,10 @@ fn check_layout(report: &ShardReport, all: &[&ShardReport]) -> Result<(), ShardE
     let has_same_names = report.shards.iter().map(|it| &it.name).eq(all.iter().map(|it| &it.name));
     let has_first_slots =
         || report.shards.iter().enumerate().all(|(at, it)| it.slots == [slots(at, all.len())]);
+    if !has_same_names && report.layout.may_lack_shards() {
+        // The usual advice, to list only the shards of the layout, would give slots two owners.
+        return Err(ShardError::MayLackShards(report.name.clone()));
+    }
     if !has_same_names || all.iter().any(|it| it.shards.is_empty()) && !has_first_slots() {
         let shards = report.shards.iter().map(|it| format!("{} {}", it.name, it.slot_ranges()));
         let layout = shards.collect::<Vec<_>>().join(", ");

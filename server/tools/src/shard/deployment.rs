@@ -75,7 +75,10 @@ impl ShardClient {
             .map_err(|source| ShardError::Unavailable { name: name(), source })?;
         match &node.report.layout {
             layout if layout.shards().is_empty() => Err(ShardError::NotJoined(name())),
-            layout if layout.needs_repair() => Err(ShardError::Recovering(name())),
+            // `steadfast shard add` must reach a shard that may have forgotten the others.
+            layout if layout.needs_repair() && !layout.may_lack_shards() => {
+                Err(ShardError::Recovering(name()))
+            }
             _ => Ok(Self { candidates, node, has_failed: false, timeout }),
         }
     }
@@ -95,6 +98,12 @@ impl ShardClient {
 
     pub(super) const fn layout(&self) -> &Layout {
         &self.node.report.layout
+    }
+
+    /// Checks that this shard does not wait for an operator to list the shards.
+    pub(super) fn check_knows_shards(&self) -> Result<(), ShardError> {
+        let error = || ShardError::MayLackShards(self.name().to_owned());
+        if self.layout().may_lack_shards() { Err(error()) } else { Ok(()) }
     }
 
     /// Runs `action` once, and then fetches a report.

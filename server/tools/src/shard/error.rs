@@ -102,6 +102,12 @@ pub(crate) enum ShardError {
     )]
     Recovering(String),
     #[error(
+        "shard {0} was recovered, and may have forgotten other shards. Nothing was changed. First \
+         run `steadfast shard add` for the shards that had joined. Run `steadfast shard create` with \
+         shard {0} alone only if no other shard has slots, because both would serve them"
+    )]
+    MayLackShards(String),
+    #[error(
         "there is no shard {0}. Nothing was changed. `steadfast shard status` lists the shards"
     )]
     UnknownShard(String),

@@ -138,6 +138,7 @@ pub(super) fn describe_slots(shards: &[ShardClient]) -> String {
 fn connect(seed: &NodeArgs, options: &MoveOptions) -> Result<Deployment, ShardError> {
     let mut deployment = Deployment::connect(seed, &[], options.timeout())?;
     for shard in &mut deployment.shards {
+        shard.check_knows_shards()?;
         let Some(state) = MoveState::of(shard.layout()).filter(|it| it.is_open) else { continue };
         if options.dry_run {
             return Err(ShardError::Moving(shard.name().to_owned()));

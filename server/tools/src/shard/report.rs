@@ -63,12 +63,11 @@ pub(super) struct MoveState<'a> {
 impl<'a> MoveState<'a> {
     pub(super) fn of(layout: &'a Layout) -> Option<Self> {
         let plan = layout.plan()?;
-        let slots = SlotSet::parse(&plan.slots)?;
         Some(Self {
             plan,
             target: &layout.shards()[plan.target as usize].name,
-            remaining: slots.intersection(&layout.owned_slots()),
-            slots,
+            slots: SlotSet::parse(&plan.slots)?,
+            remaining: layout.remaining_slots(),
             is_open: plan.is_running || layout.outgoing().is_some(),
         })
     }

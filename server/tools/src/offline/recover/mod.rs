@@ -259,15 +259,19 @@ fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
             "Wrote {dir}, but shard {name} had been removed. It has no keys, and need not be started."
         );
     }
-    let next = if layout.needs_repair() {
+    let next = if layout.may_lack_shards() {
+        format!(
+            "At entry {to}, this shard knew of no other. It serves no key until you repeat `steadfast shard add` for the shards that \
+             were added later, or `steadfast shard create` if there are none."
+        )
+    } else if layout.needs_repair() {
         format!(
             "The shard serves once it has reached all other shards. If their addresses have changed too, run `steadfast shard create`. \
              It then deletes the keys of the slots that have left it since entry {to}. The slots that have arrived since then are empty."
         )
     } else {
         format!(
-            "Warning: at entry {to}, this shard knew of no other, so it waits for none. If shards were added later, repeat \
-             `steadfast shard add` before clients connect, or two shards serve the same slots."
+            "At entry {to}, this shard had not joined a deployment, so it has no slots and no keys."
         )
     };
     format!(
