@@ -15,7 +15,7 @@ from harness.cluster_clients import Applications, write_documents
 from harness.plain_client import connect
 from harness.shards import Shards
 
-from .data import MB, Data
+from .data import ELEMENT_BYTES, ELEMENTS, MB, Data
 from .deployment import CPUS, TIMEOUT_SECONDS
 from .procedures import Procedure
 from .run import Checks
@@ -87,7 +87,8 @@ class ShardedRun(Checks):
             self._limit_cpu(self._shards.add())
             self._shards.rebalance()
         sizes = [connect(shard.leader().port).info("memory")["used_memory"] for shard in self._shards]
-        assert min(sizes) > 0.6 * max(sizes), f"the shards have {sizes} bytes"
+        sizes[0] -= ELEMENTS * ELEMENT_BYTES  # the slot of the collection is too large to move
+        assert min(sizes) > 0.85 * max(sizes), f"without the collection, the shards have {sizes} bytes"
         assert len({self._shards.owner(tag) for tag in TAGS}) == 2, "no slot of the clients has moved"
 
     def execute(self):
