@@ -5,11 +5,13 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # .ci/install puts programs here. To reuse them between clones, set STEADFAST_TOOLS to a directory outside the clone.
 tools=$(realpath --canonicalize-missing "${STEADFAST_TOOLS:-$target/tools}")
 export STEADFAST_TOOLS=$tools
+version=$(sed --quiet 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# Where the format number is defined.
+format_file=core/base/src/format.rs format_line='^pub const FORMAT: u8 = '
 
-# Builds the named binaries in the release profile. Selecting the whole workspace gives every build the same dependency features as
-# `cargo run --release`; with `--package`, Cargo would compile the dependencies again.
-build_release() {
-  cargo build --release --locked --workspace "${@/#/--bin=}"
+# Builds a binary in target/debug, from the libraries of `cargo test`. With `--package`, Cargo would compile the dependencies again.
+build_dev() {
+  cargo build --locked --workspace --bin "$1"
 }
 
 # emulate_arm64 BINARY SCRIPT: writes a script that runs the binary under QEMU.
@@ -28,7 +30,9 @@ select_steps() {
   fi
   for name in "$@"; do
     if [[ " ${steps[*]} " != *" $name "* ]]; then
-      printf 'Usage: %s [--list | STEP...]\nSteps: %s\n' "$0" "${steps[*]}" >&2
+      printf '%s\n\nSteps: %s\n' "$(sed --quiet '1d; /^#/!q; s/^# \?//p' ".ci/${0##*/}")" "${steps[*]}" >&2
+      [[ $name != --help ]] || exit 0
+      printf '\n"%s" is not a step.\n' "$name" >&2
       exit 2
     fi
   done

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-const INPUTS: u64 = 3_000;
+const INPUTS: u64 = 1_000; // `.ci/full fuzz` tries many more
 const BYTES_MAX: u64 = 700;
 
 /// SplitMix64, so that every run uses the same inputs.

@@ -65,10 +65,10 @@ pub(crate) enum FatalError {
     )]
     OtherShard(String),
     #[error(
-        "this node cannot become part of a shard, because {0}. Nothing was changed. Start it \
-         without --shard, or give the shard new data directories."
+        "this node cannot become part of a shard, because its directory has files of Redis to \
+         import. Nothing was changed. Start it without --shard, or give the shard new data directories."
     )]
-    NotAShard(&'static str),
+    ImportIntoShard,
     /// The RDB file could not be written during a shutdown.
     #[error("{0}. This node had no persistence, so its data is lost")]
     FinalSave(#[source] Box<dyn std::error::Error + Send + Sync>),

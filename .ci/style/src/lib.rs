@@ -8,6 +8,10 @@ mod vocabulary;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use regex_automata::dfa::regex::Regex;
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
+
 const COLUMNS_MAX: usize = 140;
 /// Markers of unfinished work. An ignored test must give a reason, and CI runs every ignored test
 /// (see `.ci/run`).
@@ -39,6 +43,15 @@ fn files() -> Vec<PathBuf> {
     }
     found.sort();
     found
+}
+
+/// Returns a regular expression that finds any of `patterns` in bytes, without support for Unicode.
+fn any_pattern(patterns: &[&str]) -> Regex {
+    Regex::builder()
+        .syntax(syntax::Config::new().unicode(false).utf8(false))
+        .thompson(thompson::Config::new().utf8(false))
+        .build_many(patterns)
+        .expect("the patterns are valid")
 }
 
 fn rust_files() -> Vec<(PathBuf, String)> {
@@ -160,5 +173,20 @@ fn injected_bugs_stay_out_of_releases() {
         let on =
             manifest.lines().any(|line| line.starts_with("default") && line.contains("canaries"));
         assert!(!on, "{directory} enables injected bugs by default");
+    }
+}
+
+/// A check that makes an exception for a defect names its row, so that both are removed together.
+#[test]
+fn exemptions_name_a_listed_problem() {
+    let page = fs::read_to_string(root().join("docs/known-problems.md")).expect("the page exists");
+    let reference = any_pattern(&[r"[Kk]nown[\s/!#]+problem[\s/!#]+`[a-z-]+`"]);
+    for path in files() {
+        let text = fs::read(&path).expect("the file is readable");
+        for found in reference.find_iter(&text) {
+            let name = text[found.range()].split(|byte| *byte == b'`').nth(1);
+            let row = format!("\n| `{}` |", name.expect("the pattern has a name").escape_ascii());
+            assert!(page.contains(&row), "{}: docs/known-problems.md lacks{row}", path.display());
+        }
     }
 }

@@ -5,9 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use regex::bytes::{RegexBuilder, RegexSet, RegexSetBuilder};
-
-use super::{files, root};
+use super::{any_pattern, files, root};
 
 const RULES: &str = include_str!("banned-words.txt");
 const TEXT_EXTENSIONS: [&str; 12] =
@@ -55,10 +53,7 @@ fn identifiers_are_split_into_words() {
 fn no_file_uses_a_banned_word() {
     let rules = rules();
     let patterns: Vec<&str> = rules.iter().map(|(pattern, _)| *pattern).collect();
-    let any_rule = RegexBuilder::new(&patterns.join("|")).unicode(false).build();
-    let any_rule = any_rule.expect("the patterns are valid");
-    let each_rule: RegexSet =
-        RegexSetBuilder::new(&patterns).unicode(false).build().expect("the patterns are valid");
+    let any_rule = any_pattern(&patterns);
     let (root, mut findings) = (root(), Vec::new());
     for path in text_files() {
         let name = path.strip_prefix(&root).expect("the file is in the workspace").display();
@@ -67,9 +62,8 @@ fn no_file_uses_a_banned_word() {
         let text = split_identifiers(&text);
         for found in any_rule.find_iter(&text) {
             let line = text[..found.start()].split(|byte| *byte == b'\n').count() - 1;
-            let rule = each_rule.matches(found.as_bytes()).into_iter().next();
-            let (_, replacement) = rules[rule.expect("one of the rules has matched")];
-            let word = found.as_bytes().escape_ascii();
+            let (_, replacement) = rules[found.pattern()];
+            let word = text[found.range()].escape_ascii();
             findings.push(format!("{name}:{line}: replace \"{word}\" with: {replacement}"));
         }
     }

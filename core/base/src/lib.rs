@@ -1,6 +1,6 @@
 //! The part of the core that replication also needs: the format of a log entry, log time, and the
 //! hooks for the simulator. It is a separate crate, so that a change to a command does not rebuild
-//! replication. `steadfast_core` exports these modules again, as `entry` and under `base`.
+//! replication. `steadfast_core` exports the modules that it uses, as `entry` and under `base`.
 //!
 //! # Example
 //!
@@ -26,6 +26,7 @@ pub mod canary;
 pub mod coverage;
 pub mod cpu;
 pub mod entry;
+pub mod format;
 pub mod stamp;
 pub mod unwind;
 pub mod xxh3;

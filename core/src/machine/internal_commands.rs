@@ -177,7 +177,7 @@ impl Executor<'_> {
                 let is_valid = self.deferred.start_config.is_some();
                 if is_valid { Reply::Ok } else { Reply::Error(ReplyError::SYNTAX) }
             }
-            [SHARD, arguments @ ..] if self.state.level >= crate::shard::LEVEL => {
+            [SHARD, arguments @ ..] => {
                 let allowed = shard::check_permission(self.state, caller, arguments);
                 let result = allowed.and_then(|()| shard::run(self.state, arguments, self.sink));
                 result.map_or_else(Reply::Error, |()| Reply::Ok)

@@ -482,13 +482,23 @@ mod tests {
     /// A corrupted payload is either rejected or decoded as some other value of bounded size.
     #[test]
     fn corrupted_payloads_never_panic_or_overallocate() {
+        restore_corrupted_payloads(20);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn long_corrupted_payloads_never_panic_or_overallocate() {
+        restore_corrupted_payloads(200);
+    }
+
+    fn restore_corrupted_payloads(rounds: usize) {
         let mut rng = Rng::seeded(5);
         let values = samples();
         let (mut rejected, mut accepted) = (0, 0);
         for value in &values {
             let payload = dump(value, Now::default());
             let body = &payload[..payload.len() - FOOTER_BYTES];
-            let rounds = if body.len() > 20_000 { 20 } else { 200 };
+            let rounds = if body.len() > 20_000 { rounds / 10 } else { rounds };
             for round in 0..rounds {
                 let mut corrupted = body.to_vec();
                 match round % 4 {
@@ -518,6 +528,6 @@ mod tests {
             flipped[rng.below(payload.len() as u64) as usize] ^= 1 << rng.below(8);
             assert_eq!(restore(&flipped).err(), Some(BAD_FOOTER));
         }
-        assert!(rejected > 1000 && accepted > 1000, "{rejected} {accepted}");
+        assert!(rejected > 5 * rounds && accepted > 5 * rounds, "{rejected} {accepted}");
     }
 }

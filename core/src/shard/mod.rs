@@ -20,9 +20,6 @@ pub use slot_set::SlotSet;
 pub use slots::{CROSS_SLOT, NO_SLOTS, slot_of_command, unserved_slot};
 pub(crate) use slots::{is_pattern_in_slot, merge_slots, not_served, only_key};
 
-/// The semantics level that introduced shards.
-pub const LEVEL: u32 = 2;
-
 /// A slot whose keys have more bytes does not move, because each step would take seconds.
 pub const SLOT_BYTES_MAX: u64 = 64 << 20;
 

@@ -75,15 +75,7 @@ pub const LOCAL: &[(&str, &str)] = &[
 
 /// The subcommands that were added after the first semantics level, each with its level. An older
 /// release rejects an ACL rule that names them.
-const ADDED: [(&str, u32); 7] = [
-    ("CLUSTER|ADDSHARD", 2),
-    ("CLUSTER|ASSIGN", 2),
-    ("CLUSTER|LEAVE", 2),
-    ("CLUSTER|MERGE", 2),
-    ("CLUSTER|MOVESLOTS", 2),
-    ("INSPECT|SHARDS", 2),
-    ("INSPECT|SLOTS", 2),
-];
+const ADDED: &[(&str, u32)] = &[];
 
 /// Redis commands that are not implemented. ACL rules may still name them.
 const UNIMPLEMENTED: [&str; 2] = ["MIGRATE", "RESTORE-ASKING"];

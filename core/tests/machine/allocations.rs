@@ -284,7 +284,7 @@ fn check_all_commands(cases: u32, rng: TestRng) {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     let large = fixture.into_inner().large;
-    assert!(large > 100, "the commands are too small: only {large} were large");
+    assert!(large > 10 * cases as usize, "the commands are too small: only {large} were large");
 }
 
 /// Few generated commands exceed the budget, so this test covers rejected commands explicitly.
@@ -303,10 +303,10 @@ fn refused_commands_allocate_what_they_were_charged() {
     assert_eq!(fixture.refused, 4);
 }
 
-/// Runs ten deterministic calls of each command.
+/// Runs three deterministic calls of each command.
 #[test]
 fn commands_allocate_what_they_were_charged() {
-    check_all_commands(10, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    check_all_commands(3, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
 }
 
 #[test]
@@ -368,6 +368,16 @@ fn long_commands_allocate_what_they_were_charged() {
 /// The server's memory plan allows a tenth more than the estimate.
 #[test]
 fn stored_values_need_little_more_than_their_estimate() {
+    compare_estimates(6);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_stored_values_need_little_more_than_their_estimate() {
+    compare_estimates(usize::MAX);
+}
+
+fn compare_estimates(elements_max: usize) {
     let each = |count: usize, part: &dyn Fn(usize) -> String| (0..count).map(part).collect();
     let mut shapes: Vec<String> = vec![
         format!("SADD @{}", each(130, &|at| format!(" {}", 100_000 * at)) as String),
@@ -385,7 +395,10 @@ fn stored_values_need_little_more_than_their_estimate() {
         (6, 200),
         (40, 300),
         (3, 1500),
-    ] {
+    ]
+    .into_iter()
+    .filter(|(count, _)| *count <= elements_max)
+    {
         let text = "x".repeat(length);
         shapes.extend([
             format!("SET @ {text} EX 1000"),

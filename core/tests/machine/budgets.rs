@@ -274,7 +274,8 @@ fn freed_memory_is_not_charged() {
 /// A script can repeatedly fetch a reply that takes up a quarter of its memory budget, and can
 /// iterate over all keys.
 #[test]
-fn lua_garbage_is_not_charged() {
+#[ignore = "long"]
+fn long_lua_garbage_is_not_charged() {
     let mut world = world();
     world.query("CONFIG SET room-bytes 60000000");
     world.query("CONFIG SET script-instructions-max 2000000000");

@@ -1,8 +1,8 @@
-//! Notices a change in how entries apply that lacks a new semantics level.
+//! Notices a change in how entries apply that has neither a new format number nor a new semantics
+//! level.
 //!
-//! `tests/levels/N` holds the beginnings of the logs that the other tests of this crate produced
-//! when level N was introduced, with a checksum of each entry's effects. Unlike those tests, the
-//! file never changes after a release. CONTRIBUTING.md explains how to record a new level.
+//! `tests/levels/N` holds the beginnings of the logs that the other tests of this crate produced at
+//! level N, with a checksum of each entry's effects. `.ci/record-formats` writes the file.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -24,8 +24,8 @@ use steadfast_lua::LuaEngine;
 use crate::script::Resp2Reply;
 use crate::world::{NODE, TestSandbox, World, recording};
 
-const ADVICE: &str = "Nodes of two releases would diverge. Keep the old behavior at the old level, and \
-    make the change part of a new semantics level (CONTRIBUTING.md)";
+const ADVICE: &str = "Nodes of two versions would diverge. If the change is intended, run \
+    .ci/record-formats (CONTRIBUTING.md)";
 
 /// Limits for one log, so that the file stays small and replays quickly.
 const WORK_MAX: u64 = 3_000_000;

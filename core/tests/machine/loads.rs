@@ -79,7 +79,8 @@ fn dumped_deadlines(cluster: &mut TwoGateways) -> Vec<u64> {
 }
 
 #[test]
-fn lost_connection_frees_the_parts_and_restores_each_deadline_once() {
+#[ignore = "long"]
+fn long_lost_connection_frees_the_parts_and_restores_each_deadline_once() {
     let ends: [fn(&mut TwoGateways); 2] = [
         |cluster| drop(cluster.disconnect(remote(1))),
         |cluster| drop(cluster.entry(encode_register(OTHER_NODE, 2, ""))),

@@ -259,13 +259,13 @@ fn compare_two_processes(test: &str, seeds: Range<u64>) {
 
 #[test]
 fn two_processes_agree_on_random_programs() {
-    compare_two_processes("two_processes_agree_on_random_programs", 0..2000);
+    compare_two_processes("two_processes_agree_on_random_programs", 0..400);
 }
 
 #[test]
 #[ignore = "long"]
 fn long_two_processes_agree_on_random_programs() {
-    compare_two_processes("long_two_processes_agree_on_random_programs", 2000..102_000);
+    compare_two_processes("long_two_processes_agree_on_random_programs", 400..102_000);
 }
 
 /// Returns the innermost elements at which two replies first differ.

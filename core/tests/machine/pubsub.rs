@@ -145,7 +145,8 @@ fn script_publishing_is_limited() {
 
 /// The memory of subscriptions is limited, and unsubscribing frees it.
 #[test]
-fn subscriptions_are_bounded() {
+#[ignore = "long"]
+fn long_subscriptions_are_bounded() {
     let mut world = World::new();
     let large = "x".repeat(100 << 20);
     for name in ["a", "b"] {

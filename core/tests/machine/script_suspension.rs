@@ -81,7 +81,8 @@ fn running_out_of_memory_suspends_scripts_only_after_much_work() {
 }
 
 #[test]
-fn the_work_limit_of_a_call_suspends_scripts() {
+#[ignore = "long"]
+fn long_the_work_limit_of_a_call_suspends_scripts() {
     let mut cluster = TwoGateways::with_lua();
     cluster.query(&format!("JSON.SET j $ [0{}]", ",0".repeat(1000)));
     let line = "EVAL redis.call('json.get','j','$[?($[?($[?(@==1)])])]') 0";

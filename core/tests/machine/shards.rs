@@ -1,7 +1,7 @@
 //! What the state machine of one shard enforces, whatever its gateways have checked.
 
 use steadfast_core::base::key_hash::slot_of;
-use steadfast_core::entry::{FIRST_LEVEL, encode_bootstrap, encode_level, encode_register};
+use steadfast_core::entry::encode_register;
 
 use crate::two_gateways::{TwoGateways, code, local, remote};
 use crate::world::{NODE, World, split_args};
@@ -29,11 +29,6 @@ pub(crate) fn install(to: &mut World, from: &World) -> String {
 
 #[test]
 fn group_with_data_can_become_only_the_first_shard() {
-    let mut old = World::empty();
-    let ops = [encode_bootstrap(1, [2, 3], &[], &[]), encode_level(FIRST_LEVEL)];
-    old.entry(&[&ops[..], &[encode_register(NODE, 1, "")]].concat());
-    assert!(old.query("SHARD NAME a").starts_with("-ERR unknown command"));
-    assert_eq!(old.query("FEED SET feed CHANNELS * LOCAL"), "-ERR syntax error");
     for line in ["SET k 1", "QUEUE SET q", "FEED SET feed CHANNELS *", "BLPOP a b 0"] {
         let mut cluster = TwoGateways::new();
         cluster.send(remote(1), line);

@@ -256,7 +256,7 @@ impl LogSummary {
 fn store_error(error: StoreError) -> OpenError {
     coverage::reached(match &error {
         StoreError::Damaged { .. } => Mark::StartRefusedDamaged,
-        StoreError::Io { .. } | StoreError::NewerFormat { .. } => Mark::StartRefusedByDisk,
+        StoreError::Io { .. } | StoreError::OtherFormat { .. } => Mark::StartRefusedByDisk,
         StoreError::Copied { .. }
         | StoreError::PartialRestore { .. }
         | StoreError::FilesReplaced { .. } => Mark::StartRefusedCopy,

@@ -27,7 +27,7 @@ struct GatewaySession {
 pub(crate) struct GatewaySessions {
     gateways: BTreeMap<u64, GatewaySession>,
     is_bootstrapped: bool,
-    /// The current semantics level.
+    /// The highest semantics level in the log, or 0 before the first entry.
     level: u32,
     /// The wall clock offset in the last stamp. A leader updates this field to change the offset of
     /// subsequent stamps.
@@ -132,7 +132,7 @@ impl GatewaySessions {
                 _ => false,
             },
             Op::Level(level) => {
-                let is_later = *level > self.level();
+                let is_later = *level > self.level;
                 self.level = self.level.max(*level);
                 is_later
             }

@@ -135,9 +135,7 @@ impl Proposals {
 
     /// Logs the highest semantics level of this release. Returns false if the log already has it.
     pub(super) fn admit_own_level(&mut self, raft: &Consensus) -> bool {
-        let level = raft.config().level;
-        self.admitted().is_some_and(|sessions| sessions.level() < level)
-            && self.admit(raft, raft.id(), entry::encode_level(level).into())
+        self.admit(raft, raft.id(), entry::encode_level(raft.config().level).into())
     }
 
     /// Lets the leader correct the cluster's wall time. Runs at each tick.

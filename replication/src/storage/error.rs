@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use steadfast_base::coverage::{self, Mark};
+use steadfast_base::format::{FORMAT, last_version_of};
 
 /// An error in the data directory or one of its files.
 ///
@@ -29,20 +30,14 @@ pub enum StoreError {
         /// A description of the damage.
         reason: String,
     },
-    /// An intact file has a format version that this release does not know.
-    #[error(
-        "{file} was written by a newer release: it has format version {version}, and this release \
-         reads version {supported}. The file is intact, and nothing was changed. Use the release \
-         that wrote it, or a later one. To restore an older backup instead, empty the directory \
-         first."
-    )]
-    NewerFormat {
+    /// An intact file has a format that this release does not read.
+    #[error("{file} has format {format}, and this version reads format {FORMAT}. The file is intact, \
+             and nothing was changed. {}", advice_for_format(*.format))]
+    OtherFormat {
         /// The path of the file.
         file: String,
-        /// The file's format version.
-        version: u8,
-        /// The version that this release reads and writes.
-        supported: u8,
+        /// The file's format number.
+        format: u8,
     },
     /// The directory is a copy, and the policy rejects copies.
     #[error(
@@ -126,6 +121,20 @@ impl StoreError {
     pub(crate) fn damaged(file: String, offset: u64, reason: impl Into<String>) -> Self {
         coverage::reached(Mark::DamageFound);
         Self::Damaged { file, offset, reason: reason.into() }
+    }
+}
+
+fn advice_for_format(format: u8) -> String {
+    match last_version_of(format) {
+        Some(version) => format!(
+            "Go back to version {version}, which can export the data. Then follow \"Move data to a \
+             new format\" in docs/upgrades.md, for all nodes of a cluster at once"
+        ),
+        None => {
+            "It was written by a newer release, so use that release. To restore an older backup \
+                 instead, empty the directory first"
+                .to_owned()
+        }
     }
 }
 

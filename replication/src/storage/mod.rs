@@ -5,7 +5,7 @@
 //!   failed sync stops the node.
 //! * `open` recovers all durable data, or fails with a file name and an offset. The section below
 //!   says how it tells damage from the end of the log.
-//! * A directory with a file from a newer release is reported as such, and is never changed.
+//! * A directory with a file in another format is reported as such, and is never changed.
 //! * A member of a multi-node cluster does not start from a copy of its directory, because the copy
 //!   lacks its later votes and acknowledgements.
 //! * On a full disk, appends wait and reads continue. The file `reserve` lets a node start on a
@@ -54,7 +54,7 @@
 //!
 //! # Adding a stored field
 //!
-//! Each file that holds data begins with an envelope of magic, version, length and checksum
+//! Each file that holds data begins with an envelope of magic, format number, length and checksum
 //! (`format/envelope.rs`).
 //!
 //! * A fact about the node goes into `MetaMessage` (`format/meta.rs`), and one about a snapshot
@@ -62,13 +62,12 @@
 //!   messages: use a new tag, and give the missing value a meaning.
 //! * A fact that must be durable together with entries goes into the `Prologue` of a record, with
 //!   a new flag (`format/record.rs`). Records and segment headers are not protobuf, so any
-//!   change to them needs a new version of `Format::SEGMENT`.
+//!   change to them needs a new format number.
 //! * Replicated state is not stored by this module. It goes into `core/src/snapshot`, and
-//!   into the state's digest. That format has its own version, to which the rule below applies.
+//!   into the state's digest.
 //!
 //! An older release ignores a protobuf field that it does not know, and drops it when it rewrites
-//! the file. If that would be wrong, also raise the version in the file's `Format`. If the previous
-//! version has been released, `Format::body` and the decoder must go on accepting it.
+//! the file. If that would be wrong, also raise the format number (CONTRIBUTING.md).
 
 mod backup;
 mod config;
@@ -99,6 +98,7 @@ pub use offline::check::{CheckReport, check_directory, dry_run_recovery};
 pub use offline::create::create;
 pub use offline::salvage::Salvage;
 pub use offline::salvage_scan::EntryId;
+pub use read::file::check_directory_format;
 pub use read::span::{EntryBatches, LogSpan};
 pub use recovery::open::{Recovered, open};
 pub use writer::messages::{LogEvent, LogRequest};

@@ -4,23 +4,18 @@
 use bytes::Bytes;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
+use steadfast_base::format::FORMAT;
 
 use super::InitialList;
 use crate::membership::bootstrap::{BootstrapRecord, ExclusionReason, PeerStatus, removed_message};
 use crate::membership::{Member, MemberList};
 
-/// The version of the peer protocol.
-pub const PROTOCOL: u32 = 10;
-/// The oldest protocol version that this release supports. The newer of two nodes is responsible
-/// for checking compatibility, so a higher version is never rejected.
-const PROTOCOL_OLDEST: u32 = 10;
-
 /// The dialer's handshake message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Hello {
-    /// The sender's protocol version.
-    #[prost(uint32, tag = "1")]
-    pub protocol: u32,
+    /// The sender's format number. Version 0.1.0 used tag 1, in which it accepts any higher number.
+    #[prost(uint32, tag = "12")]
+    pub format: u32,
     /// The sender's id.
     #[prost(uint64, tag = "2")]
     pub from: u64,
@@ -162,10 +157,10 @@ pub struct NodeIdentity {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error(
-        "node {peer} uses peer protocol version {protocol}, but this node supports \
-         {PROTOCOL_OLDEST} to {PROTOCOL}"
+        "node {peer} uses format {format}, but its peer uses format {FORMAT}: these versions cannot \
+         be in one cluster. Run the same version on all nodes"
     )]
-    OldProtocol { peer: u64, protocol: u32 },
+    OtherFormat { peer: u64, format: u32 },
     #[error(
         "node {peer} tried to reach node {intended}, but this is node {local}: check --cluster"
     )]
@@ -211,7 +206,7 @@ impl NodeIdentity {
     /// Builds the hello for a peer.
     pub fn hello(&self, to: u64, purpose: StreamPurpose) -> Hello {
         Hello {
-            protocol: PROTOCOL,
+            format: u32::from(FORMAT),
             from: self.node_id,
             to,
             incarnation: self.incarnation,
@@ -236,12 +231,8 @@ impl NodeIdentity {
         let excluded = self.exclusion(hello);
         let mut local = self.hello(hello.from, StreamPurpose::Messages);
         if excluded.is_some() || !rejection.is_empty() {
-            local = Hello {
-                protocol: local.protocol,
-                from: local.from,
-                to: local.to,
-                ..Hello::default()
-            };
+            local =
+                Hello { format: local.format, from: local.from, to: local.to, ..Hello::default() };
         }
         Welcome {
             hello: Some(local),
@@ -312,8 +303,8 @@ impl NodeIdentity {
     /// Returns the reason for rejecting the peer.
     pub(super) fn check(&self, hello: &Hello, known: u64) -> Result<PeerStatus, HandshakeError> {
         let (local, peer) = (self.node_id, hello.from);
-        if hello.protocol < PROTOCOL_OLDEST {
-            return Err(HandshakeError::OldProtocol { peer, protocol: hello.protocol });
+        if hello.format != u32::from(FORMAT) {
+            return Err(HandshakeError::OtherFormat { peer, format: hello.format });
         }
         if hello.to != local {
             return Err(HandshakeError::WrongNode { peer, intended: hello.to, local });
@@ -456,10 +447,17 @@ mod tests {
         };
         assert!(rejection_of(Hello { to: 3, ..hello.clone() }, 0).contains("node 3"));
         assert!(rejection_of(hello.clone(), 6).contains("back in time"));
-        assert!(rejection_of(Hello { protocol: 4, ..hello.clone() }, 0).contains("version 4"));
+        assert!(
+            rejection_of(Hello { format: hello.format - 1, ..hello.clone() }, 0)
+                .contains("same version")
+        );
         assert!(rejection_of(Hello { level: 0, ..hello.clone() }, 0).contains("up to 0"));
-        let later = Hello { protocol: PROTOCOL + 1, level: 2, ..hello.clone() };
-        assert!(two.check(&later, 5).is_ok(), "a newer protocol version is accepted");
+        let later = Hello { level: 2, ..hello.clone() };
+        assert!(two.check(&later, 5).is_ok(), "a higher level is accepted");
+        assert!(
+            rejection_of(Hello { format: hello.format + 1, ..hello.clone() }, 0)
+                .contains("same version")
+        );
         let disk = Bytes::copy_from_slice(&77_u128.to_le_bytes());
         assert!(
             rejection_of(Hello { storage_id: disk, ..hello.clone() }, 0).contains("different disk")

@@ -2,11 +2,13 @@
 //!
 //! Every shard has a node 1, so the challenges name shards instead of nodes. A shard's id is derived
 //! from its name and its deployment, and is never a valid node id. A proof can therefore not be
-//! relayed to another shard, another deployment or a peer port, even if they share a secret.
+//! relayed to another shard, another deployment or a peer port, even if they share a secret. The id
+//! also covers the format number, so shards with different formats do not connect.
 
 use std::io;
 
 use bytes::Bytes;
+use steadfast_base::format::FORMAT;
 use steadfast_base::xxh3::xxh3_128;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -20,7 +22,7 @@ pub struct ShardId(u64);
 impl ShardId {
     /// Returns the id of the shard `name`. `deployment` is the same for all shards of a layout.
     pub fn new(deployment: u128, name: &str) -> Self {
-        let hash = xxh3_128(&[&deployment.to_le_bytes(), name.as_bytes()].concat());
+        let hash = xxh3_128(&[&[FORMAT][..], &deployment.to_le_bytes(), name.as_bytes()].concat());
         Self(hash as u64 | 1 << 63)
     }
 }
@@ -79,7 +81,9 @@ impl ShardAuth {
 fn check(outcome: &AuthOutcome) -> io::Result<()> {
     let reason = match outcome {
         AuthOutcome::Proven => return Ok(()),
-        AuthOutcome::WrongNode { .. } => "it has no slots yet, or belongs to another shard",
+        AuthOutcome::WrongNode { .. } => {
+            "it has no slots yet, belongs to another shard, or runs a version with another format"
+        }
         AuthOutcome::Received { .. } | AuthOutcome::Unproven { .. } => {
             "it has another shard secret (STEADFAST_SHARD_SECRET or --shard-secret-file)"
         }

@@ -397,19 +397,28 @@ fn lagging_node_detects_divergence_after_lost_report() {
 }
 
 /// A node stops when it diverges for the third time within an hour, and is repaired after a
-/// restart. Older divergences do not count.
+/// restart.
 #[test]
 fn repeated_divergence_stops_the_node() {
+    diverge_repeatedly(&[0, 0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_divergence_is_forgotten_after_an_hour() {
+    diverge_repeatedly(&[3600, 0, 0]);
+}
+
+/// A node is repaired before each pause, and must stop at the next divergence after them.
+fn diverge_repeatedly(pauses_seconds: &[u64]) {
     run(async {
         let net = MemoryNet::new();
         let mut nodes = start_three_leader_first(&net).await;
-        for round in 0..3 {
+        for seconds in pauses_seconds {
             corrupt(&nodes[2], 8);
             write(&mut nodes[0], 100).await;
             all_healthy_and_equal(&nodes).await;
-            if round == 0 {
-                sleep(Duration::from_secs(3600)).await;
-            }
+            sleep(Duration::from_secs(*seconds)).await;
         }
         corrupt(&nodes[2], 8);
         write(&mut nodes[0], 100).await;

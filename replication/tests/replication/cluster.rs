@@ -595,8 +595,18 @@ fn settle(seed: u64, cluster: &mut TestCluster) {
 /// that the seeds exercised these cases.
 #[test]
 fn three_nodes_agree_under_random_faults() {
+    run_seeds(100);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_three_nodes_agree_under_random_faults() {
+    run_seeds(600);
+}
+
+fn run_seeds(count: u64) {
     let (mut entries, mut crashes, mut installs, mut leased, mut reads) = (0, 0, 0, 0, 0);
-    for seed in 0..600 {
+    for seed in 0..count {
         let seen = run_seed(seed);
         entries += seen.0;
         crashes += seen.1;
@@ -604,9 +614,12 @@ fn three_nodes_agree_under_random_faults() {
         leased += seen.3;
         reads += seen.4;
     }
-    assert!(entries > 2000 && crashes > 100 && installs > 10, "{entries} {crashes} {installs}");
-    assert!(reads > 100, "{reads}");
-    assert!(leased > 600 * STEPS / 4, "{leased}");
+    assert!(
+        entries > count * 10 / 3 && crashes > count / 6 && installs > count / 60,
+        "{entries} {crashes} {installs}"
+    );
+    assert!(reads > count / 6, "{reads}");
+    assert!(leased > count * STEPS / 4, "{leased}");
 }
 
 /// The disks of both followers stall for many election timeouts. Nothing is committed, and the

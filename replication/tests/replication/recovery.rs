@@ -387,10 +387,20 @@ async fn check_log_continues(disk: MemoryDisk, config: LogConfig, found: &LogSta
 /// the first startup.
 #[test]
 fn a_crash_at_any_operation_loses_nothing_acknowledged() {
+    crash_with_fsync(3);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_a_crash_at_any_operation_loses_nothing_acknowledged() {
+    crash_with_fsync(1);
+}
+
+fn crash_with_fsync(operations_between_crashes: u64) {
     run(async {
         let mut operation = 1;
         while !crash_at(operation, SMALL_SEGMENTS, &history()).await {
-            operation += 1;
+            operation += operations_between_crashes;
         }
         assert!(operation > 150, "the history is too short: {operation}");
     });
@@ -399,6 +409,16 @@ fn a_crash_at_any_operation_loses_nothing_acknowledged() {
 /// The relaxed fsync modes may lose recent entries, but never a vote, a term or an install.
 #[test]
 fn relaxed_fsync_modes_keep_votes_and_log_prefix() {
+    crash_with_relaxed_fsync(7);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_relaxed_fsync_modes_keep_votes_and_log_prefix() {
+    crash_with_relaxed_fsync(1);
+}
+
+fn crash_with_relaxed_fsync(operations_between_crashes: u64) {
     let ops: Vec<LogOp> = history()
         .into_iter()
         .map(|op| if let LogOp::Snapshot { .. } = op { LogOp::Snapshot { back: 0 } } else { op })
@@ -407,7 +427,7 @@ fn relaxed_fsync_modes_keep_votes_and_log_prefix() {
         run(async {
             let mut operation = 1;
             while !crash_at(operation, LogConfig { fsync, ..SMALL_SEGMENTS }, &ops).await {
-                operation += 1;
+                operation += operations_between_crashes;
             }
         });
     }

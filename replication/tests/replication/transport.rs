@@ -173,7 +173,7 @@ fn invalid_peers_are_rejected_with_reason() {
             (Hello { to: 3, ..good.clone() }, "tried to reach node 3"),
             (Hello { from: 1, ..good.clone() }, "claims the invalid node id 1"),
             (Hello { from: 0, ..good.clone() }, "claims the invalid node id 0"),
-            (Hello { protocol: 1, ..good.clone() }, "version 1"),
+            (Hello { format: 10, ..good.clone() }, "format 10"),
             (Hello { record: other_record.into(), ..good.clone() }, "another cluster"),
             (
                 Hello { record: Bytes::from_static(b"broken"), ..good.clone() },

@@ -81,5 +81,4 @@ def rejects_settling(error: Exception) -> bool:
         return "'once'" in str(error)
     if isinstance(error, exceptions.OutOfMemoryError):
         return str(error).startswith("this node")
-    lacks_key = bool(re.match("unknown command .KEY", str(error)))  # version 0.1.0
-    return not isinstance(error, exceptions.ResponseError) or needs_key(error) or lacks_key
+    return not isinstance(error, exceptions.ResponseError) or needs_key(error)

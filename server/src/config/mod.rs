@@ -342,7 +342,7 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 const LARGE_MACHINE_BYTES: u64 = 4 << 30;
 
 /// The election timeout (0.7 s) and heartbeat interval (0.05 s), in ticks. Leases depend on the
-/// election timeout, so changing it requires a new `PROTOCOL` version.
+/// election timeout, so changing it requires a new format number.
 const ELECTION_TICKS: usize = 14;
 const HEARTBEAT_TICKS: usize = 1;
 

@@ -7,7 +7,7 @@ use steadfast_core::acl::AclPart;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::shard::SHARD;
 use steadfast_core::machine::start_config::{CONFIGURE, NO_RECORD};
-use steadfast_core::shard::{self, CONFIGURATION_SHARD, Layout};
+use steadfast_core::shard::{CONFIGURATION_SHARD, Layout};
 
 use super::Replica;
 use crate::config::start_values::{
@@ -99,12 +99,7 @@ impl Startup {
         let name = &front.env.config().shard.name;
         let error = match replica.machine.shard().map_or("", Layout::name) {
             current if current == name => return true,
-            "" if front.lifecycle.is_importing() => {
-                FatalError::NotAShard("its directory has files of Redis to import")
-            }
-            "" if replica.machine.level() < shard::LEVEL => {
-                FatalError::NotAShard("the upgrade of its cluster has not been finalized")
-            }
+            "" if front.lifecycle.is_importing() => FatalError::ImportIntoShard,
             "" if self.has_proposed_shard => {
                 if !std::mem::replace(&mut self.has_reported_data, true) {
                     tracing::info!(

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_replication::ports::Disk;
+use steadfast_replication::storage::check_directory_format;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::LocalSet;
 
@@ -133,6 +134,7 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
         );
     }
     let disk = FileDisk::open(&config.dir)?;
+    check_directory_format(&disk)?; // the next steps change the directory
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(allocator, &config, config.dir.as_ref());
     let handle = disk.handle().map_err(StartError::System)?;

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from harness.pages import ROOT, VERSION
+from harness.pages import PYTHON_PACKAGE_VERSION, ROOT
 
 PACKAGE = ROOT / "server/python-client"
 
@@ -52,7 +52,7 @@ import importlib.metadata, steadfast
 assert steadfast.__file__.startswith({installed!r})
 print(steadfast.Redis(port={node.port}).incr("counter"), importlib.metadata.version("steadfast-client"))
 """
-    assert python("-c", program, directory=tmp_path, PYTHONPATH=installed) == f"1 {VERSION}\n"
+    assert python("-c", program, directory=tmp_path, PYTHONPATH=installed) == f"1 {PYTHON_PACKAGE_VERSION}\n"
 
 
 def test_the_documentation_installs_the_package_only_by_path():

@@ -16,13 +16,13 @@ import pytest
 
 from harness import isolation, snippets
 from harness.docker import removing_containers, shell
-from harness.pages import ROOT, VERSION, commands
+from harness.pages import PYTHON_PACKAGE_VERSION, ROOT, VERSION, commands
 from harness.processes import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.release, pytest.mark.timeout(600)]
 
 PREFIX = f"steadfast-{VERSION}"
-WHEEL = f"steadfast_client-{VERSION}-py3-none-any.whl"
+WHEEL = f"steadfast_client-{PYTHON_PACKAGE_VERSION}-py3-none-any.whl"
 EMULATORS = {"amd64": "", "arm64": "qemu-aarch64"}
 REGISTRY = "localhost:5000"
 # A phrase from the license of each component that Cargo does not know.
@@ -155,7 +155,7 @@ def test_documented_samples_run_with_the_wheel_against_the_image(tmp_path):
 def test_wheel_has_the_whole_client_and_the_license():
     package = ROOT / "server/python-client/steadfast"
     expected = {f"steadfast/{path.name}": path for path in package.iterdir() if path.is_file()}
-    expected[f"steadfast_client-{VERSION}.dist-info/licenses/LICENSE"] = ROOT / "LICENSE"
+    expected[f"steadfast_client-{PYTHON_PACKAGE_VERSION}.dist-info/licenses/LICENSE"] = ROOT / "LICENSE"
     with zipfile.ZipFile(WHEEL) as wheel:
         assert [name for name, path in expected.items() if wheel.read(name) != path.read_bytes()] == []
 

@@ -9,7 +9,6 @@ use alloc::vec;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::commands::options::definition::{check_name, check_pattern, fields};
-use crate::shard;
 use crate::spec::args::{Args, keyword};
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
@@ -112,7 +111,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             b"CHANNELS" => channels = Some(check_pattern(args.bytes()?)?),
             b"EVENTS" => classes = Some(parse_classes(args.bytes()?)?),
             b"MATCH" => keys = Some(check_pattern(args.bytes()?)?),
-            b"LOCAL" if tx.view().level() >= shard::LEVEL => is_local = true,
+            b"LOCAL" => is_local = true,
             _ => return Err(ReplyError::SYNTAX),
         }
     }

@@ -178,7 +178,17 @@ fn scrub(state: &State, budget: usize) {
 /// and can be restored from chunks of any size.
 #[test]
 fn random_changes_survive_rollback_and_snapshot() {
-    for seed in 0..12 {
+    roll_back_and_snapshot(2);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_random_changes_survive_rollback_and_snapshot() {
+    roll_back_and_snapshot(12);
+}
+
+fn roll_back_and_snapshot(seeds: u64) {
+    for seed in 0..seeds {
         let mut rng = Rng::seeded(seed);
         let mut state = State::default();
         let mut in_progress: Option<(Vec<u8>, Vec<u8>, SnapshotEncoder)> = None;
@@ -278,14 +288,24 @@ fn noop_edit_is_not_copied_for_snapshot() {
 
 #[test]
 fn free_queue_stays_bounded_under_repeated_writes() {
+    write_repeatedly(3);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_free_queue_stays_bounded_under_repeated_writes() {
+    write_repeatedly(20);
+}
+
+fn write_repeatedly(rounds: usize) {
     let fields: Vec<_> = (0..20_000_u32).map(u32::to_le_bytes).collect();
     let (mut state, location) = large_hash(&fields);
-    for _ in 0..20 {
+    for _ in 0..rounds {
         overwrite(&mut state, location, &fields);
         state.commit();
         assert_eq!(state.local.lazy_free.len(), 0);
     }
-    for _ in 0..20 {
+    for _ in 0..rounds {
         // Copy the value the way COPY does. After the edit, the copy owns its nodes, which must be
         // freed when the next copy replaces it.
         let copy = state.keyspace.item(location).record.value.to_value();
@@ -296,7 +316,7 @@ fn free_queue_stays_bounded_under_repeated_writes() {
         state.commit();
         assert!(state.local.lazy_free.len() <= 1, "{}", state.local.lazy_free.len());
     }
-    for _ in 0..20 {
+    for _ in 0..rounds {
         for key in 0..64_u32 {
             state.set(1, &key.to_le_bytes(), Value::string(b"value"), NEVER);
         }
@@ -321,7 +341,8 @@ fn edited_then_deleted_value_is_freed_lazily() {
 
 /// Covers every tree-based collection type.
 #[test]
-fn scrub_detects_corrupt_collections() {
+#[ignore = "long"]
+fn long_scrub_detects_corrupt_collections() {
     for kind in 0..5 {
         let mut rng = Rng::seeded(kind);
         let mut state = State::default();

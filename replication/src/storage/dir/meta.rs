@@ -32,7 +32,7 @@ pub(crate) fn load_meta(
 /// never used.
 ///
 /// # Errors
-/// The directory cannot be read, or the file `meta` is damaged or from a newer release.
+/// The directory cannot be read, or the file `meta` is damaged or has another format.
 pub fn read_meta(disk: &dyn Disk) -> Result<Option<NodeMeta>, StoreError> {
     Ok(load_meta(disk, &list(disk)?)?.map(|(meta, _)| meta))
 }

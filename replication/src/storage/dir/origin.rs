@@ -51,7 +51,7 @@ pub(crate) fn read_origin(
 /// copy). Does not modify the directory.
 ///
 /// # Errors
-/// The directory or its file `origin` cannot be read, or that file is from a newer release.
+/// The directory or its file `origin` cannot be read, or that file has another format.
 pub fn origin(disk: &dyn Disk) -> Result<(Origin, u64), StoreError> {
     let names = list(disk)?;
     let origin = read_origin(disk, None, &names)?;

@@ -1,14 +1,13 @@
 //! The envelope with which every file that holds data begins. Its layout never changes, so that
-//! each release can tell an intact file of a later release from a damaged one.
+//! each release can tell an intact file of another release from a damaged one.
 //!
 //! ```text
-//! envelope = magic (7 bytes) · version u8 · length u32 (of the body) · body
+//! envelope = magic (7 bytes) · format u8 · length u32 (of the body) · body
 //!            · crc32 u32 (of all preceding bytes)
 //! ```
 
-use std::cmp::Ordering;
-
 use bytes::Buf as _;
+use steadfast_base::format::FORMAT;
 
 const MAGIC_BYTES: usize = 7;
 const PREFIX_BYTES: usize = 12;
@@ -16,11 +15,10 @@ const CHECKSUM_BYTES: usize = 4;
 /// Limits the memory that a damaged length can claim.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
-/// A kind of file, and the version of it that this release reads and writes.
+/// A kind of file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Format {
     magic: &'static [u8; MAGIC_BYTES],
-    version: u8,
 }
 
 /// The reason why an envelope cannot be opened.
@@ -28,23 +26,23 @@ pub(crate) struct Format {
 pub(crate) enum FormatError {
     /// The bytes are incomplete, corrupted, or of another kind.
     Damaged,
-    /// The envelope is intact, and a later release wrote it.
-    NewerFormat { version: u8, supported: u8 },
+    /// The envelope is intact, and has this format number instead of [`FORMAT`].
+    OtherFormat(u8),
 }
 
 impl Format {
-    pub(crate) const META: Self = Self { magic: b"SFMETA\0", version: 6 };
-    pub(crate) const SEGMENT: Self = Self { magic: b"SFSEG\0\0", version: 3 };
-    pub(crate) const SNAPSHOT: Self = Self { magic: b"SFSNAP\0", version: 5 };
-    pub(crate) const LOG_END: Self = Self { magic: b"SFEND\0\0", version: 2 };
-    pub(crate) const ORIGIN: Self = Self { magic: b"SFORIG\0", version: 3 };
-    pub(crate) const ADOPTION: Self = Self { magic: b"SFADOP\0", version: 2 };
+    pub(crate) const META: Self = Self { magic: b"SFMETA\0" };
+    pub(crate) const SEGMENT: Self = Self { magic: b"SFSEG\0\0" };
+    pub(crate) const SNAPSHOT: Self = Self { magic: b"SFSNAP\0" };
+    pub(crate) const LOG_END: Self = Self { magic: b"SFEND\0\0" };
+    pub(crate) const ORIGIN: Self = Self { magic: b"SFORIG\0" };
+    pub(crate) const ADOPTION: Self = Self { magic: b"SFADOP\0" };
 
     /// Returns an envelope that contains `body`.
     pub(crate) fn wrap(self, body: &[u8]) -> Vec<u8> {
         assert!(body.len() <= BODY_BYTES_MAX, "a longer body could not be read back");
         let length = (body.len() as u32).to_le_bytes();
-        let mut bytes = [self.magic, &[self.version][..], &length, body].concat();
+        let mut bytes = [self.magic, &[FORMAT][..], &length, body].concat();
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         bytes
     }
@@ -56,18 +54,16 @@ impl Format {
     }
 
     /// Returns the body of the envelope at the start of `bytes`. The checksum is verified first, so
-    /// a corrupted version is not mistaken for a newer one.
+    /// a corrupted format number is not mistaken for that of another release.
     pub(crate) fn body(self, bytes: &[u8]) -> Result<&[u8], FormatError> {
         let envelope = self.claimed_len(bytes).and_then(|length| bytes.get(..length));
         let (covered, _) = envelope
             .and_then(<[u8]>::split_last_chunk)
             .filter(|(covered, checksum)| crc32fast::hash(covered).to_le_bytes() == **checksum)
             .ok_or(FormatError::Damaged)?;
-        let (version, supported) = (covered[MAGIC_BYTES], self.version);
-        match version.cmp(&supported) {
-            Ordering::Less => Err(FormatError::Damaged), // no release has written such a file
-            Ordering::Equal => Ok(&covered[PREFIX_BYTES..]),
-            Ordering::Greater => Err(FormatError::NewerFormat { version, supported }),
+        match covered[MAGIC_BYTES] {
+            FORMAT => Ok(&covered[PREFIX_BYTES..]),
+            other => Err(FormatError::OtherFormat(other)),
         }
     }
 }
@@ -82,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_change_is_damage_and_only_an_intact_envelope_is_newer() {
+    fn any_change_is_damage() {
         let (format, body) = (Format::META, b"contents");
         let bytes = format.wrap(body);
         assert_eq!(format.body(&[&bytes[..], b"rest"].concat()), Ok(&body[..]));
@@ -93,8 +89,5 @@ mod tests {
             assert_eq!(format.body(&changed), Err(FormatError::Damaged));
             assert_eq!(format.body(&bytes[..bit / 8]), Err(FormatError::Damaged));
         }
-        let (version, supported) = (format.version + 1, format.version);
-        let newer = Format { version, ..format }.wrap(body);
-        assert_eq!(format.body(&newer), Err(FormatError::NewerFormat { version, supported }));
     }
 }

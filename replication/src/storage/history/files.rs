@@ -12,7 +12,7 @@ use crate::storage::format::names::{
     archive_name, from_history_name, history_name, segment_name, snapshot_name,
 };
 use crate::storage::format::record::SegmentId;
-use crate::storage::read::file::{OpenFile, check_formats, list};
+use crate::storage::read::file::{OpenFile, check_directory_format, list};
 use crate::storage::read::segment::SegmentCursor;
 use crate::storage::read::snapshot::StateReader;
 
@@ -48,10 +48,10 @@ pub(super) fn find_snapshot(
 /// Durably removes all history files from the directory of a stopped node. Returns their number.
 ///
 /// # Errors
-/// A newer release wrote the directory, a file cannot be removed, or the directory cannot be
+/// The directory has another format, a file cannot be removed, or the directory cannot be
 /// synced.
 pub async fn remove_history(disk: &dyn Disk) -> Result<usize, StoreError> {
-    check_formats(disk, &list(disk)?)?;
+    check_directory_format(disk)?;
     remove_history_files(disk).await
 }
 

@@ -47,8 +47,8 @@ impl<'a> HistoryReader<'a> {
     /// holds neither a node's data nor an archive.
     ///
     /// # Errors
-    /// Returns an error if the directory is unreadable, if its file `meta` is damaged, or if a
-    /// newer release wrote one of its files.
+    /// Returns an error if the directory is unreadable, if its file `meta` is damaged, or if
+    /// one of its files has another format.
     pub fn open(disk: &'a dyn Disk) -> Result<Option<Self>, StoreError> {
         let mut names = list(disk)?;
         // An archive can have too many files to open them all. Each is checked when it is read.

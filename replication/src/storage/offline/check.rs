@@ -36,7 +36,7 @@ pub struct CheckReport {
 /// Reads and verifies all files of a data directory.
 ///
 /// # Errors
-/// The directory cannot be listed, or a newer release wrote one of its files.
+/// The directory cannot be listed, or one of its files has another format.
 pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
     let names = list(disk)?;
     check_formats(disk, &names)?;

@@ -64,7 +64,7 @@ impl Salvage {
     /// node data.
     ///
     /// # Errors
-    /// Returns an error if a file cannot be read or is from a newer release, or if a backup was
+    /// Returns an error if a file cannot be read or has another format, or if a backup was
     /// only partly unpacked over other data.
     pub fn read(disk: Arc<dyn Disk>) -> Result<Option<Self>, StoreError> {
         let mut names = list(&*disk)?;

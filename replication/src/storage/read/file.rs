@@ -62,7 +62,7 @@ impl OpenFile {
     /// Returns the body of the envelope at `offset`, or `None` if there is no intact one.
     ///
     /// # Errors
-    /// The file cannot be read, or a newer release wrote it.
+    /// The file cannot be read, or it has another format.
     pub(crate) fn envelope(
         &self,
         offset: u64,
@@ -75,8 +75,8 @@ impl OpenFile {
         match format.body(&bytes) {
             Ok(body) => Ok(Some(body.to_vec())),
             Err(FormatError::Damaged) => Ok(None),
-            Err(FormatError::NewerFormat { version, supported }) => {
-                Err(StoreError::NewerFormat { file: self.path.clone(), version, supported })
+            Err(FormatError::OtherFormat(format)) => {
+                Err(StoreError::OtherFormat { file: self.path.clone(), format })
             }
         }
     }
@@ -115,12 +115,20 @@ pub(crate) fn list(disk: &dyn Disk) -> Result<Vec<String>, StoreError> {
     Ok(names)
 }
 
-/// Fails if a newer release wrote any of these files. Call this before the directory is changed or
+/// Checks that this version can read the files of a data directory. Damaged files are ignored.
+///
+/// # Errors
+/// The directory cannot be listed, or one of its files has another format.
+pub fn check_directory_format(disk: &dyn Disk) -> Result<(), StoreError> {
+    check_formats(disk, &list(disk)?)
+}
+
+/// Fails if any of these files has another format. Call this before the directory is changed or
 /// its damage is assessed.
 pub(crate) fn check_formats(disk: &dyn Disk, names: &[String]) -> Result<(), StoreError> {
     for (name, format) in names.iter().filter_map(|name| Some((name, format_of(name)?))) {
         let read = OpenFile::open(disk, name).and_then(|file| file.envelope(0, format));
-        if let Err(error @ StoreError::NewerFormat { .. }) = read {
+        if let Err(error @ StoreError::OtherFormat { .. }) = read {
             return Err(error);
         }
     }

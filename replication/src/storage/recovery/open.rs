@@ -80,7 +80,7 @@ impl Recovered {
 ///
 /// # Errors
 /// See `StoreError`. A damaged directory is left unchanged, unless the configuration says to
-/// quarantine it. A directory with a file from a newer release is always left unchanged.
+/// quarantine it. A directory with a file in another format is always left unchanged.
 pub fn open(
     disk: Arc<dyn Disk>,
     config: LogConfig,

@@ -101,6 +101,16 @@ fn explicit_sync_works_in_every_mode() {
 /// been unsynced for a second.
 #[test]
 fn appends_continue_during_background_sync() {
+    append_during_syncs(10);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_appends_continue_during_background_sync() {
+    append_during_syncs(1);
+}
+
+fn append_during_syncs(appends_between_power_cuts: usize) {
     run(async {
         for (sync_time, waits_max) in [(50, 0), (300, 0), (2000, 9)] {
             let config =
@@ -117,10 +127,12 @@ fn appends_continue_during_background_sync() {
                 assert!(harness.execute(&LogOp::Append { count: 1, bytes: 500 }).await);
                 waits += u64::from(!started_at.elapsed().is_zero());
                 written.push(Instant::now());
-                let recovered = inspect(&disk.after_power_cut(|| false), config).await;
-                let synced = recovered.expect("log should recover").entries.len() - 1;
-                let lost = written.get(synced).map_or(Duration::ZERO, Instant::elapsed);
-                assert!(lost <= Duration::from_millis(1020), "{sync_time}: {lost:?}");
+                if written.len() % appends_between_power_cuts == 0 {
+                    let recovered = inspect(&disk.after_power_cut(|| false), config).await;
+                    let synced = recovered.expect("log should recover").entries.len() - 1;
+                    let lost = written.get(synced).map_or(Duration::ZERO, Instant::elapsed);
+                    assert!(lost <= Duration::from_millis(1020), "{sync_time}: {lost:?}");
+                }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             assert!(waits <= waits_max && (waits > 0) == (waits_max > 0), "{sync_time}: {waits}");

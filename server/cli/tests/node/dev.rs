@@ -5,6 +5,8 @@ use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -13,8 +15,17 @@ use crate::harness::{Client, TempDir, query, startup_error, steadfast, wait_for}
 /// Returns the first port of an unused block, and a UDP socket that reserves the block against
 /// other tests. The blocks lie above the ports of `free_port`, and have room for two shards.
 fn reserve_ports() -> (u16, UdpSocket) {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
     let reserve = |first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
-    (30_000..32_000).step_by(80).find_map(reserve).expect("a block of ports is free")
+    // The nodes of a killed supervisor outlive its reservation, so the blocks are used in turn.
+    let turn = NEXT.fetch_add(1, Ordering::Relaxed);
+    (30_000..32_000)
+        .step_by(80)
+        .cycle()
+        .skip(turn)
+        .take(25)
+        .find_map(reserve)
+        .expect("a block of ports is free")
 }
 
 /// A running `steadfast dev`.
@@ -174,6 +185,8 @@ fn every_node_serves_once_the_addresses_are_printed() {
 
 #[test]
 fn signals_stop_all_nodes_and_remove_the_data() {
+    // Under `nohup`, a child would inherit that SIGHUP is ignored. It does not inherit a handler.
+    signal_hook::flag::register(Signal::HUP.as_raw(), Arc::default()).expect("handle SIGHUP");
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let (mut dev, pids) = start_with_paused_node();
         let temporary = dev.files.path().join("tmp");

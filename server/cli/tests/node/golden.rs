@@ -2,10 +2,11 @@
 //! directories of a single node and of a three-node cluster, a backup, an archive, the replies that
 //! their data must give, and the names of the release's commands, settings and `INFO` fields.
 //!
-//! `UPDATE_GOLDENFILES=1` generates the files of the current release if its directory is missing.
-//! Never replace them after the release: a changed format gets a new version number, and the old
-//! format must remain readable.
+//! `.ci/record-formats` writes the files of the release under development.
+//!
+//! The files in `tests/steadfast-0.1.0` never change. Their RDB backups must always load.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +14,9 @@ use std::process::Command;
 use steadfast_core::base::reply::Reply;
 
 use crate::blocking::blocked_client;
-use crate::harness::{Client, Node, TempDir, format_reply, free_port, query, steadfast, wait_for};
+use crate::harness::{
+    Client, Node, TempDir, format_reply, free_port, query, startup_error, steadfast, wait_for,
+};
 
 /// The release under development.
 const CURRENT_RELEASE: &str =
@@ -349,10 +352,16 @@ fn restore(file: &Path, flags: &[&str]) -> (Node, TempDir) {
     (node, dir)
 }
 
-fn check_backups(release: &Path) {
+/// Restores the RDB backup of a release into a new node, and verifies the data and the settings.
+fn check_rdb_backup(release: &Path) -> (Node, TempDir) {
     let restored = restore(&release.join("backup.rdb"), &["--with-settings"]);
     check_replies(&restored.0, release, "data.txt", "backup.rdb");
     check_replies(&restored.0, release, "settings.txt", "backup.rdb");
+    restored
+}
+
+fn check_backups(release: &Path) {
+    let restored = check_rdb_backup(release);
     let (current, earlier) = (names(&restored.0), fs::read_to_string(release.join("names.txt")));
     for name in earlier.expect("read file").lines() {
         assert!(current.iter().any(|it| it == name), "{name} of {} is missing", release.display());
@@ -369,7 +378,7 @@ fn check_backups(release: &Path) {
 fn files_of_all_releases_give_the_same_data() {
     let current = golden_dir().join(CURRENT_RELEASE);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() && !current.exists() {
-        fs::create_dir(&current).expect("create directory");
+        fs::create_dir_all(&current).expect("create directory");
         generate("alone", 1);
         generate("three", 3);
         for (file, pairs) in [("data.txt", DATA), ("settings.txt", SETTINGS), ("state.txt", STATE)]
@@ -381,10 +390,56 @@ fn files_of_all_releases_give_the_same_data() {
                 .expect("write file");
         }
     }
-    assert!(current.exists(), "generate the files of {CURRENT_RELEASE} with UPDATE_GOLDENFILES=1");
+    assert!(current.exists(), "generate the files of {CURRENT_RELEASE} with .ci/record-formats");
     for release in subdirectories(&golden_dir()) {
         check_directories(&release, "alone");
         check_directories(&release, "three");
         check_backups(&release);
+    }
+}
+
+fn first_version_dir() -> PathBuf {
+    golden_dir().with_file_name("steadfast-0.1.0")
+}
+
+#[test]
+fn backup_of_the_first_version_loads() {
+    let (release, dir) = (first_version_dir(), TempDir::new());
+    check_rdb_backup(&release);
+    fs::copy(release.join("backup.rdb"), dir.path().join("dump.rdb")).expect("copy file");
+    check_replies(&Node::start(dir.path(), &[]), &release, "data.txt", "dump.rdb");
+}
+
+/// Returns the contents of each file in a directory that has no subdirectories.
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).expect("list directory").flatten().map(|entry| entry.path());
+    paths.map(|path| (path.clone(), fs::read(path).expect("read file"))).collect()
+}
+
+#[test]
+fn older_format_is_refused_unchanged_and_the_error_names_its_version() {
+    let (port, peer) = (free_port().to_string(), free_port());
+    let members = format!("1=127.0.0.1:{peer},2=127.0.0.1:1,3=127.0.0.1:2");
+    let elsewhere = TempDir::new();
+    let output = elsewhere.path().join("output").display().to_string();
+    let commands: [(&str, &[&str]); 9] = [
+        ("node", &["server", "--port", &port, "--dir"]),
+        ("node", &["server", "--port", &port, "--import-redis", "newer", "--dir"]),
+        ("node", &["server", "--port", &port, "--node-id", "1", "--cluster", &members, "--dir"]),
+        ("node", &["check"]),
+        ("node", &["export", &output, "--dir"]),
+        ("node", &["recover", "--output", &output, "--dir"]),
+        ("archive", &["export", &output, "--to", "latest", "--dir"]),
+        ("archive", &["history", "list", "--dir"]),
+        ("node", &["archive", "--once", "--to", &output, "--dir"]),
+    ];
+    for (source, command) in commands {
+        let dir = TempDir::new();
+        copy(&first_version_dir().join(source), dir.path());
+        fs::write(dir.path().join("lock"), "").expect("write file");
+        let before = contents(dir.path());
+        let error = startup_error(&[command, &[&dir.path().display().to_string()]].concat());
+        assert!(error.contains("Go back to version 0.1.0"), "{command:?}: {error}");
+        assert!(contents(dir.path()) == before, "{command:?} has changed the directory");
     }
 }

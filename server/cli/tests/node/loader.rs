@@ -84,7 +84,7 @@ impl Site {
     }
 
     /// Like [`Self::fill`] with SET, but waits for each reply. Which keys a pipeline evicts depends
-    /// on how the node happens to batch it.
+    /// on how the node happens to batch it (known problem `full-undo`).
     fn set_one_by_one(&self, prefix: &str, count: usize) {
         let (mut client, value) = (self.node.client(), "v".repeat(2000));
         for number in 0..count {

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import yaml
 
-ROOT = Path(__file__).resolve().parents[4]
+from .pages import ROOT, VERSION
+
 CHART = ROOT / "deploy/helm/steadfast"
 RELEASE, NAMESPACE = "steadfast", "cache"
-IMAGE = {"repository": "registry.example.com/steadfast", "tag": "0.1.0"}
+IMAGE = {"repository": "registry.example.com/steadfast", "tag": VERSION}
 
 
 def tool(group, name):

@@ -1,0 +1,22 @@
+//! The format number, which stands for the layout and the meaning of all stored and sent data.
+//!
+//! The files of data directories and archives carry it, and so do the handshakes between nodes. RDB
+//! backups do not. `.ci/record-formats` edits the two constants in this file.
+
+/// The format that this version reads and writes.
+pub const FORMAT: u8 = 11;
+
+/// Each earlier format, with the last version that reads it. Version 0.1.0 had a number for each
+/// kind of file, and its row covers them all.
+#[rustfmt::skip]
+const EARLIER_FORMATS: &[(u8, &str)] = &[
+    (10, "0.1.0 (commit 1f610ae7)"),
+];
+
+/// Returns the last version that reads an earlier format, such as `0.1.0 (commit 1f610ae7)`.
+/// Returns `None` for [`FORMAT`] and for later formats.
+pub fn last_version_of(format: u8) -> Option<&'static str> {
+    EARLIER_FORMATS.iter().find(|(number, _)| format <= *number).map(|(_, version)| *version)
+}
+
+const _: () = assert!(EARLIER_FORMATS[EARLIER_FORMATS.len() - 1].0 + 1 == FORMAT);
