@@ -138,6 +138,7 @@ impl RunsArgs {
 }
 
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools)] // command-line flags
 struct RunArgs {
     #[command(flatten)]
     runs: RunsArgs,
@@ -159,6 +160,9 @@ struct RunArgs {
     /// Stop at the first failure.
     #[arg(long)]
     until_failure: bool,
+    /// Fail if the seeds miss a coverage goal. Without this flag, that is only reported.
+    #[arg(long, requires = "seeds")]
+    require_coverage: bool,
 }
 
 /// Selects one plan, either from a file or by seed.
@@ -271,6 +275,7 @@ fn run_seeds(args: RunArgs) -> Result<ExitStatus, ToolError> {
         json: args.json,
         plans: args.plans,
         until_failure: args.until_failure,
+        requires_coverage: args.require_coverage,
     })
 }
 

@@ -17,8 +17,6 @@ pub enum Rarity {
     Common,
     /// At least one in 1000.
     Rare,
-    /// At least one in 10 000.
-    VeryRare,
     /// A dedicated scenario must reach the mark within a few seeds. Used for marks that the swarm
     /// reaches too rarely, or that need faults the swarm is not allowed to generate.
     Designed,
@@ -65,7 +63,7 @@ marks! {
     PreVoteRejected Common "pre-vote-rejected" "A node's pre-vote was rejected.";
     QuorumMissed Common "quorum-missed" "A leader lost contact with a quorum and stepped down.";
     OldTermEntries Common "old-term-entries" "A new leader had uncommitted entries from earlier terms.";
-    CampaignSkipped VeryRare "campaign-skipped" "A node did not campaign because its state was not restored yet.";
+    CampaignSkipped Designed "campaign-skipped" "A node did not campaign because its state was not restored yet.";
     TransferStarted Common "transfer-started" "A leader started a leadership transfer.";
     TransferReceived Common "transfer-received" "The leader asked a node to campaign immediately.";
     ProposalDropped Rare "proposal-dropped" "An entry was rejected during a leadership transfer.";
@@ -125,10 +123,10 @@ marks! {
     // Storage.
     TornTailCut Common "torn-tail-cut" "Recovery truncated a torn write at the end of the log.";
     DamageFound Rare "damage-found" "Corrupted data was found on disk.";
-    StartRefusedDamaged VeryRare "start-refused-damaged" "A node did not start because its directory was damaged.";
+    StartRefusedDamaged Designed "start-refused-damaged" "A node did not start because its directory was damaged.";
     StartRefusedByDisk Common "start-refused-by-disk" "A node did not start because of a disk error.";
     DamagedSnapshotSkipped Rare "damaged-snapshot-skipped" "The newest snapshot was damaged, so recovery used an older one or the log.";
-    CompactionResumed VeryRare "compaction-resumed" "Recovery found segments left by an interrupted compaction.";
+    CompactionResumed Designed "compaction-resumed" "Recovery found segments left by an interrupted compaction.";
     PartialFileRemoved Common "partial-file-removed" "An unfinished snapshot or metadata file was removed.";
     FirstStartRepeated Rare "first-start-repeated" "Recovery found a directory whose first startup was interrupted.";
     InstallUnlogged Rare "install-unlogged" "Recovery found an installed snapshot that had no record in the log.";
@@ -140,7 +138,7 @@ marks! {
     RejectedDuringScript Designed "rejected-during-script" "A command was rejected because a script was running.";
     RejectedDiskFull Common "rejected-disk-full" "A write was rejected because the disk was full.";
     ReserveReleased Rare "reserve-released" "A node started on a full disk by using its reserved space.";
-    EntriesReplaced VeryRare "entries-replaced" "Queued entries were replaced before they were written to disk.";
+    EntriesReplaced Designed "entries-replaced" "Queued entries were replaced before they were written to disk.";
 
     // Snapshots.
     SnapshotWhileWriting Common "snapshot-while-writing" "A snapshot was taken while the node's own requests were in flight.";
@@ -161,7 +159,7 @@ marks! {
     SnapshotNotDelivered Rare "snapshot-not-delivered" "A snapshot transfer to a follower failed.";
     SnapshotResumed Designed "snapshot-resumed" "An interrupted snapshot transfer was resumed.";
     InstallInterrupted Rare "install-interrupted" "A snapshot stream ended before the snapshot was complete.";
-    InstallAwaitedSpace VeryRare "install-awaited-space" "There was not enough disk space for a received snapshot.";
+    InstallAwaitedSpace Designed "install-awaited-space" "There was not enough disk space for a received snapshot.";
     InstalledOverState Common "installed-over-state" "A snapshot from the leader replaced the state of a running node.";
 
     // Log time.
@@ -210,7 +208,7 @@ marks! {
     NewDiskProposed Designed "new-disk-proposed" "A leader proposed to register the new disk of a member that had lost its disk.";
     StreamTimedOut Common "stream-timed-out" "A peer stream was closed because it was idle for too long.";
     StreamReplaced Rare "stream-replaced" "A peer's stream was replaced by a newer one.";
-    NewerIncarnationKnown VeryRare "newer-incarnation-known" "A stream was closed because the log recorded a newer incarnation of the peer.";
+    NewerIncarnationKnown Designed "newer-incarnation-known" "A stream was closed because the log recorded a newer incarnation of the peer.";
 }
 
 std::thread_local! {

@@ -24,7 +24,7 @@ const SEGMENTS_MAX: u64 = 3;
 const ENTRY_OVERHEAD_BYTES: u64 = 96;
 
 /// Returns the size of the log between a node's last two snapshots. The node keeps these entries in
-/// case the last snapshot is damaged. If a fault has delayed that snapshot, no setting limits them.
+/// case the last snapshot is damaged. If a snapshot has failed in between, no setting limits them.
 pub fn bytes_between_snapshots(files: &[(String, u64)], log: &BTreeMap<u64, LogRecord>) -> u64 {
     let index = |name: &str| u64::from_str_radix(name.strip_prefix("snapshot-")?, 16).ok();
     let mut indexes: Vec<u64> = files.iter().filter_map(|(name, _)| index(name)).collect();

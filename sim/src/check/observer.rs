@@ -72,8 +72,8 @@ pub struct Observations {
     pub restarted_at: BTreeMap<(u64, u64), Duration>,
     /// The violations found during the run, oldest first.
     pub violations: Vec<Violation>,
-    /// The number of snapshots that running nodes installed from a peer.
-    pub installs: u64,
+    /// The node and the time of each snapshot that a running node installed from a peer.
+    pub installs: Vec<(u64, Duration)>,
     /// Set once all clients have finished. From then on, the nodes record their full state.
     pub closing: bool,
     /// The last applied index and the contents of each node.
@@ -175,8 +175,9 @@ impl Observations {
 
     fn restored(&mut self, node: u64, index: u64, digest: u128, fakes: &[u64]) {
         // The first restore after a start loads the node's local snapshot.
-        let is_install = self.applied.insert(node, (index, digest)).is_some();
-        self.installs += u64::from(is_install);
+        if self.applied.insert(node, (index, digest)).is_some() {
+            self.installs.push((node, turmoil::sim_elapsed().unwrap_or_default()));
+        }
         let text = match self.log.get(&index) {
             Some(known)
                 if known.digest == digest || !self.corruptions.is_comparable(index, fakes) =>

@@ -22,6 +22,8 @@ struct Attempts<'a> {
     first: &'a Operation,
     /// The request's result, and when the client first received it.
     result: Option<(&'a Value, Duration)>,
+    /// Whether an attempt was told that the result is no longer stored.
+    is_erased: bool,
 }
 
 impl Attempts<'_> {
@@ -55,11 +57,16 @@ fn group_attempts(operations: &[Operation]) -> Result<Vec<Attempts<'_>>, String>
         let (Request::Once(id, _) | Request::Settle(id, _)) = &operation.request else { continue };
         let highest = highest.entry(&id.session).or_default();
         *highest = id.number.max(*highest);
-        let attempts = requests.entry(id).or_insert(Attempts { first: operation, result: None });
+        let attempts = requests.entry(id).or_insert(Attempts {
+            first: operation,
+            result: None,
+            is_erased: false,
+        });
         if matches!(attempts.first.request, Request::Settle(..)) {
             attempts.first = operation; // the earlier attempts found no connection
         }
         let Some((reply, at)) = operation.outcome.reply().zip(operation.returned) else { continue };
+        attempts.is_erased |= reply.is_error("NOREPLY");
         if reply.is_error(TAKEN_OVER)
             || reply.is_error("NOREPLY")
             || id.number < *highest && reply.is_error("ERR")
@@ -124,16 +131,30 @@ fn check_elements(requests: &[Attempts<'_>]) -> Result<(), String> {
             _ => {}
         }
     }
-    // After a purge, the result of a push or a pop may be unknown.
-    let mut unknown =
-        requests.iter().filter(|it| it.result.is_none()).flat_map(Attempts::possible_calls);
-    if !is_complete || unknown.any(|call| matches!(slices(call)[..], [b"RPUSH" | b"BLPOP", ..])) {
+    if !is_complete {
         return Ok(());
     }
-    if let Some(extra) = found.into_iter().find(|element| !pushed.remove(element)) {
+    // A purge erases results. Each such push may have added its element, and each pop taken one.
+    let (mut maybe_pushed, mut unknown_pops) = (BTreeSet::new(), 0);
+    let erased = requests.iter().filter(|it| it.is_erased && it.result.is_none());
+    for call in erased.flat_map(Attempts::possible_calls) {
+        match slices(call)[..] {
+            [b"RPUSH", _, element] => drop(maybe_pushed.insert(element)),
+            [b"BLPOP", ..] => unknown_pops += 1,
+            _ => {}
+        }
+    }
+    if let Some(extra) = found.into_iter().find(|it| !pushed.remove(it) && !maybe_pushed.remove(it))
+    {
         return Err(format!("element {} was found more often than it was pushed", readable(extra)));
     }
-    pushed.first().map_or(Ok(()), |lost| Err(format!("element {} was lost", readable(lost))))
+    if pushed.len() > unknown_pops {
+        let lost: Vec<_> = pushed.into_iter().map(readable).collect();
+        return Err(format!(
+            "{lost:?} are missing, but {unknown_pops} pops have an unknown result"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -186,5 +207,23 @@ mod tests {
         };
         assert!(with(&["list", "a"], &[]) && with(&[], &["a"]));
         assert!(!with(&["list", "a"], &["a"]) && !with(&[], &[]));
+    }
+
+    #[test]
+    fn erased_result_explains_only_one_element() {
+        let with = |command, error: &str, left: &str| {
+            let left = left.bytes().map(|it| Value::Bulk(vec![it])).collect();
+            is_valid(&[
+                (1, "RPUSH list a", Some(Value::Int(1))),
+                (2, "RPUSH list b", Some(Value::Int(2))),
+                (3, command, Some(Value::Error(error.to_owned()))),
+                (4, "LRANGE list", Some(Value::Array(left))),
+            ])
+        };
+        let (pop, push) = ("BLPOP list 1", "RPUSH list c");
+        assert!(with(pop, "NOREPLY", "ab") && with(pop, "NOREPLY", "b"));
+        assert!(!with(pop, "NOREPLY", "") && !with(pop, TAKEN_OVER, "b"));
+        assert!(with(push, "NOREPLY", "ab") && with(push, "NOREPLY", "abc"));
+        assert!(!with(push, "NOREPLY", "abcc") && !with(push, "NOREPLY", "bc"));
     }
 }

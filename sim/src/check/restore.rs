@@ -33,10 +33,12 @@ pub fn check_backup(
 }
 
 /// Checks the state after an undo, given the states before the flush and before the undo.
+/// `left_out` is the number of keys that the undo has reported as not fitting.
 pub fn check_undo(
     before_flush: &StateMachine,
     before_undo: &StateMachine,
     after_undo: &StateMachine,
+    left_out: u64,
 ) -> Option<Violation> {
     let now_ms = after_undo.last_stamp().wall_ms();
     let evicted = after_undo.statistics().evicted_keys - before_undo.statistics().evicted_keys;
@@ -44,20 +46,25 @@ pub fn check_undo(
         return Some(Violation::new("undo", format!("the undo has evicted {evicted} keys")));
     }
     let (mut expected, actual) = (contents(before_flush, now_ms), contents(after_undo, now_ms));
-    // The undo may have left room that is too small for the next key.
+    expected.retain(|key, _| !before_flush.is_lock_like(0, key));
+    let missing = expected.keys().filter(|key| !actual.contains_key(*key)).count() as u64;
+    if missing > left_out + evicted {
+        let text = format!("{missing} keys are missing, but the undo has reported {left_out}");
+        return Some(Violation::new("undo", text));
+    }
+    // The undo may have left room that is too small for the next key (known problem `full-undo`).
     let is_full = after_undo.memory_limit().is_some_and(|it| after_undo.used_bytes() > it / 4 * 3);
     if is_full {
         // Registers are protected from eviction, so they come back first.
         expected.retain(|key, _| actual.contains_key(key) || readable(key).contains("register:"));
     }
-    expected.retain(|key, _| !before_flush.is_lock_like(0, key));
     expected.extend(contents(before_undo, now_ms));
     // A queue has its old elements, and then those since the flush. A feed also records the undo.
     for (key, item) in &actual {
         let [old, new, found] = [before_flush, before_undo, after_undo].map(|it| elements(it, key));
         let is_merged = found
             .strip_prefix(&[old, new.clone()].concat()[..])
-            .or_else(|| found.strip_prefix(&new[..]).filter(|_| is_full));
+            .or_else(|| found.strip_prefix(&new[..]).filter(|_| is_full && left_out > 0));
         match is_merged {
             _ if new.is_empty() => None,
             Some([]) => expected.insert(key.clone(), item.clone()),

@@ -42,8 +42,10 @@ pub struct NodeSample {
     /// Whether `/readyz` succeeds.
     pub is_ready: bool,
     /// Whether the node can do nothing for its clients, because it is not running, they cannot
-    /// reach it, a disk is full, or most disks are very slow.
+    /// reach it, its disk is full, full disks leave no majority, or most disks are very slow.
     pub is_exempt: bool,
+    /// Whether the node belongs to the cluster once the requested changes of membership are complete.
+    pub is_member: bool,
     /// Whether the node is running, and its faults only slow it down.
     pub should_serve: bool,
     /// Whether the node's disk hangs, and the log still lets its waiters pop values.
@@ -65,7 +67,8 @@ pub struct ClientSample {
 
 impl Sample {
     fn has_majority(&self, counts: impl Fn(&NodeSample) -> bool) -> bool {
-        self.nodes.iter().filter(|node| counts(node)).count() * 2 > self.nodes.len()
+        let members = || self.nodes.iter().filter(|node| node.is_member);
+        members().filter(|node| counts(node)).count() * 2 > members().count()
     }
 
     fn majority_serves(&self) -> bool {
@@ -173,6 +176,7 @@ mod tests {
             let at = Duration::from_secs(second);
             let node = NodeSample {
                 is_ready: true,
+                is_member: true,
                 should_serve: true,
                 last_write: at,
                 ..NodeSample::default()

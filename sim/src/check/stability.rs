@@ -46,13 +46,13 @@ const LARGE_LOG_BYTES: u64 = 64 << 10;
 
 /// Checks a run's leader changes, client errors and snapshot installs. `leaders` is in
 /// chronological order. `departures` is the number of members removed after healing, each of which
-/// may have been the leader.
+/// may have been the leader. `installs` has the node and the time of each snapshot install.
 pub fn check(
     plan: &Plan,
     leaders: &[Leadership],
     departures: usize,
     operations: &[Operation],
-    installs: u64,
+    installs: &[(u64, Duration)],
 ) -> Vec<Violation> {
     let calm = plan.faults.is_empty();
     let mut found = Vec::new();
@@ -80,7 +80,7 @@ pub fn check(
         // An install loses replies by design. Whether the install itself was justified is checked
         // below.
         let is_skipped = |operation: &Operation| {
-            installs > 0 && matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
+            is_closed_by_install(operation, installs)
                 || operation.was_rejected_for_script(operations)
         };
         found.extend(
@@ -99,10 +99,22 @@ pub fn check(
         )
     };
     let all_stay_connected = plan.faults.iter().all(|planned| keeps_contact(&planned.fault));
+    let installs = installs.len();
     if installs > 0 && all_stay_connected && plan.header.snapshot_log_bytes >= LARGE_LOG_BYTES {
         found.push(format!("all nodes stayed connected, but {installs} snapshots were installed"));
     }
     found.into_iter().map(|text| Violation::new("stability", text)).collect()
+}
+
+/// Returns whether a connection was closed while its own node installed a snapshot.
+fn is_closed_by_install(operation: &Operation, installs: &[(u64, Duration)]) -> bool {
+    let is_meanwhile = |(node, at): &(u64, Duration)| {
+        *node == operation.connection.node
+            && operation.invoked <= *at
+            && Some(*at) <= operation.returned
+    };
+    matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
+        && installs.iter().any(is_meanwhile)
 }
 
 /// Returns whether this leader should have transferred its leadership. That is the case if its slow
@@ -190,8 +202,8 @@ mod tests {
     #[test]
     fn leader_change_without_a_leader_fault_is_detected() {
         let mut plan = plan();
-        assert!(check(&plan, &leaders(&[700]), 0, &[], 0).is_empty());
-        assert_eq!(check(&plan, &leaders(&[700, 3000]), 0, &[], 0).len(), 1);
+        assert!(check(&plan, &leaders(&[700]), 0, &[], &[]).is_empty());
+        assert_eq!(check(&plan, &leaders(&[700, 3000]), 0, &[], &[]).len(), 1);
         for (node, quiet) in [(Target::Follower, true), (Target::Leader, false)] {
             let fault = Fault::Cut {
                 node,
@@ -206,7 +218,7 @@ mod tests {
                 duration_ms: 1,
                 fault,
             }];
-            assert_eq!(!check(&plan, &leaders(&[700, 3000]), 0, &[], 0).is_empty(), quiet);
+            assert_eq!(!check(&plan, &leaders(&[700, 3000]), 0, &[], &[]).is_empty(), quiet);
         }
     }
 
@@ -225,7 +237,7 @@ mod tests {
             };
             let mut plan = plan();
             plan.faults = nodes.iter().map(slow).map(planned).collect();
-            check(&plan, &leaders(&[700, 3000]), 0, &[], 0).is_empty()
+            check(&plan, &leaders(&[700, 3000]), 0, &[], &[]).is_empty()
         };
         assert!(is_allowed(&[Target::Leader], 9000));
         assert!(!is_allowed(&[Target::Leader], 1000));
@@ -249,7 +261,7 @@ mod tests {
                 duration_ms,
                 fault,
             }];
-            !check(&plan, &leaders(ms), 0, &[], 0).is_empty()
+            !check(&plan, &leaders(ms), 0, &[], &[]).is_empty()
         };
         assert!(is_violation(1, 60_000, &[700]));
         assert!(
@@ -266,13 +278,13 @@ mod tests {
         plan.faults =
             vec![PlannedFault { number: 1, shard: 0, when: Trigger::At(1), duration_ms: 1, fault }];
         plan.header.heal_ms = 5000;
-        assert!(check(&plan, &leaders(&[1, 2, 3, 4, 5, 6000, 7000, 8000]), 0, &[], 0).is_empty());
+        assert!(check(&plan, &leaders(&[1, 2, 3, 4, 5, 6000, 7000, 8000]), 0, &[], &[]).is_empty());
         let four = leaders(&[6000, 7000, 8000, 9000]);
-        assert_eq!(check(&plan, &four, 0, &[], 0).len(), 1);
-        assert!(check(&plan, &four, 1, &[], 0).is_empty(), "one leader was removed");
+        assert_eq!(check(&plan, &four, 0, &[], &[]).len(), 1);
+        assert!(check(&plan, &four, 1, &[], &[]).is_empty(), "one leader was removed");
         let mut far = leaders(&[6000, 7000]);
         far[1].term = 40;
-        assert_eq!(check(&plan, &far, 0, &[], 0).len(), 1);
+        assert_eq!(check(&plan, &far, 0, &[], &[]).len(), 1);
     }
 
     /// With enough log retained, a slow disk does not justify a snapshot install, but a killed node
@@ -280,13 +292,14 @@ mod tests {
     #[test]
     fn connected_follower_needs_no_snapshot() {
         let mut plan = plan();
-        let is_violation = |plan: &Plan| !check(plan, &[], 0, &[], 1).is_empty();
+        let is_violation =
+            |plan: &Plan| !check(plan, &[], 0, &[], &[(1, Duration::ZERO)]).is_empty();
         let planned = |fault| {
             vec![PlannedFault { number: 1, shard: 0, when: Trigger::At(1), duration_ms: 1, fault }]
         };
         plan.faults = planned(Fault::SlowDisk { node: Target::Follower, ms: 1000 });
         plan.header.snapshot_log_bytes = LARGE_LOG_BYTES;
-        assert!(is_violation(&plan) && check(&plan, &[], 0, &[], 0).is_empty());
+        assert!(is_violation(&plan) && check(&plan, &[], 0, &[], &[]).is_empty());
         plan.header.snapshot_log_bytes -= 1;
         assert!(!is_violation(&plan));
         plan.header.snapshot_log_bytes = LARGE_LOG_BYTES;
@@ -316,23 +329,26 @@ mod tests {
             (operation(3000, Outcome::NotApplied(TRUNCATED_BY_CLIENT.to_owned()), true), false),
             (operation(3000, unknown(), false), false),
         ] {
-            let found = check(&plan(), &leaders(&[700]), 0, std::slice::from_ref(&operation), 0);
+            let found = check(&plan(), &leaders(&[700]), 0, std::slice::from_ref(&operation), &[]);
             assert_eq!(!found.is_empty(), disturbed, "{operation:?}");
         }
-        // A lost reply is accepted only after a snapshot install, and only if the retained log is
-        // short enough to justify that install.
+        // A lost reply is accepted only if its node installed a snapshot meanwhile, and only if the
+        // retained log is short enough to justify that install.
         let lost = || Outcome::Unknown(CLOSED.to_owned());
-        for (outcome, installs, log_bytes, fails) in [
-            (lost(), 1, 8192, false),
-            (lost(), 0, 8192, true),
-            (lost(), 1, LARGE_LOG_BYTES, true),
-            (unknown(), 1, 8192, true),
+        for (outcome, (node, ms), log_bytes, fails) in [
+            (lost(), (1, 3000), 8192, false),
+            (lost(), (2, 3000), 8192, true),
+            (lost(), (1, 2900), 8192, true),
+            (lost(), (1, 3100), 8192, true),
+            (lost(), (1, 3000), LARGE_LOG_BYTES, true),
+            (unknown(), (1, 3000), 8192, true),
         ] {
+            let installs = &[(node, Duration::from_millis(ms))];
             let mut plan = plan();
             plan.header.snapshot_log_bytes = log_bytes;
             let found =
                 check(&plan, &leaders(&[700]), 0, &[operation(3000, outcome, true)], installs);
-            assert_eq!(!found.is_empty(), fails, "{installs} {log_bytes}: {found:?}");
+            assert_eq!(!found.is_empty(), fails, "{installs:?} {log_bytes}: {found:?}");
         }
     }
 }

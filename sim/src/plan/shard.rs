@@ -169,8 +169,8 @@ pub(super) fn invalid_reason(plan: &Plan) -> Option<String> {
     let header = &plan.header;
     let shards = &header.shards;
     let kinds = || header.mix.kinds.iter();
-    if header.moves_slots && (shards.len() < 2 || header.checks_service) {
-        return Some("`moves_slots` needs two shards, and excludes `checks_service`".to_owned());
+    if header.moves_slots && shards.len() < 2 {
+        return Some("`moves_slots` needs two shards".to_owned());
     }
     let can_recover = kinds().any(|it| *it == WorkloadKind::ShardSearch) && plan.faults.is_empty();
     if header.recovery.is_some() && !can_recover {

@@ -38,7 +38,7 @@ pub enum PlanError {
     OnlySpares,
     /// The checkers of what applications see do not support the plan.
     #[error(
-        "`checks_service` and `backup_ms` need a fixed membership, and workloads that the model supports"
+        "`checks_service` and `backup_ms` need workloads that the model supports, and `backup_ms` a fixed membership"
     )]
     UncheckableService,
     /// The shards are inconsistent, or the plan uses something that does not work with them.
@@ -82,8 +82,8 @@ pub(super) fn check(plan: &Plan) -> Result<(), PlanError> {
     let header = &plan.header;
     let changes_members = header.spares > 0
         || plan.faults.iter().any(|it| matches!(it.fault, Fault::ChangeMembership { .. }));
-    if (header.checks_service || header.backup_ms.is_some())
-        && (changes_members || !header.mix.is_modeled())
+    if (header.checks_service || header.backup_ms.is_some()) && !header.mix.is_modeled()
+        || header.backup_ms.is_some() && changes_members
     {
         return Err(PlanError::UncheckableService);
     }

@@ -27,6 +27,17 @@ pub(super) fn bit_rot(seed: u64) -> Plan {
     })
 }
 
+/// The file with the node's identity is corrupted. The node cannot start again, and the others continue.
+pub(super) fn damaged_identity(seed: u64) -> Plan {
+    let (mut builder, victim) = builder_with_victim(seed, "damaged-identity");
+    builder.header.abandoned = vec![victim];
+    let (node, kind) = (Target::Node(victim), DiskCorruption::BitFlip);
+    let corruption = Fault::Corruption { node, kind, files: FileClass::Identity };
+    let fault_number = builder.add(Trigger::At(2 * FORMED_MS), 0, corruption);
+    builder.add_after(fault_number, 1, 60, Fault::Kill { node });
+    builder.build()
+}
+
 /// The last of several segments is deleted, and the node restarts.
 pub(super) fn lost_tail(seed: u64) -> Plan {
     data_loss_plan(seed, "lost-tail", |builder, node, at, _| {

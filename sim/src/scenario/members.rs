@@ -19,6 +19,7 @@ pub(super) fn churn(seed: u64) -> Plan {
     let initial_members = builder.rng.pick(&[1, 1, 3]);
     builder.header.spares = NODES - initial_members;
     builder.header.heal_ms = 12_000;
+    builder.header.checks_service = true;
     builder.header.snapshot_log_bytes = builder.rng.pick(&[2048, 8192, 1 << 20]);
     let mut members: Vec<u64> = (1..=initial_members).collect();
     let mut unused_ids = initial_members + 1..=NODES;
@@ -87,6 +88,7 @@ pub(super) fn all_peers_replaced(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "all-peers-replaced", 5);
     builder.header.spares = 2;
     builder.header.heal_ms = 10_000;
+    builder.header.checks_service = true;
     let absent = builder.random_node().min(3);
     let at = FORMED_MS + builder.rng.between(0, 500);
     let fault = match builder.rng.below(3) {

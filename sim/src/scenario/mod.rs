@@ -53,6 +53,7 @@ mod power_cut_all;
 mod production;
 mod pubsub;
 mod random_writes;
+mod rare_paths;
 mod reliable_queues;
 pub(crate) mod retained_history;
 mod rolling_upgrade;
@@ -434,6 +435,31 @@ pub const ALL: &[Scenario] = &[
         name: "poison-request",
         description: "a request kills some or all nodes whenever they apply it",
         plan: poison::plan,
+    },
+    Scenario {
+        name: "damaged-identity",
+        description: "the file with a node's identity is corrupted, so the node refuses to start",
+        plan: corrupted::damaged_identity,
+    },
+    Scenario {
+        name: "install-without-space",
+        description: "a follower needs a snapshot while its disk is full",
+        plan: rare_paths::install_without_space,
+    },
+    Scenario {
+        name: "interrupted-compaction",
+        description: "nodes lose power while they remove old segments",
+        plan: rare_paths::interrupted_compaction,
+    },
+    Scenario {
+        name: "replaced-before-sync",
+        description: "a new leader replaces entries that wait for the old leader's disk",
+        plan: rare_paths::replaced_before_sync,
+    },
+    Scenario {
+        name: "messages-after-restart",
+        description: "a node's old messages arrive after the log has recorded its restart",
+        plan: rare_paths::messages_after_restart,
     },
     Scenario {
         name: "membership-churn",

@@ -171,12 +171,11 @@ fn add_searches(header: &mut PlanHeader) {
     header.mix.resp3 = false; // the checker reads only the RESP2 reply
 }
 
-/// Returns a plan without faults in which slots move. It is shorter than usual, and has no
-/// applications, whose keys would have to stay on one shard.
+/// Returns a plan without faults in which slots move. It is shorter than usual.
 fn with_moves(seed: u64, rng: &mut SimRng, sizes: &[u64]) -> Plan {
     let mut plan = without_faults(seed, rng, sizes);
     let header = &mut plan.header;
-    (header.moves_slots, header.checks_service, header.heal_ms) = (true, false, 9000);
+    (header.moves_slots, header.heal_ms) = (true, 9000);
     header.mix.large_values = false;
     plan
 }

@@ -66,7 +66,6 @@ impl MarkCoverage {
         match rarity {
             Rarity::Common => self.swarm >= 200,
             Rarity::Rare => self.swarm >= 2000,
-            Rarity::VeryRare => self.swarm >= 20_000,
             Rarity::Designed => designed.all(|it| self.designed.get(it.name) >= Some(&4)),
         }
     }

@@ -91,7 +91,7 @@ pub fn parse_seed_range(seeds: &str) -> Result<std::ops::Range<u64>, ToolError> 
 /// Returns the shell command that runs `plan` again.
 pub fn replay_command(plan: &Plan, bug: Option<&str>) -> String {
     let (scenario, seed) = (&plan.header.scenario, plan.header.seed);
-    let features = if bug.is_some() { " --features canaries" } else { "" };
+    let features = if bug.is_some() { " --release --features canaries" } else { "" };
     let bug_option = bug.map(|name| format!(" --bug {name}")).unwrap_or_default();
     let from_seed = scenario::find(scenario).is_some_and(|known| known.plan(seed) == *plan);
     let action = if from_seed {
@@ -99,5 +99,5 @@ pub fn replay_command(plan: &Plan, bug: Option<&str>) -> String {
     } else {
         "replay PLAN".to_owned()
     };
-    format!("cargo run --release --bin steadfast-sim{features} -- {action}{bug_option}")
+    format!("cargo run --bin steadfast-sim{features} -- {action}{bug_option}")
 }

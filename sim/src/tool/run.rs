@@ -33,6 +33,8 @@ pub struct Sweep {
     pub plans: Option<PathBuf>,
     /// Whether to stop at the first failure.
     pub until_failure: bool,
+    /// Whether a missed coverage goal fails the sweep. New seeds can miss one by chance.
+    pub requires_coverage: bool,
 }
 
 /// Runs a sweep. Prints each failure when it occurs, and a summary at the end. SIGINT and SIGTERM
@@ -75,7 +77,9 @@ pub fn run(request: &Sweep) -> Result<ExitStatus, ToolError> {
         missing.iter().for_each(|text| outputln!("insufficient coverage: {text}"));
     }
     reported?;
-    Ok(if !totals.failed.is_empty() || !missing.is_empty() {
+    let is_undecided = bug.is_none() && totals.fault_counts.undecided_error().is_some();
+    let lacks_coverage = request.requires_coverage && !missing.is_empty();
+    Ok(if !totals.failed.is_empty() || is_undecided || lacks_coverage {
         ExitStatus::Violated
     } else if is_interrupted {
         ExitStatus::Interrupted

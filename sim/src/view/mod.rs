@@ -154,7 +154,7 @@ fn names(scene: &Scene<'_>) -> String {
 mod tests {
     use super::*;
 
-    const COMMAND: &str = "cargo run --release --bin steadfast-sim -- replay a<b.plan";
+    const COMMAND: &str = "cargo run --bin steadfast-sim -- replay a<b.plan";
 
     #[test]
     fn page_is_complete_deterministic_and_escaped() {

@@ -100,7 +100,7 @@ impl FinishedRun<'_> {
         let mut violations = self.check_groups(|plan, it| {
             let operations = self.without_expected_refusals(&it.operations);
             let (removals, installs) =
-                (shared.removals_after_heal, it.group.observations.borrow().installs);
+                (shared.removals_after_heal, &it.group.observations.borrow().installs);
             let mut found = failover::check(plan, &it.leaders, &it.log);
             found.extend(stability::check(plan, &it.leaders, removals, &operations, installs));
             if plan.is_sharded() && plan.faults.is_empty() {

@@ -41,7 +41,11 @@ impl Group {
             observations: Rc::clone(&recorder.observations[number]),
             persistence: Arc::default(),
             clock_history: ClockHistory::new(&plan),
-            service: ServiceMonitor::new(&plan, &ids),
+            service: ServiceMonitor::new(
+                &plan,
+                &ids,
+                recorder.layout.added_shards().contains(&number),
+            ),
             plan,
             ids,
         }

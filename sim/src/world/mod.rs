@@ -359,7 +359,8 @@ impl World<'_> {
         let mut fault_counters = self.fault_counters.clone();
         for observations in self.groups.iter().map(|group| group.observations.borrow()) {
             let terms: BTreeSet<u64> = observations.log.values().map(|it| it.term).collect();
-            fault_counters.count(fault_counts::SNAPSHOT_INSTALLS, observations.installs);
+            fault_counters
+                .count(fault_counts::SNAPSHOT_INSTALLS, observations.installs.len() as u64);
             fault_counters.count(fault_counts::ELECTIONS, (terms.len() as u64).saturating_sub(1));
         }
         if self.plan.header.moves_slots {

@@ -50,7 +50,8 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
     let Some(backup_at) = plan.header.backup_ms.map(Duration::from_millis) else {
         return Vec::new();
     };
-    // While eviction is catching up, the data is more than an equal node has to hold.
+    // While eviction is catching up, the data is more than an equal node holds (known problem
+    // `backup-exceeds-limit`).
     let source = replay(log, |record, machine| {
         record.applied_at >= backup_at
             && machine.revision() > 0
@@ -134,6 +135,7 @@ impl Operator {
         write(&mut client, &[b"SET", b"register:1", b"new"]).await?;
         // The tool skips a key that SET has written. The node must protect this one.
         write(&mut client, &[b"SETRANGE", b"register:2", b"0", b"new"]).await?;
+        // This element differs from the old ones (known problem `undo-drops-data`).
         write(&mut client, &[b"RPUSH", b"merged", b"3"]).await?;
         let value = vec![b'x'; (before_flush.settings().maxmemory() / 4 / NEW_KEYS) as usize];
         for key in (0..NEW_KEYS).map(|number| format!("new:{number}")) {
@@ -153,8 +155,8 @@ impl Operator {
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
         let undone_flush = Some(past.position.index + 1);
         let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
-        load(&past.machine, Box::new(selection), options).await?;
-        Ok(restore::check_undo(&before_flush, &before_undo, &self.state().await))
+        let left_out = load(&past.machine, Box::new(selection), options).await?;
+        Ok(restore::check_undo(&before_flush, &before_undo, &self.state().await, left_out))
     }
 
     /// Returns the state of the node after a pause.
@@ -164,12 +166,13 @@ impl Operator {
     }
 }
 
-/// Writes a state to an RDB file, and loads the selected items as the tools do.
+/// Writes a state to an RDB file, and loads the selected items as the tools do. Returns the number
+/// of keys that did not fit.
 async fn load(
     state: &StateMachine,
     selection: Box<dyn Selection>,
     options: CopyOptions,
-) -> StepResult<()> {
+) -> StepResult<u64> {
     let (mut file, mut steps, mut copier) = (Vec::new(), Vec::new(), connect().await?);
     write_state(state, &mut file)?;
     let files = &RedisFiles::rdb("backup.rdb".as_ref());
@@ -188,7 +191,8 @@ async fn load(
     for step in steps {
         copier.apply_step(step).await?;
     }
-    Ok(copier.finish().await?)
+    copier.finish().await?;
+    Ok(copier.stats.unfitting_keys.count + copier.stats.unfitting_queues.count)
 }
 
 async fn connect() -> StepResult<Copier> {

@@ -32,8 +32,10 @@ pub(super) struct ServiceMonitor {
 }
 
 impl ServiceMonitor {
-    pub(super) fn new(plan: &Plan, ids: &RangeInclusive<u64>) -> Self {
-        let nodes = if plan.header.checks_service { plan.nodes() } else { 0 };
+    /// The applications write to the first slot of their group, which never moves. A shard that is
+    /// added later has no such slot, and gets no applications (known problem `not-simulated`).
+    pub(super) fn new(plan: &Plan, ids: &RangeInclusive<u64>, is_added: bool) -> Self {
+        let nodes = if plan.header.checks_service && !is_added { plan.nodes() } else { 0 };
         let applications = |count: u64| {
             let ids =
                 |first: u64| (first..first + count).map(|at| at % nodes + ids.start()).collect();
@@ -102,7 +104,7 @@ impl World<'_> {
         {
             return;
         }
-        for number in 0..self.groups.len() {
+        for number in self.recorder.layout.owners() {
             let group = &self.groups[number];
             let nodes = group.indexes().map(|index| self.sample_node(group, index)).collect();
             let clients = group.service.on_any_node.iter().map(|it| it.sample()).collect();
@@ -122,25 +124,41 @@ impl World<'_> {
         }) == Some(true)
     }
 
+    fn is_running(&self, index: usize) -> bool {
+        self.nodes[index].down_until.is_none()
+            && self.nodes[index].is_ready.get().is_some()
+            && !self.faults_of(index).any(|it| matches!(it.effect, FaultEffect::Paused(_)))
+    }
+
+    /// Returns whether a node is running, and its faults only slow it down.
+    fn should_serve(&self, index: usize) -> bool {
+        use FaultEffect::{Delay, SlowDisk, SlowLookups, Throttled};
+        self.is_running(index)
+            && !self.damaged.contains_key(&self.nodes[index].id)
+            && self.faults_of(index).all(|it| {
+                matches!(it.effect, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
+            })
+    }
+
     fn sample_node(&self, group: &Group, index: usize) -> NodeSample {
-        use FaultEffect::{Delay, DiskFull, HungDisk, Paused, SlowDisk, SlowLookups, Throttled};
+        use FaultEffect::{DiskFull, HungDisk, SlowDisk};
         let node = &self.nodes[index];
         let effects = || self.faults_of(index).map(|active| &active.effect);
         let observations = group.observations.borrow();
         let has_slots = observations.shard.as_ref().is_none_or(ShardObserver::is_assigned);
-        let is_running = node.down_until.is_none()
-            && node.is_ready.get().is_some()
-            && !effects().any(|it| matches!(it, Paused(_)));
+        let is_running = self.is_running(index);
         let can_remove_files = is_running
             && !effects().any(|it| matches!(it, HungDisk(_) | SlowDisk(_) | DiskFull(..)));
         let files = can_remove_files.then(|| node.image.lock().files());
         let peers = &self.nodes[group.indexes()];
         let slow_disks = peers.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
         // A node cannot learn that a hung disk has space again. It serves reads, refuses writes and
-        // reports the full disk.
+        // reports the full disk (known problem `full-member`).
         let status = observations.statuses.get(&node.id).cloned();
         let is_hung_while_full = effects().any(|it| matches!(it, HungDisk(_)))
             && status.and_then(|it| it.upgrade()).is_some_and(|it| it.disk_full());
+        let is_full = |at| self.faults_of(at).any(|it| matches!(it.effect, DiskFull(..)));
+        let writable = group.indexes().filter(|at| self.should_serve(*at)).count();
         NodeSample {
             is_ready: node.is_ready.get() == Some(true),
             is_exempt: !is_running
@@ -148,24 +166,22 @@ impl World<'_> {
                 || is_hung_while_full
                 || slow_disks.count() * 2 > peers.len()
                 || effects().any(FaultEffect::affects_clients)
-                || group
-                    .indexes()
-                    .flat_map(|at| self.faults_of(at))
-                    .any(|it| matches!(it.effect, DiskFull(..))),
-            should_serve: is_running
-                && has_slots
-                && !self.damaged.contains_key(&node.id)
-                && effects().all(|it| {
-                    matches!(it, Delay(..) | SlowDisk(_) | SlowLookups(_) | Throttled(_))
-                }),
+                // Known problem `full-member`.
+                || is_full(index)
+                || group.indexes().any(is_full) && writable * 2 <= peers.len(),
+            is_member: self.members.contains(&node.id),
+            should_serve: has_slots && self.should_serve(index),
             is_hung_but_reachable: effects().any(|it| matches!(it, HungDisk(_)))
                 && self.is_logged_as_reachable(node.id),
             last_write: group.service.on_one_node[index - group.indexes().start]
                 .sample()
                 .last_write,
             excess_files: files.and_then(|files| {
-                let extra_log_bytes =
-                    disk_usage::bytes_between_snapshots(&files, &observations.log);
+                let extra_log_bytes = if node.image.lock().has_recent_failed_snapshot() {
+                    disk_usage::bytes_between_snapshots(&files, &observations.log)
+                } else {
+                    0
+                };
                 disk_usage::check(&self.plan.header, node.id, &files, extra_log_bytes)
             }),
         }

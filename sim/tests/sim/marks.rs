@@ -36,10 +36,8 @@ fn every_mark_is_used() {
 
 #[test]
 fn runs_report_their_marks() {
-    let retries_a_read = |seed: u64| {
-        let stdout = tool(&["run", "--json", "--seed", &seed.to_string()]).stdout;
-        let report: serde_json::Value = serde_json::from_slice(&stdout).expect("it prints JSON");
-        report["marks"]["read-retried"].as_u64() > Some(0)
-    };
-    assert!((0..10).any(retries_a_read));
+    let stdout =
+        tool(&["run", "--json", "--scenario", "replaced-before-sync", "--seed", "0"]).stdout;
+    let report: serde_json::Value = serde_json::from_slice(&stdout).expect("it prints JSON");
+    assert!(report["marks"]["entries-replaced"].as_u64() > Some(0));
 }

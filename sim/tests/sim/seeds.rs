@@ -34,7 +34,7 @@ fn run_clean(seed: u64) -> u128 {
 /// No check is violated. `.ci/full` runs more seeds, including 1000..1040.
 #[test]
 fn a_few_seeds_pass() {
-    (1000..1004).for_each(|seed| assert_ne!(run_clean(seed), 0));
+    (1000..1002).for_each(|seed| assert_ne!(run_clean(seed), 0));
 }
 
 /// Seed 0 of `shard-loss` loses the configuration shard, and seed 5 of `shards` has full caches.
@@ -179,8 +179,18 @@ fn damage_before_joining_a_cluster_needs_no_operator() {
 /// different traces.
 #[test]
 fn runs_are_reproducible() {
+    compare_traces("replaced-before-sync");
+}
+
+#[test]
+#[ignore = "long"]
+fn long_runs_are_reproducible() {
+    compare_traces("swarm");
+}
+
+fn compare_traces(scenario: &str) {
     let trace = |seed: u64| {
-        let ran = tool(&["run", "--trace", "--seed", &seed.to_string()]);
+        let ran = tool(&["run", "--trace", "--scenario", scenario, "--seed", &seed.to_string()]);
         assert!(ran.status.success(), "seed {seed}");
         ran.stdout
     };

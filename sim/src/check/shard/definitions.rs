@@ -1,7 +1,7 @@
 //! Checks the users, settings and queue rules that all shards share.
 //!
 //! * Once a change is acknowledged, every shard has its value, or that of a change which may have
-//!   come later.
+//!   come later. An added shard is checked from its join to its removal.
 //! * No shard ever has the value of a rejected change.
 //! * After the faults have healed, all shards end with the same definitions.
 
@@ -97,7 +97,8 @@ impl<'a> Change<'a> {
     }
 
     /// Describes how the definitions of a shard contradict the outcome of this change.
-    fn problem(&self, all: &[Self], versions: &Versions) -> Option<String> {
+    fn problem(&self, all: &[Self], shard: &ShardObserver) -> Option<String> {
+        let (versions, membership) = (&shard.definitions, shard.membership());
         let value_in = |values: &Values| values.get(self.name).cloned();
         let Some(done) = self.acknowledged_at() else {
             let is_unique = all.iter().filter(|it| it.value == self.value).count() == 1;
@@ -111,10 +112,13 @@ impl<'a> Change<'a> {
                 _ => None,
             };
         };
-        versions.since(done).iter().find_map(|(at, values)| {
-            let (at, value) = (done.max(*at), value_in(values));
+        // A shard copies the earlier changes only after its join (known problem `added-shard-lags`).
+        let is_earlier = self.operation.invoked < membership.start;
+        let since = if is_earlier { done.max(shard.first_slot_at()?) } else { done };
+        versions.since(since).iter().find_map(|(at, values)| {
+            let (at, value) = (since.max(*at), value_in(values));
             let explains = |it: &Self| it.value == value.as_deref() && it.may_follow(self, at);
-            (!all.iter().any(explains)).then(|| {
+            (membership.contains(&at) && !all.iter().any(explains)).then(|| {
                 let value = value.map(|value| value.escape_ascii().to_string());
                 format!(
                     "an acknowledged change does not hold at {at:?}, when the value is {value:?}"
@@ -129,8 +133,8 @@ pub(super) fn check(operations: &[Operation], shards: &[ShardObserver]) -> Optio
     shards.first()?;
     let changes: Vec<Change<'_>> = operations.iter().filter_map(Change::of).collect();
     changes.iter().find_map(|change| {
-        shards.iter().filter(|observer| !observer.is_temporary()).find_map(|observer| {
-            let problem = change.problem(&changes, &observer.definitions)?;
+        shards.iter().find_map(|observer| {
+            let problem = change.problem(&changes, observer)?;
             let (shard, operation) = (observer.shard, change.operation.readable());
             Some(Violation::new("definitions", format!("shard {shard}: {problem}: {operation}")))
         })
@@ -139,10 +143,12 @@ pub(super) fn check(operations: &[Operation], shards: &[ShardObserver]) -> Optio
 
 /// Returns a violation unless `other` has the definitions of `first`, the configuration shard.
 pub fn check_convergence(first: &ShardObserver, other: &ShardObserver) -> Option<Violation> {
-    (first.definitions.digest != other.definitions.digest && !other.is_temporary()).then(|| {
-        let text = format!("shard {} does not have the definitions of shard 0", other.shard);
-        Violation::new("definitions", text)
-    })
+    (first.definitions.digest != other.definitions.digest && other.removed_at.is_none()).then(
+        || {
+            let text = format!("shard {} does not have the definitions of shard 0", other.shard);
+            Violation::new("definitions", text)
+        },
+    )
 }
 
 #[cfg(test)]

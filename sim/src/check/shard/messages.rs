@@ -7,6 +7,7 @@
 //! `check/messages.rs` checks the messages from the subscriber's own shard.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::ShardObserver;
@@ -88,19 +89,18 @@ pub fn check(
             }
         }
     }
-    let linked_at = |observer: &ShardObserver| {
+    let linked = |observer: &ShardObserver| {
         let has_faults = plan.faults.iter().any(|planned| planned.shard == observer.shard);
-        let assigned_at =
-            observer.assigned_at().filter(|_| !has_faults && !observer.is_temporary());
-        assigned_at.map_or(Duration::MAX, |at| at + LINKED_AFTER)
+        let assigned_at = observer.assigned_at().filter(|_| !has_faults);
+        assigned_at.map_or(Duration::MAX, |at| at + LINKED_AFTER)..observer.membership().end
     };
-    let linked_at: Vec<Duration> = shards.iter().map(linked_at).collect();
+    let linked: Vec<_> = shards.iter().map(linked).collect();
     let mut subscribers: BTreeMap<ConnectionId, Subscriber<'_>> = BTreeMap::new();
     subscriptions.iter().find_map(|record| {
         let subscriber = subscribers.entry(record.connection).or_insert_with(|| {
             Subscriber::new(record.connection, layout.shard_of(record.connection.node), operations)
         });
-        let problem = subscriber.check_next(record, &all, &linked_at)?;
+        let problem = subscriber.check_next(record, &all, &linked)?;
         let text = format!("{} on n{}: {problem}", record.client, record.connection.node);
         Some(Violation::new("messages", text))
     })
@@ -122,13 +122,13 @@ impl<'a> Subscriber<'a> {
         Self { shard, requests: requests.into_iter(), last_positions: BTreeMap::new() }
     }
 
-    /// Describes the first problem of the connection's next subscription. `linked_at` has the time
-    /// from which each shard's links are reliable.
+    /// Describes the first problem of the connection's next subscription. `linked` has the period
+    /// in which each shard's links are reliable.
     fn check_next(
         &mut self,
         record: &SubscriptionRecord,
         all: &Publishes<'_>,
-        linked_at: &[Duration],
+        linked: &[Range<Duration>],
     ) -> Option<String> {
         let begin = self.requests.next().expect("each subscription begins with a request");
         let name = slices(&begin.request.calls()[0])[1];
@@ -153,14 +153,16 @@ impl<'a> Subscriber<'a> {
             received.push(publish.position);
         }
         let end = self.requests.next().filter(|_| record.is_complete)?;
-        let since = begin.returned?.max(linked_at[self.shard]);
+        let since = begin.returned?.max(linked[self.shard].start);
+        let until = end.invoked.min(linked[self.shard].end);
         let is_due = |publish: &&Publish<'_>| {
             let Operation { invoked, returned, outcome, .. } = publish.operation;
             publish.shard != self.shard
                 && matches(publish)
                 && outcome.reply().is_some()
-                && *invoked > since.max(linked_at[publish.shard])
-                && returned.is_some_and(|at| at + DELIVERED_WITHIN < end.invoked)
+                && *invoked > since.max(linked[publish.shard].start)
+                && returned
+                    .is_some_and(|at| at + DELIVERED_WITHIN < until.min(linked[publish.shard].end))
         };
         let lost = all.values().filter(is_due).find(|it| !received.contains(&it.position))?;
         Some(format!("a message from another shard was lost: {}", lost.operation.readable()))
@@ -200,8 +202,8 @@ mod tests {
             (history[0].connection, received.bytes().map(message).collect());
         let record =
             SubscriptionRecord { client: String::new(), connection, messages, is_complete: true };
-        let linked_at = [Duration::from_millis(linked_ms); 3];
-        Subscriber::new(connection, 0, &history).check_next(&record, &all, &linked_at).is_none()
+        let linked = vec![Duration::from_millis(linked_ms)..Duration::MAX; 3];
+        Subscriber::new(connection, 0, &history).check_next(&record, &all, &linked).is_none()
     }
 
     #[test]

@@ -54,6 +54,8 @@ pub struct ShardObserver {
     applied: Option<shard::Layout>,
     /// Each set of slots that the shard has served since it joined, and when it first applied it.
     served: Vec<(Duration, SlotSet)>,
+    /// When the shard applied its own removal.
+    removed_at: Option<Duration>,
     /// The periods in which the shard had frozen slots.
     pauses: Vec<Range<Duration>>,
     /// When the shard has aborted a batch.
@@ -74,6 +76,7 @@ impl ShardObserver {
             shard,
             applied: None,
             served: Vec::new(),
+            removed_at: None,
             pauses: Vec::new(),
             aborts: Vec::new(),
             used_slots: BTreeSet::new(),
@@ -92,9 +95,15 @@ impl ShardObserver {
         self.served.first().map(|(at, _)| *at)
     }
 
-    /// Returns whether the shard belongs to the deployment for only a part of the run.
-    fn is_temporary(&self) -> bool {
-        self.layout.added_shards().contains(&self.shard)
+    fn first_slot_at(&self) -> Option<Duration> {
+        self.served.iter().find(|(_, slots)| !slots.is_empty()).map(|(at, _)| *at)
+    }
+
+    /// Returns the period in which the shard belongs to the deployment.
+    fn membership(&self) -> Range<Duration> {
+        let is_added = self.layout.added_shards().contains(&self.shard);
+        let joined_at = if is_added { self.assigned_at() } else { Some(Duration::ZERO) };
+        joined_at.unwrap_or(Duration::MAX)..self.removed_at.unwrap_or(Duration::MAX)
     }
 
     /// Returns the layout that the shard has applied.
@@ -123,6 +132,9 @@ impl ShardObserver {
             .is_some_and(|it| it.phase() == BatchPhase::Aborted && before != Some(it))
         {
             self.aborts.push(now);
+        }
+        if layout.is_removed() {
+            self.removed_at.get_or_insert(now);
         }
         self.used_slots.retain(|slot| layout.served_slots().contains(*slot));
         let is_frozen = !layout.frozen_slots().is_empty();

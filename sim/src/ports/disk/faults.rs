@@ -218,6 +218,14 @@ impl DiskImage {
         old + taken as usize
     }
 
+    /// Records that a file could not grow, and returns the error.
+    fn refuse_to_grow(&mut self, id: u64) -> io::Error {
+        if self.names.iter().any(|(name, it)| *it == id && FileFilter::Snapshots.matches(name)) {
+            self.inode_at_failed_snapshot = Some(self.next_inode);
+        }
+        no_space()
+    }
+
     /// Releases the space of a removed or truncated file.
     pub(super) fn release_space(&mut self, bytes: usize) {
         self.faults.free_bytes = self.faults.free_bytes.map(|free| free + bytes as u64);
@@ -228,7 +236,7 @@ impl DiskImage {
         let fits = self.reserve_space(id, new);
         if fits < new {
             self.release_space(fits - old);
-            return Err(no_space());
+            return Err(self.refuse_to_grow(id));
         }
         self.release_space(old.saturating_sub(new));
         self.inode(id).set_len(new);
@@ -260,7 +268,7 @@ impl DiskImage {
             if fits > offset {
                 self.inode(id).write(bytes.get(..fits - offset).unwrap_or_default(), offset);
             }
-            return Err(no_space());
+            return Err(self.refuse_to_grow(id));
         }
         if self.faults.phantom_writes > 0 {
             self.faults.phantom_writes -= 1;

@@ -65,6 +65,8 @@ pub struct DiskImage {
     pub delays: Option<SimRng>,
     monitor: IoMonitor,
     errors: Vec<String>,
+    /// The newest inode at the time when a snapshot last failed for lack of space.
+    inode_at_failed_snapshot: Option<u64>,
 }
 
 /// The maximum duration of a sync on a healthy disk. If syncs were instant, a kill or power cut
@@ -72,6 +74,14 @@ pub struct DiskImage {
 const SYNC_MS_MAX: u64 = 8;
 
 impl DiskImage {
+    /// Returns whether a snapshot has failed for lack of space, and fewer than two have succeeded since.
+    pub fn has_recent_failed_snapshot(&self) -> bool {
+        let is_complete = |name: &str| FileFilter::Snapshots.matches(name) && !name.contains('.');
+        self.inode_at_failed_snapshot.is_some_and(|failed| {
+            self.names.iter().filter(|(name, id)| is_complete(name) && **id > failed).count() < 2
+        })
+    }
+
     /// Simulates a power cut in which a random part of the unsynced data survives.
     pub fn power_cut(&mut self, rng: &mut SimRng) -> PowerCutLosses {
         let mut lost = PowerCutLosses::default();
@@ -233,6 +243,9 @@ impl DiskImage {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
         }
         if self.faults.full {
+            if FileFilter::Snapshots.matches(name) {
+                self.inode_at_failed_snapshot = Some(self.next_inode);
+            }
             return Err(faults::no_space());
         }
         self.next_inode += 1;
@@ -314,6 +327,7 @@ impl SharedDiskImage {
     pub fn copy(&self) -> Self {
         let original = self.lock();
         let mut copy = DiskImage {
+            inode_at_failed_snapshot: None,
             inodes: original.inodes.clone(),
             names: original.names.clone(),
             durable_names: original.durable_names.clone(),
