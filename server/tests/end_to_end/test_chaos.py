@@ -31,7 +31,7 @@ from harness.namespaces import HOSTS, Client, NamespaceCluster, inbound, info, o
 CLIENTS_PER_HOST, KEYS_PER_EPOCH, EPOCH_SECONDS = 2, 4, 20
 REQUEST_TIMEOUT_SECONDS = 10
 # A node closes its connections after three seconds, which include the time to reconnect and to elect a leader after the fault.
-HARMLESS_FAULT_SECONDS = 1
+HARMLESS_FAULT_SECONDS = 2
 RECOVERY_SECONDS = 3  # how long a node may stay unavailable after a longer fault
 SECONDS_AFTER_ERROR = 0.1  # an unavailable node fails each write at once, and each adds an unknown outcome to the history
 SECONDS_BETWEEN_FAULTS = 5

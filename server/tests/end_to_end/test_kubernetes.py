@@ -19,7 +19,7 @@ from harness.kubernetes import CORE, kubernetes
 from harness.machine import ADDRESS, NEXT_TAG
 from harness.processes import Processes
 from harness.workers import Workers
-from production.data import Data
+from production.data import Data, check_restored, read_contents
 
 pytestmark = [pytest.mark.full, pytest.mark.kubernetes, pytest.mark.timeout(1200)]
 
@@ -132,7 +132,7 @@ def test_full_cluster_is_resized_upgraded_repaired_and_restored(release, bucket)
         config={"maxmemory-policy": "allkeys-lru", "evict-protect-keys": "list:*"},
     )
     data, writers = Data(release.connect(PODS[0]), is_plain=False), [Writer(release) for _ in range(4)]
-    data.expect_eviction(0.5)
+    data.expect_eviction(0.5)  # the writers take the place of older entries
 
     def check_data(names):
         for name in names:
@@ -157,6 +157,7 @@ def test_full_cluster_is_resized_upgraded_repaired_and_restored(release, bucket)
         lose_volume(PODS[1])
     check_data(THREE)
 
+    contents = read_contents(release.connect(PODS[0]))
     wait_for_archivers(release)
     for name in THREE:
         assert "The archiver exited" not in kubectl("logs", name, "--container=archiver")
@@ -165,6 +166,7 @@ def test_full_cluster_is_resized_upgraded_repaired_and_restored(release, bucket)
     release.install()
     assert release.connect(PODS[0]).dbsize() == 0
     print(shell(documented("Restore from a bucket")))
+    check_restored(release.connect(PODS[0]), contents)
     check_data(THREE)
     for writer in writers:
         writer.check(release.connect())

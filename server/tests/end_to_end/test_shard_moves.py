@@ -1,7 +1,6 @@
 """Unchanged cluster clients keep working while a cluster becomes a shard, grows to three shards and shrinks to two."""
 
 import itertools
-import math
 import subprocess
 import time
 
@@ -19,6 +18,7 @@ FLAGS = ["--snapshot-log-bytes", "1mb"]
 TAGS = ["left", "right"]
 OLD_KEYS = {f"old:{number}": str(number) for number in range(2000)}
 ATTEMPTS_MAX = 5
+REDIS_PY_CLIENTS = {"redis-py-5", "redis-py-8", "steadfast"}
 
 
 class Scenario:
@@ -34,7 +34,7 @@ class Scenario:
         self.applications = Applications(processes, self.shards.ports, TAGS, clients=clients)
         self.applications.wait_for_progress()
         self.shards.create()
-        self._first_fault_at = math.inf
+        self._faults, self._fault_start = [], None
 
     def move_to(self, target, tag=TAGS[0]):
         return Move(key_slot(tag), self.shards.owner(tag), target)
@@ -45,20 +45,23 @@ class Scenario:
             shard.start()
         self.shards.wait()
         self.applications.wait_for_progress()
+        if self._fault_start:
+            self._faults.append((self._fault_start, time.monotonic()))
+            self._fault_start = None
 
     def kill_at(self, step, sides, pair):
         """Moves the slot of a tag to another one of two shards, and kills the leaders of `sides` right after a step."""
-        self._first_fault_at = min(self._first_fault_at, time.monotonic())
         for _ in range(ATTEMPTS_MAX):
             move = self.move_to(next(shard for shard in pair if shard is not self.shards.owner(TAGS[0])))
             listed_leaders = {shard.leader() for shard in self.shards if len(shard.slots) > 1}
+            self._fault_start = time.monotonic()
             with move.held_at(step) as is_held:
                 for side in sides if is_held else ():
                     move.leaders[side].kill()
             move.wait()
             # CLUSTER SLOTS has omitted the stopped followers, and redis-py forgets all nodes that it does not list.
-            if listed_leaders - {move.leaders[side] for side in sides}:
-                self.applications.wait_for_progress()  # without the killed nodes
+            has_listed_node = listed_leaders - {move.leaders[side] for side in sides}
+            self.applications.wait_for_progress(without=() if has_listed_node else REDIS_PY_CLIENTS)  # the killed nodes are still down
             self.settle()
             if is_held:
                 return
@@ -70,13 +73,13 @@ class Scenario:
         running = background(tool, *arguments)
         wait_until("a batch is on its way", lambda: running.done() or any(Progress(node).outgoing for node in leaders), interval=0.002)
         assert not running.done(), running.result()
+        self._fault_start = time.monotonic()
         for node in leaders:
             node.kill()
         running.result()
 
     def verify(self):
-        # After TRYAGAIN or a broken connection, clients retry the commands of a pipeline separately.
-        self.applications.verify(self.shards, ordered_until=self._first_fault_at)
+        self.applications.verify(self.shards, self._faults)
         assert not self.applications.errors({"steadfast"})
         for shard in self.shards:
             keys = [key for key in OLD_KEYS if key_slot(key) in shard.slots]

@@ -1,5 +1,6 @@
-"""The Python processes of the production suite. `python -m apps.production ROLE` runs one. All libraries have their default settings.
+"""The Python processes of the production suite. `python -m apps.production ROLE` runs one.
 
+The libraries have their default settings, apart from the connect timeout that the guides recommend.
 Each process appends one line of JSON for each request or job to the file that JOURNAL names. production/application.py reads the lines."""
 
 import faulthandler
@@ -16,14 +17,22 @@ from .journal import record
 
 URL = "redis://redis:6379/0"
 BACKLOG_JOBS = 20
+# Linux takes up to 135 s to give up on the address of a container that has just ended.
+CONNECT_SECONDS = 2
+
+
+def connect():
+    return redis.Redis(host="redis", socket_connect_timeout=CONNECT_SECONDS)
 
 
 def repeat(request, interval):
-    """Calls `request` with a new id each time. Like a web server, it records an exception and goes on to the next request."""
+    """Calls `request` with a new id each time. Like a web server, it records an exception and goes on to the next request.
+
+    The request of a producer returns whether it has queued a job with that id."""
     for number in itertools.count():
-        event = {"id": f"{os.environ['CLIENT_ID']}:{number}", "start": time.time()}
+        event = {"id": f"{os.environ['CLIENT_ID']}-{number}", "start": time.time()}
         try:
-            request(event["id"])
+            event["has_job"] = bool(request(event["id"]))
         except Exception as error:
             event |= {"error": f"{type(error).__name__}: {error}", "is_reply": is_error_reply(error)}
         record(json.dumps(event | {"end": time.time()}))
@@ -35,14 +44,14 @@ def is_error_reply(error):
     return error is not None and (isinstance(error, redis.ResponseError) or is_error_reply(error.__cause__))
 
 
-def job(seconds):
+def job(job_id, seconds):
     start = time.time()
     time.sleep(seconds)
-    record(json.dumps({"start": start, "end": time.time()}))
+    record(json.dumps({"id": job_id, "start": start, "end": time.time()}))
 
 
 def web():
-    client = redis.Redis(host="redis")
+    client = connect()
 
     def request(request_id):
         client.set(f"page:{request_id}", "p" * 1000, ex=3600)
@@ -54,7 +63,7 @@ def web():
 
 def reader():
     """Never has a write in flight, so a node that fails has no reason to keep its connection open."""
-    client = redis.Redis(host="redis")
+    client = connect()
     repeat(client.get, 0.2)
 
 
@@ -62,6 +71,8 @@ def celery_app():
     from celery import Celery  # not every environment has Celery and RQ
 
     app = Celery("production", broker=URL, backend=URL)
+    app.conf.broker_transport_options = {"socket_connect_timeout": CONNECT_SECONDS}
+    app.conf.redis_socket_connect_timeout = CONNECT_SECONDS
     app.task(job, name="job")
     return app
 
@@ -71,21 +82,21 @@ def celery_worker():
 
 
 def celery_producer():
-    task, client = celery_app().tasks["job"], redis.Redis(host="redis")
-    repeat(lambda _: client.llen("celery") < BACKLOG_JOBS and task.delay(0.1), 0.03)
+    task, client = celery_app().tasks["job"], connect()
+    repeat(lambda job_id: client.llen("celery") < BACKLOG_JOBS and task.apply_async((job_id, 0.1), task_id=job_id), 0.03)
 
 
 def rq_worker():
     from rq import Worker
 
-    Worker(["default"], connection=redis.Redis(host="redis")).work()
+    Worker(["default"], connection=connect()).work()
 
 
 def rq_producer():
     from rq import Queue
 
-    queue = Queue(connection=redis.Redis(host="redis"))
-    repeat(lambda _: len(queue) < BACKLOG_JOBS and queue.enqueue("apps.production.job", 0.3), 0.2)
+    queue = Queue(connection=connect())
+    repeat(lambda job_id: len(queue) < BACKLOG_JOBS and queue.enqueue("apps.production.job", job_id, 0.3, job_id=job_id), 0.2)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ import collections
 import contextlib
 import itertools
 import json
-import math
 import os
 import subprocess
 from pathlib import Path
@@ -83,10 +82,13 @@ class Applications:
         """Returns the most seconds that a request has taken with its retries, since a time of `time.monotonic`. Pops do not count."""
         return max(event["seconds"] for event in self.events() if "seconds" in event and event["end"] > since)
 
-    def wait_for_progress(self, tags=None):
-        """Waits until every activity has succeeded twice more with each of `tags`. It has begun the second time after this call."""
+    def wait_for_progress(self, tags=None, without=()):
+        """Waits until every activity has succeeded twice more with each of `tags`. It has begun the second time after this call.
+
+        Does not wait for the clients in `without`."""
         seen = len(self.events())
-        activities = [(name, activity) for name in self._running for activity in OWN_ACTIVITIES.get(name, self._activities)]
+        names = self._running.keys() - without
+        activities = [(name, activity) for name in names for activity in OWN_ACTIVITIES.get(name, self._activities)]
 
         def stalled():
             assert not [name for name, process in self._running.items() if process.poll() is not None], "a client has exited"
@@ -97,16 +99,19 @@ class Applications:
             wait_until("all clients work", lambda: not stalled(), interval=0.1)
         assert not stalled(), f"the errors were {self.errors()}"
 
-    def verify(self, shards, ordered_until=math.inf):
-        """Checks everything that the clients have recorded so far. After the time `ordered_until`, a pipeline may run out of order."""
+    def verify(self, shards, faults=()):
+        """Checks everything that the clients have recorded so far. `faults` has the start and the end of each fault."""
+
+        def may_be_reordered(event):
+            """After TRYAGAIN or a broken connection, ioredis retries the commands of a pipeline separately."""
+            return (event["client"], event["activity"]) == ("ioredis", "batch") and any(start < event["end"] < end for start, end in faults)
 
         def all_have_held_a_lock():
             return {event["client"] for event in self.events() if event.get("token")} == set(self._running) - {"bullmq"}
 
         wait_until("every client has held a lock", all_have_held_a_lock, interval=0.1)
         events = self.events()
-        wrong = [event for event in events if event.get("is_wrong")]
-        assert not [event for event in wrong if event["activity"] != "batch" or event["end"] < ordered_until], "a client got a wrong reply"
+        assert not [event for event in events if event.get("is_wrong") and not may_be_reordered(event)], "a client got a wrong reply"
         for tag in self._tags:
             with connect(shards.owner(tag).leader().port) as client:
                 _verify_tag(client, tag, [event for event in events if "error" not in event and event["tag"] == tag])

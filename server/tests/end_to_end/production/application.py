@@ -16,10 +16,12 @@ from harness.processes import wait_until
 from .deployment import NETWORK, inspect
 
 WEB_CLIENTS = ("redis-py-5", "redis-py-8", "ioredis")
-# Celery and redis-py 5 have no connect timeout, and Linux takes up to 135 s to give up on the address of a container that has just ended.
-WORK_TIMEOUT_SECONDS = 180
+WORKERS = ("celery", "rq")
+WORK_TIMEOUT_SECONDS = 60
+# A worker that finishes no job for this long has none left.
+IDLE_SECONDS = 5
 LOGGED_ERROR_REPLY = re.compile(r"^redis\.exceptions\.(?!Connection|BusyLoading|Timeout).*", re.MULTILINE)
-LOGGED_CAUSE_OF_EXIT = re.compile(r"Unrecoverable error.*|redis\.exceptions\..*$")
+LOGGED_EXCEPTION = re.compile(r"^[\w.]+(?:Error|Exception)\b.*", re.MULTILINE)
 
 
 def _command_lines(tools):
@@ -56,7 +58,7 @@ class Application:
         self._processes, self._command_lines, self._prefix = processes, _command_lines(tools), _join_network(self._hosts)
         self._variables = os.environ | {"PYTHONPATH": str(SUITE), "NODE_PATH": str(tools / "node-packages/node_modules")}
         self._running, self._exits, self._ids = {}, [], itertools.count()
-        self._moves = []
+        self._stops = []
 
     def _journal(self, name):
         return self._processes.directory / f"{name}.journal"
@@ -73,7 +75,7 @@ class Application:
             if has_exited or "Unrecoverable error" in log:  # Celery logs this when it begins to exit, and sometimes hangs afterwards
                 process.kill()
                 replies = LOGGED_ERROR_REPLY.findall(log)
-                causes = replies or LOGGED_CAUSE_OF_EXIT.findall(log)[:1] or [log[-1000:]]
+                causes = replies or re.findall("Unrecoverable error.*", log)[:1] or LOGGED_EXCEPTION.findall(log) or [log[-1000:]]
                 self._exits.append({"name": name, "error": causes[-1], "is_reply": bool(replies)})
                 del self._running[name]
 
@@ -81,7 +83,7 @@ class Application:
         self._record_exits()
         for name in self._command_lines.keys() - self._running.keys():
             self._journal(name).touch()
-            variables = self._variables | {"JOURNAL": str(self._journal(name)), "CLIENT_ID": f"{name}:{next(self._ids)}"}
+            variables = self._variables | {"JOURNAL": str(self._journal(name)), "CLIENT_ID": f"{name}-{next(self._ids)}"}
             self._running[name] = self._processes.start([*self._prefix, *self._command_lines[name]], env=variables, process_group=0)
 
     def start(self, address):
@@ -91,9 +93,8 @@ class Application:
         self._hosts.write_text("")
 
     def move(self, address):
-        """Restarts the processes on the node at `address`. This does not count as a pause."""
+        """Restarts the processes on the node at `address`."""
         self.stop()
-        self._moves.append(time.time())
         self.start(address)
 
     def work(self):
@@ -126,11 +127,32 @@ class Application:
         print(f"{name} makes no progress. Its log ends with:\n{process.log.read_text()[-20_000:]}\nThe network:\n{network}")
 
     def stop(self):
+        """Stops all processes, which does not count as a pause. The workers first finish their queues, because a kill can lose a job."""
+        self._kill(f"{worker}-producer" for worker in WORKERS)
+        since = time.time()
+
+        def is_idle(worker):
+            last_job = max([since, *(event["end"] for event in self._events(worker))])
+            return not self.unfinished_jobs(worker) or time.time() > last_job + IDLE_SECONDS
+
+        wait_until("the workers are idle", lambda: all(map(is_idle, WORKERS)), interval=0.5)
+        self._kill(list(self._running))
+        self._stops.append(time.time())
+
+    def _kill(self, names):
         self._record_exits()
-        while self._running:
-            _, process = self._running.popitem()
+        for name in self._running.keys() & names:
+            process = self._running.pop(name)
             process.kill()
             process.wait()
+
+    def acknowledged_jobs(self, worker):
+        """Returns the ids of the jobs that were queued for a worker without an error."""
+        return {event["id"] for event in self._successes(f"{worker}-producer") if event["has_job"]}
+
+    def unfinished_jobs(self, worker):
+        """Returns the ids of the acknowledged jobs that have not run to their end."""
+        return self.acknowledged_jobs(worker) - {event["id"] for event in self._events(worker)}
 
     def errors(self):
         """Returns the exceptions that have reached the application's code.
@@ -150,4 +172,4 @@ class Application:
         """Returns the most seconds of a period for which one of these processes had no successful request."""
         times = ([*(max(event["end"], since) for event in self._successes(name)), until] for name in names)
         pauses = (pause for ends in times for pause in itertools.pairwise(ends))
-        return max(end - start for start, end in pauses if not any(start < move < end for move in self._moves))
+        return max(end - start for start, end in pauses if not any(start < stop < end for stop in self._stops))

@@ -3,6 +3,7 @@
 import hashlib
 import itertools
 import json
+import time
 
 MB = 1 << 20
 COLLECTION, ELEMENTS, ELEMENT_BYTES = "events", 21_000, 2000  # 40 MB
@@ -13,8 +14,23 @@ LOCKS = [f"lock:plain:{number}" for number in range(10)]
 FAIR_LOCKS = [f"lock:fair:{number}" for number in range(10)]
 DOCUMENTS = [f"product:{number}" for number in range(2000)]
 TTL_SECONDS = 3600
-# The number of values of each size in one batch of cache entries, which has about 1 MB.
+# The number of values of each size in one batch of cache entries, which has about 1 MB. Much larger values meet the known problem
+# `large-requests`.
 BATCH = {200: 1000, 6_000: 50, 400_000: 1}
+# Returns the next cursor of SCAN, and the expiry time and a hash of each key. Two clusters order a large hash or set differently.
+HASH_KEYS = """
+local scan, rows = redis.call('SCAN', ARGV[1], 'COUNT', 100), {}
+for _, key in ipairs(scan[2]) do
+  local kind = redis.call('TYPE', key).ok
+  local parts = redis.call(({hash = 'HKEYS', set = 'SMEMBERS', string = 'GET'})[kind] or 'DUMP', key)
+  if type(parts) == 'table' then table.sort(parts) else parts = {parts} end
+  for at, part in ipairs(parts) do
+    parts[at] = redis.sha1hex(part) .. (kind == 'hash' and redis.sha1hex(redis.call('HGET', key, part)) or '')
+  end
+  rows[#rows + 1] = {key, redis.call('PEXPIRETIME', key), kind .. redis.sha1hex(table.concat(parts))}
+end
+return {scan[1], rows}
+"""
 
 
 def _text(seed, size):
@@ -68,6 +84,24 @@ def check_orders(client, request_ids):
     orders = _for_each(client, request_ids, lambda request_id: ("LRANGE", f"order:{request_id}", 0, -1))
     lost = [request_id for request_id, elements in orders.items() if set(elements) != {request_id}]
     assert orders and not lost, f"{len(lost)} of {len(orders)} acknowledged writes are lost: {lost[:5]}"
+
+
+def read_contents(client):
+    """Returns the expiry time in Unix milliseconds, or -1, and a hash of the value for each key of database 0."""
+    contents, cursor = {}, None
+    while cursor != "0":
+        cursor, rows = client.eval_ro(HASH_KEYS, 0, cursor or 0)
+        contents |= {key: (expiry_ms, digest) for key, expiry_ms, digest in rows}
+    return contents
+
+
+def check_restored(client, expected):
+    """Fails unless a node has exactly the contents `expected` of `read_contents`. No client may have written to it since the restore."""
+    actual, now_ms = read_contents(client), time.time() * 1000
+    wrong = [key for key, value in actual.items() if expected.get(key) != value]
+    assert not wrong, f"{len(wrong)} keys differ from the backup: {wrong[:5]}"
+    missing = [key for key, (expiry_ms, _) in expected.items() if key not in actual and not 0 < expiry_ms <= now_ms]
+    assert expected and not missing, f"{len(missing)} of the backup's {len(expected)} keys are missing: {missing[:5]}"
 
 
 def _turn_over_twice(client):

@@ -11,6 +11,8 @@ from harness.cgroups import anonymous_bytes
 from harness.docker import shell
 
 SAMPLE_SECONDS = 0.1
+# The label of a container that serves a check, and is not part of the deployment.
+UNMONITORED = "unmonitored"
 
 
 def _disk_bytes(directory):
@@ -44,7 +46,8 @@ class Monitor:
         self._sampling.result()  # after an error, the peaks would be too low
 
     def _events(self):
-        return [json.loads(line) for line in self._stream.log.read_text().split("\n")[:-1]]
+        events = map(json.loads, self._stream.log.read_text().split("\n")[:-1])
+        return [event for event in events if UNMONITORED not in event["Actor"]["Attributes"]]
 
     def _sample(self):
         while not self._stop.wait(SAMPLE_SECONDS):

@@ -13,12 +13,17 @@ from harness.pages import commands
 from harness.processes import wait_until
 
 from .application import WEB_CLIENTS
-from .data import check_entries, check_orders, write_batch
+from .data import check_entries, check_orders, check_restored, read_contents, write_batch
 from .deployment import CPUS, NETWORK, ONE_NODE, REDIS_IMAGE, THREE_NODES, address, connect, on_host, wait_until_serving
 from .faults import cut_off, hung_disk
+from .monitor import UNMONITORED
 
 # A node closes a connection after 3 s, or after `request-timeout` if its write may still be logged. The client gets 2 s to reconnect.
 PAUSE_SECONDS_MAX, PAUSE_WITH_WRITE_SECONDS_MAX = 5, 12
+# ioredis waits 10 s for a connection to a container that has just ended.
+RECONNECT_SECONDS_MAX = 15
+# On a quarter of a core, a full node must stop and start within the first limit, and migrate from or to Redis within the second.
+RESTART_SECONDS_MAX, MIGRATION_SECONDS_MAX = 45, 100
 NO_QUORUM_SECONDS = 60
 
 
@@ -31,6 +36,8 @@ class Procedure:
     """If set, the deployment starts as Redis, with these flags after those of the Compose file."""
     clients_on: str | None = None
     """The service to which the application connects at first. The default is the first service."""
+    pause_seconds_max: int = PAUSE_SECONDS_MAX
+    """The longest time for which a web client may have no successful request."""
 
 
 def _prepare_release(deployment):
@@ -67,16 +74,25 @@ def _take_backup(deployment):
     deployment.in_node(commands("backup.md", "Back up over the network")[0])
 
 
+def _load_backup_without_limits():
+    """Loads the file into a new node, which has no reason to leave out a key. Returns a client of that node."""
+    container = shell(f"docker run --detach --network {NETWORK} --volume $(pwd):/backup --label {UNMONITORED} steadfast")
+    wait_until_serving(container)
+    stored = re.search(r"with (\d+) keys", shell(f"docker exec {container} steadfast check /backup/redis.rdb").replace(",", ""))
+    skipped = re.search(r"skipped (\d+) expired key", shell(f"docker exec {container} steadfast restore /backup/redis.rdb"))
+    client = connect(container)
+    info = client.info()
+    keys = info["db0"]["keys"] + info["db1"]["keys"] + info["expired_keys"] + int(skipped[1] if skipped else 0)
+    assert keys == int(stored[1]), f"the file has {stored[1]} keys, but {keys} were loaded or have expired"
+    return client
+
+
 def backup(run):
     acknowledged = [request["id"] for request in run.application.acknowledged()]
     _take_backup(run.deployment)
 
     def check_file():
-        """Loads the file into a node without limits, so that the result does not depend on the procedure `restore`."""
-        container = shell(f"docker run --detach --network {NETWORK} --volume $(pwd):/backup steadfast")
-        wait_until_serving(container)
-        shell(f"docker exec {container} steadfast restore /backup/redis.rdb")
-        client = connect(container)
+        client = _load_backup_without_limits()
         check_orders(client, acknowledged)
         for check in run.data.checks().values():
             check(client)
@@ -92,6 +108,10 @@ def restore(run):
     run.deployment.up()
     (command,) = commands("backup.md", "Restore an RDB file")
     run.deployment.in_node(command.replace("monday.rdb", "redis.rdb"))
+    expected = read_contents(_load_backup_without_limits())
+    with run.deployment.without_cpu_limit():
+        for container in run.deployment.containers():
+            check_restored(connect(container), expected)
 
 
 def _undo(run, command):
@@ -100,7 +120,7 @@ def _undo(run, command):
     run.data.expect_no_locks()
     later = [key for batch in range(10) for key in write_batch(client, f"later-{batch}")]
     run.data.expect_eviction(0.7)  # the later writes take the place of older entries
-    run.check_afterwards("later-writes", lambda: check_entries(client, later, share=0.9))
+    run.check_afterwards("later-writes", lambda: check_entries(client, later, share=0.9))  # known problem `full-undo`
     command = re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast")
     on_host(f"{command.strip()} || [ $? = 3 ]")  # the old entries that no longer fit are left out
 
@@ -228,10 +248,10 @@ def no_quorum(run):
 
 
 PROCEDURES = [
-    Procedure("restart", restart),
-    Procedure("rolling-restart", rolling_restart, THREE_NODES),
-    Procedure("node-faults", node_faults, THREE_NODES),
-    Procedure("no-quorum", no_quorum, THREE_NODES),
+    Procedure("restart", restart, pause_seconds_max=RESTART_SECONDS_MAX),
+    Procedure("rolling-restart", rolling_restart, THREE_NODES, pause_seconds_max=RECONNECT_SECONDS_MAX),
+    Procedure("node-faults", node_faults, THREE_NODES, pause_seconds_max=PAUSE_WITH_WRITE_SECONDS_MAX),
+    Procedure("no-quorum", no_quorum, THREE_NODES, pause_seconds_max=NO_QUORUM_SECONDS + RESTART_SECONDS_MAX),
     Procedure("backup", backup),
     Procedure("cluster-backup", backup, THREE_NODES),
     Procedure("restore", restore),
@@ -239,10 +259,10 @@ PROCEDURES = [
     Procedure("undo", undo),
     Procedure("cluster-undo", undo, THREE_NODES),
     Procedure("undo-in-own-container", undo_in_own_container),
-    Procedure("grow", grow),
-    Procedure("replace-node", replace_node, THREE_NODES, clients_on="redis-3"),
-    Procedure("from-redis", from_full_redis, redis_flags=""),
-    Procedure("back-to-redis", back_to_redis),
+    Procedure("grow", grow, pause_seconds_max=RESTART_SECONDS_MAX),
+    Procedure("replace-node", replace_node, THREE_NODES, clients_on="redis-3", pause_seconds_max=RECONNECT_SECONDS_MAX),
+    Procedure("from-redis", from_full_redis, redis_flags="", pause_seconds_max=MIGRATION_SECONDS_MAX),
+    Procedure("back-to-redis", back_to_redis, pause_seconds_max=MIGRATION_SECONDS_MAX),
     # With a small cache and no JSON, so that all data must survive both directions.
-    Procedure("from-redis-and-back", from_redis_and_back, redis_flags="--maxmemory 64mb"),
+    Procedure("from-redis-and-back", from_redis_and_back, redis_flags="--maxmemory 64mb", pause_seconds_max=RESTART_SECONDS_MAX),
 ]

@@ -7,10 +7,13 @@ import time
 
 import redis
 
-from .application import Application
+from .application import WORKERS, Application
 from .data import MB, Data, check_orders
 from .deployment import Deployment, address, connect
+from .jobs import check_jobs
 from .monitor import Monitor
+
+DISK_BYTES_MAX = 2_500_000_000  # "Size the disk" in deployment.md
 
 
 class Checks:
@@ -73,8 +76,11 @@ class Run(Checks):
     def check_pause(self, name, fault, since, seconds_max):
         """Checks the longest pause that a process has had since the start of a fault."""
         seconds = self.application.longest_pause(time.time(), since, [name])
-        print(message := f"{fault}: {name} paused for {seconds:.1f} s, and the limit is {seconds_max} s")
-        self._record("pauses", [message] if seconds > seconds_max else [])
+        self._check_limit("pauses", f"{fault}: the pause of {name} in seconds", seconds, seconds_max)
+
+    def _check_limit(self, aspect, description, value, limit):
+        print(message := f"{description} is {round(value, 1)}, and the limit is {limit}")
+        self._record(aspect, [message] if value > limit else [])
 
     def execute(self):
         """Returns the measurements by column, and the failures of each check. The data is checked only if the steps succeed."""
@@ -84,8 +90,12 @@ class Run(Checks):
             seconds = time.time() - start
             if is_complete:
                 self._check("progress", self.application.work)
+            pause_seconds = self.application.longest_pause(until=time.time())
             self.application.stop()
-            measurements = {"seconds": round(seconds)} | self._measurements(monitor)
+            measurements = {"seconds": round(seconds)} | self._measurements(monitor, pause_seconds)
+        self._check_limit("pauses", "the longest pause in seconds", pause_seconds, self._procedure.pause_seconds_max)
+        self._check_limit("stops", "the number of slow stops", monitor.slow_stops(), 0)
+        self._check_limit("disk", "the largest volume in bytes", monitor.peaks()[1], DISK_BYTES_MAX)
         # An exit may be why the steps have failed, so one row of the known problems must cover both.
         self._check("nodes" if is_complete else "", monitor.check, self.deployment.services())
         self._check_application()
@@ -108,15 +118,17 @@ class Run(Checks):
         with self.deployment.without_cpu_limit():
             for client in map(connect, self.deployment.containers()):
                 self._check("writes", check_orders, client, [request["id"] for request in requests])
+                for worker in WORKERS:
+                    self._check(worker, check_jobs, client, self.application, worker)
                 for aspect, check in self.data.checks().items():
                     self._check(aspect, check, client)
 
-    def _measurements(self, monitor):
+    def _measurements(self, monitor, pause_seconds):
         memory_bytes, disk_bytes = monitor.peaks()
         return {
             "client errors": len(self.application.errors()),
             "exited workers": ",".join(sorted(event["name"] for event in self.application.exits())) or "-",
-            "longest pause": f"{self.application.longest_pause(until=time.time()):.1f} s",
+            "longest pause": f"{pause_seconds:.1f} s",
             "peak memory": f"{memory_bytes // MB} MB",
             "peak disk": f"{disk_bytes // MB} MB",
             "slow stops": monitor.slow_stops(),

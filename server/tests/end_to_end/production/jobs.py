@@ -1,0 +1,25 @@
+"""Finds the jobs that Celery and RQ keep in the server, and that can therefore still run."""
+
+import json
+
+
+def _celery_jobs(client):
+    """Celery delivers an unacknowledged job again after its visibility timeout."""
+    queued = map(json.loads, client.lrange("celery", 0, -1))
+    delivered = (client.hget("unacked", tag) for tag in client.zrange("unacked_index", 0, -1))
+    return {message["headers"]["id"] for message in [*queued, *(json.loads(entry)[0] for entry in delivered if entry)]}
+
+
+def _rq_jobs(client):
+    """RQ moves an interrupted job to its registry of failed jobs, from which an operator can queue it again."""
+    queued = client.lrange("rq:queue:default", 0, -1) + client.lrange("rq:queue:default:intermediate", 0, -1)
+    started = [entry.split(":")[0] for registry in ("wip", "failed") for entry in client.zrange(f"rq:{registry}:default", 0, -1)]
+    return {job_id for job_id in queued + started if client.hexists(f"rq:job:{job_id}", "data")}
+
+
+def check_jobs(client, application, worker):
+    """Fails if an acknowledged job of a worker has not run, and is not in the server either."""
+    acknowledged, unfinished = application.acknowledged_jobs(worker), application.unfinished_jobs(worker)
+    lost = sorted(unfinished - {"celery": _celery_jobs, "rq": _rq_jobs}[worker](client))
+    print(account := f"{worker}: {len(acknowledged)} jobs acknowledged, {len(unfinished)} not run, {len(lost)} lost {lost[:10]}")
+    assert acknowledged and not lost, account
