@@ -44,6 +44,7 @@ jobs:
           SCRIPT: ${{ inputs.script }}
           STEP: ${{ inputs.step }}
         run: |
+          rm -f .ci/results.txt # a step runs even if it has passed elsewhere
           ".ci/$SCRIPT" ${STEP:+"$STEP"}
       - name: Keep the inputs that have failed
         if: failure()

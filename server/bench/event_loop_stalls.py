@@ -2,15 +2,21 @@
 """Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and a snapshot (BGREWRITEAOF) of very large data.
 
 A second connection sends PING continuously. The CPU time of the event loop thread across two PINGs is an upper bound for the longest
-iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. Asserts nothing about
-the results."""
+iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. With --gate, fails
+if the median of a row exceeds its limit."""
 
+import random
+import statistics
+import sys
 import time
 
 import common
 from common import Client, Node, Processes, wait_until
 
 BATCH = 1000
+PASSAGES, PASSAGE_WORDS = 5000, 100
+STALL_MS_MAX = 20
+INDEXED_STALL_MS_MAX = 2000  # known problem `slow-index`
 # The command that adds elements to each type, and the arguments for one element.
 COLLECTIONS = {
     "hash": ("HSET large", "field:{0} value"),
@@ -45,21 +51,33 @@ def longest_iteration_ms(node, client, *command):
     pid = node.process.pid
     with open(f"/proc/{pid}/task/{pid}/schedstat", "rb", buffering=0) as schedstat, Prober(node.port, schedstat) as prober:
         if command:
-            client.call(*command)
+            reply = client.call(*command)
+            assert not reply.startswith("-"), reply
         time.sleep(1)  # incremental work continues after the reply
     # The kernel updates the CPU time when the thread sleeps, so a reading can lag by one PING. Compare readings that are two apart.
     return max(later - earlier for earlier, later in zip(prober.nanoseconds, prober.nanoseconds[2:])) / 1e6
 
 
-def report(title, milliseconds):
-    print(f"{title:34} {'  '.join(f'{value:6.2f}' for value in sorted(milliseconds))} ms", flush=True)
+def write_passages(client):
+    """Writes hashes with random words, and returns their keys."""
+    keys, rng = [f"passage:{number}" for number in range(PASSAGES)], random.Random(1)
+    for key in keys:
+        assert client.call("HSET", key, "text", " ".join(f"w{rng.randrange(30_000)}" for _ in range(PASSAGE_WORDS))) == ":1"
+    return keys
 
 
 def main():
     parser = common.argument_parser(__doc__, "steadfast")
     common.add_count(parser, "--rounds", 3, "measurements per operation")
     common.add_count(parser, "--elements", 1_000_000, "number of elements or keys")
-    options = parser.parse_args()
+    parser.add_argument("--gate", action="store_true", help="fail if a row exceeds its limit")
+    options, too_long = parser.parse_args(), []
+
+    def report(title, milliseconds, limit=STALL_MS_MAX):
+        print(f"{title:34} {'  '.join(f'{value:6.2f}' for value in sorted(milliseconds))} ms", flush=True)
+        if statistics.median(milliseconds) > limit:
+            too_long.append(f"{title} takes more than {limit} ms")
+
     with Processes() as processes:
         # An automatic snapshot would add its own cost to the measurements.
         node = Node(processes, options.steadfast, ["--appendfsync", "no", "--snapshot-log-bytes", 8 << 30]).start().wait()
@@ -81,6 +99,11 @@ def main():
                 wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")
         for command, results in by_command.items():
             report(f"{command} of keys", results)
+        assert client.call("FT.CREATE", "passages", "SCHEMA", "text", "TEXT") == "+OK"
+        results = [longest_iteration_ms(node, client, "UNLINK", *write_passages(client)) for _ in range(options.rounds)]
+        report(f"UNLINK of {PASSAGES} indexed texts", results, INDEXED_STALL_MS_MAX)
+    if options.gate and too_long:
+        sys.exit("\n".join(too_long))
 
 
 if __name__ == "__main__":

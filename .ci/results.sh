@@ -1,0 +1,86 @@
+# shellcheck shell=bash disable=SC2154
+# Records the result of each step of .ci/full with a hash of its inputs. Source this file after common.sh.
+#
+# The results are committed, so that another clone can continue a run. A line has the step, its result, the hash, the commit and the seconds.
+results_file=.ci/results.txt
+
+# Prints the path and the hash of each file in the working tree that Git does not ignore, apart from prose and the given paths.
+files_except() (
+  local directory
+  directory=$(mktemp --directory)
+  trap 'rm -rf "$directory"' EXIT
+  cp --preserve=timestamps "$(git rev-parse --git-path index)" "$directory/index" || return
+  export GIT_INDEX_FILE=$directory/index
+  set -- '*.md' docs .github "$results_file" server/bench/results.json "$@"
+  # `set -e` does not apply in a command substitution.
+  git add --all && git ls-files --stage -- "${@/#/:!}"
+)
+
+# Prints the parts of the manual that tests read: code blocks with their headings, and the known problems that name a check.
+tested_documentation() {
+  local LC_ALL=C # the order of the files
+  awk '/^ *```/ { in_block = !in_block; print FILENAME, heading }
+       in_block || /^\| `(production|cost)\// { print; next }
+       /^#/ { heading = $0 }' README.md docs/*.md docs/*/*.md
+}
+
+# The calling script defines `inputs STEP`.
+input_hash() {
+  { rustc --version && inputs "$1"; } | sha256sum | cut --characters 1-16
+}
+
+# recorded_result STEP HASH: prints `passed` or `FAILED`, or else why the step has no result for these inputs.
+recorded_result() {
+  local result hash
+  if ! read -r _ result hash _ < <(grep --no-messages "^$1 " "$results_file"); then
+    echo "not run"
+  elif [[ $hash != "$2" ]]; then
+    echo outdated
+  else
+    echo "$result"
+  fi
+}
+
+# record_result STEP HASH: saves the result that run_step has left.
+record_result() {
+  local result seconds commit
+  read -r result seconds <"$results/$1"
+  commit=$(git rev-parse --short=8 HEAD)
+  is_committed || commit+=+changes
+  {
+    grep --no-messages --invert-match "^$1 " "$results_file" || true
+    printf '%-16s %s %s %s %s\n' "$1" "$result" "$2" "$commit" "$seconds"
+  } | LC_ALL=C sort --output "$results_file"
+}
+
+is_committed() {
+  [[ -z $(git status --porcelain -- ":!$results_file") ]]
+}
+
+# Runs a step and records its result, unless it has passed with the same inputs and `again` is not set.
+run_and_record() {
+  local hash
+  hash=$(input_hash "$1")
+  if [[ -z ${again:-} && $(recorded_result "$1" "$hash") == passed ]]; then
+    echo "passed earlier" >"$results/$1"
+    return
+  fi
+  run_step "$1"
+  if [[ $(input_hash "$1") == "$hash" ]]; then
+    record_result "$1" "$hash"
+  else
+    echo "== $1: the result is not recorded, because the step's inputs changed while it ran"
+    echo outdated >"$results/$1"
+  fi
+}
+
+# print_missing TITLE STEP...: lists the steps that have not passed with their current inputs. Fails if there are any.
+print_missing() {
+  local name result missing=
+  for name in "${@:2}"; do
+    result=$(recorded_result "$name" "$(input_hash "$name")")
+    [[ $result == passed ]] || missing+=$(printf '\n  %-16s %s' "$name" "$result")
+  done
+  echo "$1:${missing:- nothing}"
+  [[ -z $missing ]]
+}
