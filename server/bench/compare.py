@@ -8,7 +8,6 @@ Suites, with the sizes that result from the default --keys:
     everysec     common commands; both servers sync their log every second
     always       common commands; both servers sync their log before each reply
     cache        a full cache that evicts, a rate limiter's transaction and large values; both servers sync every second
-    defaults     SET when only the image is changed: Steadfast syncs before each reply, the peer every second
     footprint    resident bytes per key or element, for data sets of up to a million
     recovery     time from the start until DBSIZE reports a million keys, from the log and from a snapshot
     equal        latency of both servers under the same open-loop load
@@ -106,6 +105,7 @@ TYPE_COMMANDS = {
     "GEOADD": "GEOADD places __rand__e-4 __rand__e-4 place:__rand__",
     "GEOSEARCH": "GEOSEARCH places FROMLONLAT 5 5 BYRADIUS 10 km ASC COUNT 10",
 }
+DATA_LIMIT = "168mb"  # what a node with 256 MB of memory holds
 SHAPES = ((50, 1), (200, 1), (50, 16))
 # The command, the value size, the number of keys, the shape, and the units per round as a multiple of --units. Without a number of
 # keys, every key is new, and a round replaces the whole cache, so that it includes a snapshot.
@@ -250,37 +250,32 @@ def commands(options, processes, fsync=None, names=None):
         row("limit", (null, pair.peer), name, shape)
 
 
+def measure_cache(options, pair, title):
+    """Runs one of CACHE_WORKLOADS, and returns one pair of results per round."""
+    command, value_bytes, keys, (connections, pipeline), share = CACHE_WORKLOADS[title]
+    flags, units, runs = ["--connections", connections, "--pipeline", pipeline], int(share * options.units), itertools.count()
+    for server in pair:
+        client = Client(server.port)
+        client.call("FLUSHALL")
+        client.call("CONFIG", "SET", "maxmemory", "0" if keys else DATA_LIMIT, "maxmemory-policy", "allkeys-lru")
+        fill(options, server, keys or 1_000_000, value_bytes=value_bytes)
+        wait_for_snapshot(server)
+
+    def measure(server):
+        if keys:
+            return load(options, server, command, units, *flags, keys=keys, value_bytes=value_bytes)
+        new_keys = command.replace("key:", f"{next(runs):03}:")
+        return load(options, server, new_keys, units, "--fill", *flags, keys=units, value_bytes=value_bytes)
+
+    return alternate(options.rounds, pair, measure)
+
+
 def cache(options, processes):
     pair = start_pair(options, processes, "everysec")
     print(f"{'':14} {'clients':>7}  {'CPU us':34} per second")
-    for title, (command, value_bytes, keys, (connections, pipeline), share) in CACHE_WORKLOADS.items():
-        if options.workloads and title not in options.workloads:
-            continue
-        flags, units, runs = ["--connections", connections, "--pipeline", pipeline], int(share * options.units), itertools.count()
-        for server in pair:
-            client = Client(server.port)
-            client.call("FLUSHALL")
-            client.call("CONFIG", "SET", "maxmemory", "0" if keys else "168mb", "maxmemory-policy", "allkeys-lru")
-            fill(options, server, keys or 1_000_000, value_bytes=value_bytes)
-            wait_for_snapshot(server)
-
-        def measure(server):
-            if keys:
-                return load(options, server, command, units, *flags, keys=keys, value_bytes=value_bytes)
-            new_keys = command.replace("key:", f"{next(runs):03}:")
-            return load(options, server, new_keys, units, "--fill", *flags, keys=units, value_bytes=value_bytes)
-
-        results = alternate(options.rounds, pair, measure)
+    for title in options.workloads or CACHE_WORKLOADS:
+        results, (connections, pipeline) = measure_cache(options, pair, title), CACHE_WORKLOADS[title][3]
         print(f"{title:14} {connections:4}x{pipeline:<2}  {summary(results, 'cpu'):34} {summary(results, 'rate', 0)}", flush=True)
-
-
-def defaults(options, processes):
-    peer = RedisServer(processes, ["--appendonly", "yes"], options.peer)
-    pair = Pair(Node(processes, options.steadfast, ["--appendonly", "yes"]).start().wait(), peer.start().wait())
-    print(f"disk sync: {sync_milliseconds(processes.directory):.3f} ms (median)")
-    for connections, units in ((1, options.units // 20), (50, options.units)):
-        results = alternate(options.rounds, pair, lambda server: load(options, server, SET, units, "--connections", connections))
-        print(f"SET {connections:2}x1, per second: {summary(results, 'rate', 0)}", flush=True)
 
 
 def sample_shares(recording, sort_key):
@@ -411,7 +406,6 @@ SUITES = {
     "everysec": partial(commands, fsync="everysec"),
     "always": partial(commands, fsync="always"),
     "cache": cache,
-    "defaults": defaults,
     "footprint": footprint,
     "recovery": recovery,
     "equal": equal,

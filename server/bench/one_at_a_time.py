@@ -41,11 +41,10 @@ def send(options, target, command, servers, requests=None):
     return result | {"cpu": 1e6 * (cpu_seconds(*servers) - before) / requests}
 
 
-def report(options, label, results, metric):
-    """Prints one comparison, and keeps its ratios for the chart."""
+def report(label, results, metric):
+    """Prints one comparison."""
     unit, digits = {"cpu": ("CPU us", 2), "rate": ("per second", 0)}[metric]
     print(f"{f'{label}, {unit}:':46} {summary(results, metric, digits)}", flush=True)
-    options.ratios[metric][label] = [first[metric] / second[metric] for first, second in results]
 
 
 def start_node(options, processes, fsync):
@@ -57,14 +56,14 @@ def single(options, processes):
     for server in pair:
         compare.fill(options, server, options.keys)
     results = alternate(options.rounds, pair, lambda server: send(options, server, SET, [server]))
-    report(options, "SET, Steadfast to Valkey", results, "cpu")
-    report(options, "SET, Steadfast to Valkey", results, "rate")
+    report("SET, Steadfast to Valkey", results, "cpu")
+    report("SET, Steadfast to Valkey", results, "rate")
 
 
 def publish(options, processes):
     pair = compare.start_pair(options, processes, "always", options.valkey)
     results = alternate(options.rounds, pair, lambda server: send(options, server, "PUBLISH channel __data__", [server]))
-    report(options, "PUBLISH, Steadfast to Valkey", results, "rate")
+    report("PUBLISH, Steadfast to Valkey", results, "rate")
 
 
 def cluster(options, processes):
@@ -74,9 +73,9 @@ def cluster(options, processes):
         compare.fill(options, server, options.keys)
     groups = ((leader, three.nodes), (one, [one]))
     results = alternate(options.rounds, groups, lambda group: send(options, group[0], SET, group[1], options.requests // 4))
-    report(options, "SET, three nodes to one", results, "cpu")
+    report("SET, three nodes to one", results, "cpu")
     results = alternate(options.rounds, (follower, leader), lambda node: send(options, node, GET, three.nodes))
-    report(options, "GET, follower to leader", results, "rate")
+    report("GET, follower to leader", results, "rate")
     assert three.leader() is leader, "the leader changed during the measurement: run it again"
 
 
@@ -105,7 +104,7 @@ def large(options, processes):
         return {"cpu": statistics.mean(load["cpu"] for load in loads), "loads": loads}
 
     results = alternate(options.cycles, nodes, measure)
-    report(options, "Pipelined SET, many keys to few", results, "cpu")
+    report("Pipelined SET, many keys to few", results, "cpu")
     for keys, column in zip(nodes, zip(*results)):
         loads = [load for result in column for load in result["loads"]]
         for phase, is_saving in (("between", False), ("during", True)):
@@ -125,7 +124,7 @@ def pipelined(options, processes):
 
     for name, command in PIPELINED.items():
         results = alternate(options.rounds, pair, lambda server: measure(server, command))
-        report(options, f"Pipelined {name}, Steadfast to Redis", results, "cpu")
+        report(f"Pipelined {name}, Steadfast to Redis", results, "cpu")
 
 
 def count_events(options, target, command, servers):
@@ -190,18 +189,12 @@ def main():
     common.add_count(parser, "--units", 100_000, "pipelined requests per measurement; five times as many from redis-benchmark")
     common.add_count(parser, "--keys", 100_000, "size of the key space")
     common.add_count(parser, "--bytes", 64, "value size")
-    parser.add_argument("--chart", action="store_true", help="draw docs/images/one-at-a-time.svg; needs the libraries in requirements.txt")
     options = parser.parse_args()
-    options.ratios = collections.defaultdict(dict)
     if unknown := set(options.suites) - set(SUITES):
         parser.error(f"unknown suite: {', '.join(sorted(unknown))}")
     for suite in options.suites or DEFAULT_SUITES:
         with Processes(common.SERVER_CORE) as processes:
             SUITES[suite](options, processes)
-    if options.chart:
-        import readme_charts
-
-        readme_charts.draw_one_at_a_time(options.ratios["cpu"], options.ratios["rate"])
 
 
 if __name__ == "__main__":

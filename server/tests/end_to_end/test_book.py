@@ -25,7 +25,7 @@ AI_GUIDES = ["docs/guides/agent-checkpoints.md", "docs/guides/semantic-cache.md"
 # An `sh` block that begins with one of these programs needs a toolchain or a network, and is not run.
 EXCLUDED_PROGRAMS = ("cargo", "docker", "git", "pip")
 # The number of such blocks on each page, so that no block is excluded by accident.
-EXCLUDED_BLOCKS = {"README.md": 2, TUTORIAL: 1}
+EXCLUDED_BLOCKS = {TUTORIAL: 1}
 
 
 def extract_steps(page):

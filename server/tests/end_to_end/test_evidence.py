@@ -1,5 +1,6 @@
 """docs/evidence.md covers every claim of the README, and names only checks that exist."""
 
+import importlib
 import re
 
 import pytest
@@ -31,11 +32,11 @@ def rows(text):
     return dict(re.findall(r"(?m)^\| (.+?) \|(.*?)\|.*\n(?!\|-)", text))
 
 
-def test_every_sentence_of_the_guarantees_has_a_check():
+def test_every_guarantee_is_quoted_and_has_checks():
     guarantees = re.findall(r"(?m)^\d+\. \*\*(.+?)\.\*\*(.*(?:\n   .*)*)", section("README.md", "Guarantees"))
     evidence = section("docs/evidence.md", "Guarantees")
-    assert guarantees and re.findall(r"### (.+)", evidence) == [title for title, _ in guarantees]
-    assert list(rows(evidence)) == [sentence for _, text in guarantees for sentence in re.split(r"(?<=\.) ", " ".join(text.split()))]
+    quoted = re.findall(r"### (.+)\n\n> (.+)\n\n\| Claim .*\n.*\n\|", evidence)
+    assert guarantees and quoted == [(title, " ".join(text.split())) for title, text in guarantees]
     for claim, checks in rows(evidence).items():
         assert all(re.fullmatch(rf"({'|'.join(DEFINITIONS)}) `[^`]+`", check.strip()) for check in checks.split(",")), claim
 
@@ -56,3 +57,9 @@ def test_named_checks_exist(kind):
 def test_named_benchmarks_exist():
     scripts = re.findall(r"server/bench/\w+\.py", EVIDENCE)
     assert scripts and not [script for script in scripts if not (ROOT / script).exists()]
+
+
+def test_tables_show_the_stored_benchmark_results(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "server/bench")
+    for path, text in importlib.import_module("results").updated_pages():
+        assert path.read_text() == text, "run server/bench/charts.py"
