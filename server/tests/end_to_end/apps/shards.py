@@ -123,6 +123,9 @@ class Activity:
                 read = subscriber.get_sharded_message if self._is_redis_py else subscriber.get_message
                 while (message := read(timeout=1)) is None or message["type"] == "ssubscribe":
                     time.sleep(0.05)  # redis-py 5 ignores the timeout
+                    # After two quick moves, redis-py 8 can close its only connection without an error, and open no other.
+                    if self._is_redis_py and not subscriber.node_pubsub_mapping:
+                        return self._next_message()
                 if message["type"] == "smessage" or not self._is_redis_py:
                     self._subscriber = subscriber
                 if message["type"] == "smessage":
