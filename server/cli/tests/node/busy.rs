@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use steadfast_core::script::sha1_hex;
 
-use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
+use crate::harness::{
+    Client, Node, TempDir, format_reply, next_reply, query, wait_for, wait_for_log,
+};
 use crate::history::files_with;
 use crate::three_nodes::Cluster;
 
@@ -257,9 +259,7 @@ fn a_logged_script_is_unkillable() {
     node.kill();
     std::fs::remove_file(&log).expect("the log file exists");
     node.restart();
-    wait_for("the script is replayed", || {
-        std::fs::read_to_string(&log).ok()?.contains("Slow script detected").then_some(())
-    });
+    wait_for_log(&log, "Slow script detected");
     check(&mut connect(&node), &[("GET n", "-LOADING "), ("SCRIPT KILL", "-LOADING ")]);
 }
 

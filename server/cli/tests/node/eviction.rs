@@ -1,20 +1,13 @@
 //! Behavior at the memory limit: cache entries are evicted, locks and queues are kept, and writes
 //! that do not fit get an error.
 
-use std::fs;
-use std::path::Path;
-
-use crate::harness::{Client, Node, TempDir, query, wait_for};
+use crate::harness::{Client, Node, TempDir, query, wait_for, wait_for_log};
 use crate::three_nodes::Cluster;
 
 /// Returns a numeric INFO field.
 fn info_number(node: &Node, name: &str) -> u64 {
     let value = node.info(name).and_then(|value| value.parse().ok());
     value.expect("INFO has the field")
-}
-
-fn read_log(path: &Path) -> String {
-    fs::read_to_string(path).expect("path exists")
 }
 
 fn set_all(client: &mut Client, keys: std::ops::Range<u32>) {
@@ -65,15 +58,11 @@ fn writes_are_rejected_when_nothing_can_be_evicted() {
     let mut client = node.client();
     let large = "x".repeat(1 << 20);
     assert_eq!(query(&mut client, &format!("RPUSH queue {large}")), "1");
-    assert!(!read_log(&log).contains("memory is full"));
+    assert!(!wait_for_log(&log, "Ready to accept").contains("memory is full"));
     let oom_error = "OOM command not allowed when used memory > 'maxmemory'.";
     assert!(query(&mut client, "SET a 1").contains(oom_error));
     assert_eq!(info_number(&node, "refused_out_of_memory"), 1);
-    let log_text = read_log(&log);
-    assert!(
-        log_text.contains("memory is full") && log_text.contains("raise `maxmemory`"),
-        "{log_text}"
-    );
+    assert!(wait_for_log(&log, "memory is full").contains("raise `maxmemory`"));
     assert_eq!(query(&mut client, "GET a"), "Nil");
     assert_eq!(query(&mut client, "MULTI"), "OK");
     assert!(query(&mut client, "SET a 1").contains(oom_error));
@@ -103,7 +92,7 @@ fn oom_error_names_the_memory_limit() {
     let error = query(&mut client, "SET a 1");
     let redis = "-OOM command not allowed when used memory > 'maxmemory'.";
     assert!(error == redis, "{error}");
-    assert!(read_log(&log).contains("give more memory to the smallest node"));
+    wait_for_log(&log, "give more memory to the smallest node");
     for line in ["MULTI", "CONFIG SET maxmemory 1gb", "GET a", "EXEC"] {
         query(&mut client, line);
     }

@@ -1,9 +1,7 @@
 //! Eviction protection: a full cache keeps accepting writes, on one node and on three, without
 //! evicting locks, queues or keys that match a protected pattern.
 
-use std::fs;
-
-use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for, wait_for_log};
 use crate::three_nodes::Cluster;
 
 const CACHE: [&str; 4] = ["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"];
@@ -77,7 +75,7 @@ fn a_single_node_keeps_taking_writes() {
     assert!(metric(&node, "evicted_lock_like_keys") > 2000);
     flood(&mut node.client(), 200, &format!("SET more:# {:0>1000} NX EX 60", 1));
     assert_eq!(metric(&node, "evict_protection_lifted"), 1);
-    let log = fs::read_to_string(log).expect("path exists");
+    let log = wait_for_log(log, "eviction protection is lifted");
     assert_eq!(log.matches("eviction protection is lifted").count(), 1, "{log}");
 }
 
@@ -122,7 +120,7 @@ fn rejections_due_to_protected_keys_are_reported() {
     });
     assert!(query(&mut client, "SET key 1").starts_with("-OOM"));
     assert_eq!(metric(&node, "refused_by_evict_protection"), 1);
-    let log = fs::read_to_string(log).expect("path exists");
+    let log = wait_for_log(log, "only protected keys are left");
     assert_eq!(log.matches("only protected keys are left").count(), 1, "{log}");
     assert_eq!(query(&mut client, "EXPIRE queue 3600"), "1");
     wait_for("the key is evicted", || (query(&mut client, "SET key 1") == "OK").then_some(()));

@@ -35,6 +35,15 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
     }
 }
 
+/// Waits until a complete line of a log file contains `text`, and returns the whole file. A node
+/// may reply to a request before it writes the lines about it.
+pub(crate) fn wait_for_log(path: impl AsRef<Path>, text: &str) -> String {
+    wait_for(&format!("the log contains `{text}`"), || {
+        let log = std::fs::read_to_string(&path).ok()?;
+        (log.contains(text) && log.ends_with('\n')).then_some(log)
+    })
+}
+
 /// Returns a free port and reserves it, so that no other test in any process takes it while a node
 /// restarts.
 ///

@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 
 use steadfast_server::resp::encode_command;
 
-use crate::harness::{Node, TempDir, query, steadfast, wait_for};
+use crate::harness::{Node, TempDir, query, steadfast, wait_for, wait_for_log};
 
 const CACHE: [&str; 4] = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
 const UNDO: &str = "restore --to before-flush --missing-only --dir";
@@ -250,8 +250,7 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
     assert!(keys > 500, "{keys}"); // the second attempt keeps half of the memory free
     assert!((0..4000).all(|key| query(&mut client, &format!("HLEN h{key}")) != "1"));
     assert_eq!([site.run("GET lock"), site.run("STRLEN bitmap")], ["me", "9000001"]);
-    let log = fs::read_to_string(&log).expect("the node logs");
-    assert!(log.contains(&format!("evicted {} keys", 4000 - keys)), "{log}");
+    wait_for_log(&log, &format!("evicted {} keys", 4000 - keys));
 }
 
 #[test]

@@ -2,14 +2,8 @@
 //! pid file.
 
 use std::fs;
-use std::path::Path;
 
-use crate::harness::{Client, Node, TempDir, query, startup_error, wait_for};
-
-/// Waits until the file contains `text`, and returns its contents.
-fn wait_for_log(path: &Path, text: &str) -> String {
-    wait_for(text, || fs::read_to_string(path).ok().filter(|contents| contents.contains(text)))
-}
+use crate::harness::{Client, Node, TempDir, query, startup_error, wait_for_log};
 
 /// After the log file is renamed, the node stops writing to it and creates a new file for the next
 /// line. Lines use the same format as Redis.

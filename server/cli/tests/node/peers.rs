@@ -13,7 +13,9 @@ use steadfast_replication::transport::frame;
 use steadfast_server::config::Config;
 use steadfast_server::os::FileDisk;
 
-use crate::harness::{Client, Node, TempDir, free_port, query, startup_error, steadfast, wait_for};
+use crate::harness::{
+    Client, Node, TempDir, free_port, query, startup_error, steadfast, wait_for, wait_for_log,
+};
 use crate::logins::log_in;
 use crate::three_nodes::Cluster;
 
@@ -132,8 +134,8 @@ fn a_new_node_is_added_with_the_generated_secret() {
 
     let output =
         ["CONFIG GET *", "INFO everything"].map(|line| query(&mut two.client(), line)).concat();
-    let log = fs::read_to_string(&log).expect("the nodes have logged");
-    assert!(log.contains("cluster secret") && output.contains(&file));
+    let log = wait_for_log(&log, "cluster secret");
+    assert!(output.contains(&file));
     assert!(![log, output, advice].concat().contains(secret.trim()));
     let mode =
         fs::metadata(dir.path().join("one/meta")).expect("the file exists").permissions().mode();

@@ -5,7 +5,9 @@ use std::fs;
 
 use steadfast_core::script::sha1_hex;
 
-use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
+use crate::harness::{
+    Client, Node, TempDir, format_reply, next_reply, query, wait_for, wait_for_log,
+};
 use crate::three_nodes::Cluster;
 
 const GET: &str = "return redis.call('GET', 'key')";
@@ -188,6 +190,7 @@ fn redis_log_writes_bounded_lines_once() {
     ] {
         assert_eq!(call(&mut client, &[name, script, "0"]), "Nil");
     }
+    wait_for_log(&path, "dropped 400 more");
     node.kill();
     node.restart();
     assert_eq!(query(&mut node.client(), "GET key"), "1");

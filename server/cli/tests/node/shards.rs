@@ -10,6 +10,7 @@ use steadfast_core::shard::tag_for_slot;
 
 use crate::harness::{
     Client, Node, TempDir, format_reply, free_port, next_reply, query, startup_error, wait_for,
+    wait_for_log,
 };
 
 pub(crate) const SECRET: &str = "the secret of all shards";
@@ -377,9 +378,7 @@ fn node_with_another_secret_is_not_linked() {
     let flags =
         ["--shard-secret-file", secret.to_str().unwrap(), "--logfile", log.to_str().unwrap()];
     shards.nodes[1][0].kill_and_restart_with(&flags);
-    wait_for("the node logs the reason", || {
-        std::fs::read_to_string(&log).ok()?.contains("another shard secret").then_some(())
-    });
+    wait_for_log(&log, "another shard secret");
     let mut b = shards.client(1);
     assert_eq!(query(&mut b, "CONFIG SET request-timeout 1s"), "OK");
     assert_starts(&query(&mut b, "ACL SETUSER mallory on nopass +@all"), "-TRYAGAIN");

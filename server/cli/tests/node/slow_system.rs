@@ -9,6 +9,7 @@ use std::process::Command;
 
 use crate::harness::{
     Client, Node, TempDir, compile_library, free_port, next_reply, query, steadfast, wait_for,
+    wait_for_log,
 };
 
 /// The directory whose files control `slow_system.c`.
@@ -125,14 +126,12 @@ fn member_waits_for_its_own_name_and_can_be_stopped_meanwhile() {
     let log = faults.0.path().join("log").display().to_string();
     let [mut one, _two] = ["1", "2"]
         .map(|id| faults.start(id, &["--node-id", id, "--cluster", &list, "--logfile", &log]));
-    let wait_for_log =
-        |text| wait_for(text, || fs::read_to_string(&log).ok().filter(|it| it.contains(text)));
     assert_eq!(query(&mut one.client(), "SET k v"), "OK");
-    wait_for_log("node.test resolves to a loopback address");
+    wait_for_log(&log, "node.test resolves to a loopback address");
     faults.begin("lookups-fail");
     one.kill();
     one.restart();
-    wait_for_log("cannot resolve this node's host name");
+    wait_for_log(&log, "cannot resolve this node's host name");
     faults.end("lookups-fail");
     assert_eq!(query(&mut one.client(), "GET k"), "v");
 

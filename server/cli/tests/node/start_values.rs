@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for, wait_for_log};
 use crate::logins::{accepts_login, assert_logins, log_in, run};
 use crate::three_nodes::Cluster;
 
@@ -230,9 +230,8 @@ fn a_joining_node_adopts_the_values_of_the_cluster() {
     let added = added.expect("the tool runs");
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
     assert_logins(&joined, &["shared"], &["", "hunter2"]);
-    let text = fs::read_to_string(&log).expect("the log file exists");
-    assert!(text.contains("# maxmemory is `0` in this cluster, not `7000000`"), "{text}");
-    assert!(text.contains("(requirepass)") && !text.contains("hunter2"), "{text}");
+    wait_for_log(&log, "# maxmemory is `0` in this cluster, not `7000000`");
+    assert!(!wait_for_log(&log, "(requirepass)").contains("hunter2"));
 
     restart_first(&mut joined, &["--maxmemory", "9000000"]);
     let reply = query(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET maxmemory");

@@ -7,17 +7,12 @@ use std::process::Command;
 
 use steadfast_server::os::read_repeated_death;
 
-use crate::harness::{Node, TempDir, query, wait_for};
+use crate::harness::{Node, TempDir, query, wait_for_log};
 
 /// Waits for a line of the log file that contains `text`, and returns that line.
 fn wait_for_log_line(log: &Path, text: &str) -> String {
-    wait_for(text, || {
-        let contents = fs::read_to_string(log).ok()?;
-        contents
-            .split_inclusive('\n')
-            .find(|line| line.contains(text) && line.ends_with('\n'))
-            .map(str::to_owned)
-    })
+    let contents = wait_for_log(log, text);
+    contents.lines().find(|line| line.contains(text)).expect("the text has one line").to_owned()
 }
 
 /// Starts a stopped node with a new log file, and kills it when it is stuck again.

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 
@@ -20,7 +19,7 @@ use tokio_rustls::rustls::{
 use crate::busy;
 use crate::certificates::{Authority, Identity, authority};
 use crate::harness::{
-    Client, TempDir, format_reply, free_port, startup_error, steadfast, wait_for,
+    Client, TempDir, format_reply, free_port, startup_error, steadfast, wait_for, wait_for_log,
 };
 
 const HOST: &str = "127.0.0.1";
@@ -48,9 +47,7 @@ impl TlsNode {
 
     /// Waits until the node's log contains `text`.
     fn wait_for_log(&self, text: &str) {
-        let log: PathBuf = self.directory.path().join("log");
-        let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
-        wait_for(&format!("the log contains `{text}`"), || read_log().contains(text).then_some(()));
+        wait_for_log(self.directory.path().join("log"), text);
     }
 
     /// Waits until the node is serving, and returns a client.

@@ -3,7 +3,9 @@
 use std::net::TcpStream;
 
 use crate::certificates::{Identity, authority};
-use crate::harness::{Client, Node, TempDir, format_reply, free_port, query, wait_for};
+use crate::harness::{
+    Client, Node, TempDir, format_reply, free_port, query, wait_for, wait_for_log,
+};
 use crate::three_nodes::Cluster;
 
 /// Waits until the node reports a problem that begins with `prefix`.
@@ -125,7 +127,6 @@ fn refused_writes_are_a_warning_and_are_logged_once() {
     let (dir, logs) = (TempDir::new(), TempDir::new());
     let log = logs.path().join("log").display().to_string();
     let node = Node::start(dir.path(), &["--logfile", &log]);
-    let count = |text| std::fs::read_to_string(&log).expect("read the log").matches(text).count();
     let mut client = node.client();
     for line in ["SET k v", "CONFIG SET maxmemory 1 min-replicas-to-write 1"] {
         assert_eq!(query(&mut client, line), "OK");
@@ -133,10 +134,10 @@ fn refused_writes_are_a_warning_and_are_logged_once() {
     await_problem(&node, "warning memory-full");
     await_problem(&node, "warning too-few-replicas");
     assert_eq!(node.info("health_ready").as_deref(), Some("1"));
-    wait_for("the problem is logged", || (count("`too-few-replicas`") > 0).then_some(()));
+    wait_for_log(&log, "`too-few-replicas`");
     assert_eq!(query(&mut client, "CONFIG SET min-replicas-to-write 0"), "OK");
-    wait_for("its end is logged", || (count("`too-few-replicas` has ended") > 0).then_some(()));
-    assert_eq!(count("`too-few-replicas`"), 2);
+    let text = wait_for_log(&log, "`too-few-replicas` has ended");
+    assert_eq!(text.matches("`too-few-replicas`").count(), 2);
 }
 
 #[test]
