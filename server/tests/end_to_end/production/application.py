@@ -75,7 +75,8 @@ class Application:
             if has_exited or "Unrecoverable error" in log:  # Celery logs this when it begins to exit, and sometimes hangs afterwards
                 process.kill()
                 replies = LOGGED_ERROR_REPLY.findall(log)
-                causes = replies or re.findall("Unrecoverable error.*", log)[:1] or LOGGED_EXCEPTION.findall(log) or [log[-1000:]]
+                ending = log.partition("quitting")[2] or log.rstrip().rpartition("\n")[2]  # RQ has survived earlier exceptions
+                causes = replies or re.findall("Unrecoverable error.*", log)[:1] or LOGGED_EXCEPTION.findall(ending) or [log[-1000:]]
                 self._exits.append({"name": name, "error": causes[-1], "is_reply": bool(replies)})
                 del self._running[name]
 
@@ -172,4 +173,4 @@ class Application:
         """Returns the most seconds of a period for which one of these processes had no successful request."""
         times = ([*(max(event["end"], since) for event in self._successes(name)), until] for name in names)
         pauses = (pause for ends in times for pause in itertools.pairwise(ends))
-        return max(end - start for start, end in pauses if not any(start < stop < end for stop in self._stops))
+        return max(min([end, *(stop for stop in self._stops if stop > start)]) - start for start, end in pauses)

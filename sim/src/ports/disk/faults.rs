@@ -28,10 +28,6 @@ pub(super) fn io_error() -> io::Error {
     io::Error::from_raw_os_error(EIO)
 }
 
-pub(super) fn no_space() -> io::Error {
-    io::Error::from_raw_os_error(ENOSPC)
-}
-
 /// The reason why a file cannot be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenFailure {
@@ -218,12 +214,18 @@ impl DiskImage {
         old + taken as usize
     }
 
-    /// Records that a file could not grow, and returns the error.
-    fn refuse_to_grow(&mut self, id: u64) -> io::Error {
-        if self.names.iter().any(|(name, it)| *it == id && FileFilter::Snapshots.matches(name)) {
+    /// Returns the error of a full disk, and records whether a snapshot has failed.
+    pub(super) fn refuse_space(&mut self, is_snapshot: bool) -> io::Error {
+        if is_snapshot {
             self.inode_at_failed_snapshot = Some(self.next_inode);
         }
-        no_space()
+        io::Error::from_raw_os_error(ENOSPC)
+    }
+
+    fn refuse_to_grow(&mut self, id: u64) -> io::Error {
+        let is_snapshot =
+            self.names.iter().any(|(name, it)| *it == id && FileFilter::Snapshots.matches(name));
+        self.refuse_space(is_snapshot)
     }
 
     /// Releases the space of a removed or truncated file.

@@ -243,10 +243,7 @@ impl DiskImage {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
         }
         if self.faults.full {
-            if FileFilter::Snapshots.matches(name) {
-                self.inode_at_failed_snapshot = Some(self.next_inode);
-            }
-            return Err(faults::no_space());
+            return Err(self.refuse_space(FileFilter::Snapshots.matches(name)));
         }
         self.next_inode += 1;
         let id = self.next_inode;
