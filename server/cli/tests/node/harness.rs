@@ -39,7 +39,7 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
 /// may reply to a request before it writes the lines about it.
 pub(crate) fn wait_for_log(path: impl AsRef<Path>, text: &str) -> String {
     wait_for(&format!("the log contains `{text}`"), || {
-        let log = std::fs::read_to_string(&path).ok()?;
+        let log = fs::read_to_string(&path).ok()?;
         (log.contains(text) && log.ends_with('\n')).then_some(log)
     })
 }
