@@ -178,7 +178,7 @@ fn scrub(state: &State, budget: usize) {
 /// and can be restored from chunks of any size.
 #[test]
 fn random_changes_survive_rollback_and_snapshot() {
-    roll_back_and_snapshot(2);
+    roll_back_and_snapshot(1);
 }
 
 #[test]

@@ -15,8 +15,9 @@ use steadfast_server::os::raise_open_files_limit;
 use steadfast_server::resp::read_reply;
 use tokio::net::TcpSocket;
 
-/// How long a test waits for a condition before it fails.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a test waits for a condition or a reply before it fails. Ten tests may share one core,
+/// and a request that reaches the work limit takes several seconds of CPU time.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The limit on open files that the test process asks for.
 const OPEN_FILES: u64 = 8192;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
