@@ -63,6 +63,12 @@ def pytest_configure(config):
             raise pytest.UsageError(f"{module} must name environments from {sorted(known)}, not {environments}")
 
 
+def pytest_itemcollected(item):
+    if "browser" in item.fixturenames:
+        item.add_marker("browser")
+        item.add_marker("full")
+
+
 def pytest_collection_modifyitems(config, items):
     """Tests of the long tier run only if they are selected with -m or -k."""
     if not config.option.markexpr and not config.option.keyword:

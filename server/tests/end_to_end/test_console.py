@@ -24,7 +24,6 @@ from harness.processes import free_port, wait_until
 from harness.resp import Client
 from harness.shards import Shards
 
-pytestmark = pytest.mark.browser
 expect.set_options(timeout=30_000)
 
 CHROMIUM = "/usr/bin/chromium"
