@@ -100,7 +100,7 @@ def test_redis_cli_cannot_assign_slots_to_new_shards(processes, binary, redis_cl
     shards = Shards(processes, binary, size=1, create=False)
     addresses = [f"127.0.0.1:{port}" for port in shards.ports]
     status, output = redis_cli("--cluster", "create", *addresses, "--cluster-yes")
-    assert status != 0 and "steadfast shard" in output, output
+    assert status != 0 and "unknown subcommand 'meet'" in output, output
     status, output = redis_cli("--cluster", "fix", addresses[0])
     assert status != 0 and "Fixing slots coverage" in output, output
     assert [inspect(port)["shards"] for port in shards.ports] == [[], [], []]

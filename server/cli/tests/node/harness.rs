@@ -39,8 +39,11 @@ pub(crate) fn wait_for<T>(description: &str, mut condition: impl FnMut() -> Opti
 /// Waits until a complete line of a log file contains `text`, and returns the whole file. A node
 /// may reply to a request before it writes the lines about it.
 pub(crate) fn wait_for_log(path: impl AsRef<Path>, text: &str) -> String {
+    let mut printed = 0;
     wait_for(&format!("the log contains `{text}`"), || {
         let log = fs::read_to_string(&path).ok()?;
+        // The test's output is shown if the wait times out.
+        eprint!("{}", log.get(std::mem::replace(&mut printed, log.len())..).unwrap_or_default());
         (log.contains(text) && log.ends_with('\n')).then_some(log)
     })
 }
