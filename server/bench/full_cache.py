@@ -28,7 +28,7 @@ KEY = "__prefix__:__unit__"
 FIELDS = " ".join(f"field{at} __data__" for at in range(5))
 MEMBERS = " ".join(f"member:{at}:__data__" for at in range(10))
 SCORES = " ".join(f"{at} member:{at}:__data__" for at in range(10))
-# The command that creates a key, and the size of `__data__`. Lists and sorted sets without a TTL are not evicted.
+# The command that creates a key, and the size of `__data__`.
 WORKLOADS = {
     **{f"{size}": (f"SET {KEY} __data__", size) for size in (20, 200, 300, 1000, 6000, 100_000, 1_000_000)},
     **{f"{size}-ttl": (f"SET {KEY} __data__ EX 86400", size) for size in (20, 200, 300, 1000, 6000, 100_000, 1_000_000)},

@@ -71,6 +71,12 @@ pub enum Canary {
     ProtectedKeysEvicted,
     /// Lists, sorted sets and streams are protected even if they have a TTL.
     ExpiringListsKept,
+    /// The leader chooses the keys to evict without regard to reads.
+    EvictionIgnoresReads,
+    /// A pop does not record that its collection is a queue.
+    PopsNotRecorded,
+    /// A gateway sends a large request without waiting for room.
+    RoomIgnored,
     /// Fencing tokens wrap around after six bits.
     TokensWrapAround,
     /// Stream entries that are delivered to a consumer group are not added to its pending list.

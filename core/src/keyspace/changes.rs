@@ -5,7 +5,8 @@
 use alloc::vec::Vec;
 
 use super::changed_keys::KeyChange;
-use super::database::{ItemClass, MemoryUsage};
+use super::classes::{ClassRules, ClassUsage, EvictionClass};
+use super::database::MemoryUsage;
 use super::defrag::size_class;
 use super::expiry_index::{ExpiryEntry, ExpiryIndex};
 use super::slot::{Removal, SlotMut};
@@ -14,7 +15,7 @@ use crate::base::cost::Work;
 use crate::base::key_hash::{SLOTS, hash_of, slot_of};
 use crate::base::stamp::NEVER;
 use crate::types::digest::{chunk_terms, key_term, rehashed_range};
-use crate::types::value::{Item, ItemRef, Record, RecordRef, Value};
+use crate::types::value::{Item, ItemRef, KeyRole, Record, RecordRef, Value};
 
 /// A range that covers a whole value.
 const WHOLE: (usize, usize) = (0, usize::MAX);
@@ -25,7 +26,6 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 struct Contribution {
     digest: u128,
     used_bytes: u64,
-    class: ItemClass,
     size_class: usize,
     hashed_bytes: usize,
 }
@@ -39,15 +39,14 @@ impl Contribution {
         Self {
             digest: key_term(scratch, *item).wrapping_add(chunk_terms(item.key, value, from, to)),
             used_bytes: item.used_bytes(),
-            class: ItemClass::of(&item.record),
             size_class: size_class(item.record.value.content()),
             hashed_bytes: value.len().min(to).saturating_sub(from),
         }
     }
 
     #[inline]
-    fn account(&self, usages: [&mut MemoryUsage; 2], is_added: bool) {
-        MemoryUsage::account_item(usages, (self.class, self.size_class), self.used_bytes, is_added);
+    fn account(&self, usages: [&mut MemoryUsage; 2], class: EvictionClass, is_added: bool) {
+        MemoryUsage::account_item(usages, (class, self.size_class), self.used_bytes, is_added);
     }
 }
 
@@ -68,7 +67,7 @@ impl Keyspace {
         let mut items = database.slots.at_mut(slot);
         let location = Location { db, slot, position: items.len() };
         items.push(self.hash_key, key, record);
-        database.count(slot, true);
+        database.count(location, true);
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
         self.note_change(location, KeyChange::Value);
@@ -81,7 +80,7 @@ impl Keyspace {
         let digest = self.subtract_contribution(location, WHOLE);
         let database = &mut self.databases[location.db];
         database.add_to_digest(location.slot, digest.wrapping_neg());
-        database.count(location.slot, false);
+        database.count(location, false);
         let last = database.slots.at(location.slot).len() - 1;
         database.copy_for_snapshot(location.slot, Some(last));
         let item =
@@ -102,8 +101,8 @@ impl Keyspace {
         database.set_deleted_at(slot, deleted_at);
         database.copy_for_snapshot(slot, Some(position));
         database.slots.at_mut(slot).swap_insert(self.hash_key, position, item);
-        database.count(slot, true);
         let location = Location { db, slot, position };
+        database.count(location, true);
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
         location
@@ -150,6 +149,40 @@ impl Keyspace {
             .set_metadata(location.position, (expires_at, changed, fencing_token));
         self.add_contribution(location, (0, 0), digest, work);
         self.note_change(location, KeyChange::Deadline);
+    }
+
+    /// Sets an item's role. The cost does not depend on the size of the value.
+    pub(crate) fn set_role(&mut self, location: Location, role: Option<KeyRole>, work: &Work) {
+        let digest = self.subtract_contribution(location, (0, 0));
+        self.slot_mut(location).set_role(location.position, role);
+        self.add_contribution(location, (0, 0), digest, work);
+    }
+
+    /// Sets the rules for the classes of keys. If that can change any class, this visits all keys.
+    /// A rollback does not restore the rules, so call it between requests.
+    pub(crate) fn set_class_rules(&mut self, rules: ClassRules, work: &Work) {
+        if !core::mem::take(&mut self.has_stale_classes) && rules == self.rules {
+            return;
+        }
+        self.rules = rules;
+        for (db, database) in self.databases.numbered_mut().filter(|(_, it)| it.keys > 0) {
+            work.scan_slots(SLOTS);
+            work.search(database.keys);
+            for slot in 0..SLOTS as u16 {
+                for position in 0..database.slots.at(slot).len() {
+                    let (location, item) =
+                        (Location { db, slot, position }, database.slots.at(slot).item(position));
+                    let (old, new) =
+                        (database.class_at(location), self.rules.class_of(db, &item, work));
+                    let key = ClassUsage { keys: 1, bytes: item.used_bytes() };
+                    for usage in [&mut database.usage, &mut self.usage] {
+                        usage.account(old, key, false);
+                        usage.account(new, key, true);
+                    }
+                    database.change_class(location, old, new);
+                }
+            }
+        }
     }
 
     /// Truncates or zero-pads a string to `length`, writes `bytes` at `offset`, and sets the
@@ -203,9 +236,12 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        before.account([&mut database.usage, &mut self.usage], false);
-        after.account([&mut database.usage, &mut self.usage], true);
+        let (old_class, class) =
+            (database.class_at(location), self.rules.class_of(location.db, &new, work));
+        before.account([&mut database.usage, &mut self.usage], old_class, false);
+        after.account([&mut database.usage, &mut self.usage], class, true);
         database.deadlines.update_fields(&old, &new);
+        database.change_class(location, old_class, class);
         self.finish_change(location, after.digest.wrapping_sub(before.digest));
         self.note_change(location, KeyChange::Value);
     }
@@ -235,6 +271,7 @@ impl Keyspace {
         let before = (self.databases[one].swapped_at, self.databases[other].swapped_at);
         self.databases.swap(one, other);
         (self.databases[one].swapped_at, self.databases[other].swapped_at) = swapped_at;
+        self.has_stale_classes |= self.rules.depend_on_database();
         self.update_charge(one);
         self.update_charge(other);
         before
@@ -283,7 +320,7 @@ impl Keyspace {
         let is_new = self.find_or_slot(db, key) == Err(slot);
         if is_new {
             let location = self.insert(db, slot, key, record, &Work::default());
-            self.set_lru_word(location, lru_word);
+            self.eviction_data(location).set_lru_word(lru_word);
         }
         is_new
     }
@@ -322,8 +359,10 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        before.account([&mut database.usage, &mut self.usage], false);
-        after.account([&mut database.usage, &mut self.usage], true);
+        let (old_class, class) =
+            (database.class_at(location), self.rules.class_of(location.db, &new, work));
+        before.account([&mut database.usage, &mut self.usage], old_class, false);
+        after.account([&mut database.usage, &mut self.usage], class, true);
         if old.record.expires_at != record.expires_at {
             let hash = hash_of(self.hash_key, old.key);
             let is_shared = slot.shares_expiry_entry(self.hash_key, hash, location.position);
@@ -334,6 +373,7 @@ impl Keyspace {
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &old, false);
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &new, true);
         database.deadlines.update_fields(&old, &new);
+        database.change_class(location, old_class, class);
         after.digest.wrapping_sub(before.digest)
     }
 
@@ -346,7 +386,8 @@ impl Keyspace {
         let slot = database.slots.at(location.slot);
         let item = slot.item(location.position);
         let contribution = Contribution::of(&mut self.scratch, &item, range);
-        contribution.account([&mut database.usage, &mut self.usage], false);
+        let class = database.class_at(location);
+        contribution.account([&mut database.usage, &mut self.usage], class, false);
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, false);
         let at = item.record.expires_at;
         if at != NEVER {
@@ -371,7 +412,8 @@ impl Keyspace {
         let item = database.slots.at(location.slot).item(location.position);
         let contribution = Contribution::of(&mut self.scratch, &item, range);
         work.add_bytes(contribution.hashed_bytes);
-        contribution.account([&mut database.usage, &mut self.usage], true);
+        let class = self.rules.class_of(location.db, &item, work);
+        contribution.account([&mut database.usage, &mut self.usage], class, true);
         MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, true);
         let at = item.record.expires_at;
         if at != NEVER {
@@ -379,6 +421,7 @@ impl Keyspace {
             database.deadlines.add(ExpiryEntry { at, slot: location.slot, hash });
         }
         database.deadlines.index_fields(item, true);
+        database.change_class(location, database.class_at(location), class);
         self.finish_change(location, contribution.digest.wrapping_sub(old_digest));
     }
 

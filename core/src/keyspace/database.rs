@@ -1,27 +1,25 @@
 //! One database: its slots, and the counters and indexes derived from their items.
 
 use alloc::boxed::Box;
-use alloc::vec;
-use alloc::vec::Vec;
 
+use super::Location;
+use super::classes::{ClassUsage, EvictionClass};
 use super::cow::FrozenDatabase;
 use super::defrag::SIZE_CLASSES;
 use super::expiry_index::ExpiryIndex;
+use super::key_counts::{ALL_CLASSES, KeyCounts};
 use super::locks::{LockLike, LockUsage};
 use super::slot_groups::Slots;
-use crate::base::key_hash::SLOTS;
-use crate::base::stamp::NEVER;
 use crate::types::FreeQueue;
 use crate::types::digest::deletion_term;
-use crate::types::value::{ItemRef, RecordRef};
+use crate::types::value::ItemRef;
 
 /// The estimated memory usage of one database, or of all databases together.
 #[derive(Debug, Default)]
 pub(super) struct MemoryUsage {
     /// Keys and values.
     pub(super) item_bytes: u64,
-    /// The part of `item_bytes` that belongs to each [`ItemClass`].
-    class_bytes: [u64; 3],
+    pub(super) classes: [ClassUsage; EvictionClass::COUNT],
     /// The part of `item_bytes` that belongs to each size class.
     bytes_by_size: [u64; SIZE_CLASSES],
     /// The memory charged for slot tables (`slot_tables.rs`).
@@ -29,35 +27,7 @@ pub(super) struct MemoryUsage {
     pub(super) locks: LockUsage,
 }
 
-/// The kinds of keys that eviction policies tell apart.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ItemClass {
-    /// A key with a TTL.
-    Volatile,
-    /// A list, sorted set or stream without a TTL.
-    PersistentQueue,
-    /// Any other key without a TTL.
-    Persistent,
-}
-
-impl ItemClass {
-    #[inline]
-    pub(super) fn of(record: &RecordRef<'_>) -> Self {
-        if record.expires_at != NEVER {
-            Self::Volatile
-        } else if record.value.type_name().is_queue() {
-            Self::PersistentQueue
-        } else {
-            Self::Persistent
-        }
-    }
-}
-
 impl MemoryUsage {
-    pub(super) const fn bytes_of(&self, class: ItemClass) -> u64 {
-        self.class_bytes[class as usize]
-    }
-
     pub(super) const fn bytes_by_size(&self) -> &[u64; SIZE_CLASSES] {
         &self.bytes_by_size
     }
@@ -67,12 +37,12 @@ impl MemoryUsage {
     #[inline]
     pub(super) fn account_item(
         usages: [&mut Self; 2],
-        (class, size): (ItemClass, usize),
+        (class, size): (EvictionClass, usize),
         bytes: u64,
         is_added: bool,
     ) {
         for usage in usages {
-            usage.account(class as usize, bytes, is_added);
+            usage.account(class, ClassUsage { keys: 1, bytes }, is_added);
             usage.account_size(size, bytes, is_added);
         }
     }
@@ -84,20 +54,22 @@ impl MemoryUsage {
     }
 
     #[inline]
-    fn account(&mut self, class: usize, bytes: u64, is_added: bool) {
-        let of_class = &mut self.class_bytes[class];
+    pub(super) fn account(&mut self, class: EvictionClass, change: ClassUsage, is_added: bool) {
+        let ClassUsage { keys, bytes } = &mut self.classes[class as usize];
         if is_added {
-            (*of_class, self.item_bytes) = (*of_class + bytes, self.item_bytes + bytes);
+            (*keys, *bytes) = (*keys + change.keys, *bytes + change.bytes);
+            self.item_bytes += change.bytes;
         } else {
-            *of_class = of_class.checked_sub(bytes).expect("the estimate includes every item");
-            self.item_bytes -= bytes;
+            *bytes = bytes.checked_sub(change.bytes).expect("the estimate includes every item");
+            *keys -= change.keys;
+            self.item_bytes -= change.bytes;
         }
     }
 
     /// Adds or subtracts a whole database.
     pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
-        for (class, bytes) in database.class_bytes.into_iter().enumerate() {
-            self.account(class, bytes, is_added);
+        for (class, usage) in EvictionClass::ALL.into_iter().zip(database.classes) {
+            self.account(class, usage, is_added);
         }
         for (size, bytes) in database.bytes_by_size.into_iter().enumerate() {
             self.account_size(size, bytes, is_added);
@@ -125,9 +97,7 @@ impl MemoryUsage {
 #[derive(Debug, Default)]
 pub(crate) struct Database {
     pub(super) slots: Slots,
-    /// A Fenwick tree over the slots' key counts, used to pick a key uniformly at random. It may be
-    /// empty while there are no keys.
-    pub(super) counts: Vec<u32>,
+    pub(super) counts: KeyCounts,
     pub(super) keys: usize,
     pub(super) usage: MemoryUsage,
     pub(super) deadlines: ExpiryIndex,
@@ -193,32 +163,40 @@ impl Database {
         }
     }
 
-    /// Updates the key counts after a key was added to or removed from a slot.
-    pub(super) fn count(&mut self, slot: u16, is_added: bool) {
-        if self.counts.is_empty() {
-            self.counts = vec![0; SLOTS + 1];
-        }
+    #[inline]
+    pub(super) fn class_at(&self, location: Location) -> EvictionClass {
+        self.slots.at(location.slot).eviction_data()[location.position].class()
+    }
+
+    /// Counts the key at `location`, which was just added or is about to be removed.
+    pub(super) fn count(&mut self, location: Location, is_added: bool) {
         self.keys = if is_added { self.keys + 1 } else { self.keys - 1 };
-        let mut at = usize::from(slot) + 1;
-        while let Some(count) = self.counts.get_mut(at) {
-            *count = if is_added { *count + 1 } else { *count - 1 };
-            at += at & at.wrapping_neg();
+        self.counts.count(location.slot, self.class_at(location), is_added);
+    }
+
+    /// Moves the key at `location` from the class `old` to `new`. The caller accounts for its memory.
+    #[inline]
+    pub(super) fn change_class(
+        &mut self,
+        location: Location,
+        old: EvictionClass,
+        new: EvictionClass,
+    ) {
+        if old != new {
+            self.slots.at_mut(location.slot).set_class(location.position, new);
+            self.counts.count(location.slot, old, false);
+            self.counts.count(location.slot, new, true);
         }
     }
 
     /// Returns the slot and position of the key at `rank`, in slot order.
     pub(super) fn locate_rank(&self, rank: usize) -> Option<(u16, usize)> {
-        let (mut at, mut left, mut step) = (0, u32::try_from(rank).ok()?, SLOTS);
-        while step > 0 {
-            if let Some(count) = self.counts.get(at + step).filter(|count| **count <= left) {
-                left -= count;
-                at += step;
-            }
-            step /= 2;
+        let bucket = self.counts.find(ALL_CLASSES, rank)?;
+        let (mut slot, mut position) = (bucket.first_slot, bucket.rank);
+        while let Some(rest) = position.checked_sub(self.slots.get(slot)?.len()) {
+            (slot, position) = (slot + 1, rest);
         }
-        let slot = self.slots.get(at)?;
-        let position = left as usize;
-        (position < slot.len()).then_some((at as u16, position))
+        Some((slot as u16, position))
     }
 
     /// Sets the revision of a slot's last deletion, and returns the previous one.
@@ -242,7 +220,7 @@ impl Database {
     /// Asserts that the counters are consistent, without reading any item.
     pub(super) fn assert_counters(&self) {
         let deadlines = (self.deadlines.count() as usize).max(self.deadlines.field_count());
-        assert_eq!(self.keys_below(SLOTS) as usize, self.keys, "the slots' key counts add up");
+        assert_eq!(self.counts.total(ALL_CLASSES), self.keys, "the slots' key counts add up");
         assert_eq!(
             self.keys == 0,
             self.usage.item_bytes == 0,

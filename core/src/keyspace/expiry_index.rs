@@ -64,11 +64,6 @@ impl ExpiryIndex {
         self.order.first_from(ExpiryEntry { at, ..ExpiryEntry::default() })
     }
 
-    /// Iterates over all deadlines, earliest first.
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = ExpiryEntry> {
-        self.order.iter()
-    }
-
     /// Frees a few entries of a discarded database. Returns false if there are no entries left.
     pub(super) fn free_step(&mut self) -> bool {
         self.order.free_step() || self.fields.pop_first().is_some()

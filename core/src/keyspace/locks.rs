@@ -11,14 +11,14 @@
 
 use alloc::vec::Vec;
 
-use crate::types::value::{ItemRef, TtlClass, log_class};
+use crate::types::value::{ItemRef, KeyRole, log_class};
 
 /// Each group of protected lock-like keys may use up to `1 / SHARE_DIVISOR` of the memory limit.
 const SHARE_DIVISOR: u64 = 20;
 /// The maximum expected size of a lock's key and value together.
 pub(crate) const TOKEN_BYTES_MAX: usize = 512;
-/// The number of classes per power of two.
-const CLASSES_PER_DOUBLING: usize = 4;
+/// The number of protected groups (see [`LockUsage::protects`]).
+pub(crate) const GROUPS: u64 = 3;
 
 /// Returns the bytes that each group of protected lock-like keys may use, given the memory limit.
 pub(crate) const fn share_of(limit: u64) -> u64 {
@@ -28,7 +28,7 @@ pub(crate) const fn share_of(limit: u64) -> u64 {
 /// The properties that determine whether a lock-like key is protected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LockLike {
-    ttl: TtlClass,
+    ttl: KeyRole,
     /// The combined size of the key and value, in bytes.
     size: usize,
     used_bytes: u64,
@@ -40,7 +40,7 @@ impl LockLike {
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write, and usually returns at the first line
     pub(crate) fn of(item: &ItemRef<'_>) -> Option<Self> {
-        let ttl = item.record.lock_ttl.filter(|ttl| *ttl != TtlClass::FAIR_LOCK)?;
+        let ttl = item.record.role.filter(|role| role.is_lock() && *role != KeyRole::FAIR_LOCK)?;
         let size = item.key.len() + item.record.value.flat_bytes().len();
         Some(Self { ttl, size, used_bytes: item.used_bytes() })
     }
@@ -48,18 +48,6 @@ impl LockLike {
     /// Returns whether the key and value are small enough to be a lock's name and token.
     pub(crate) const fn is_token(self) -> bool {
         self.size <= TOKEN_BYTES_MAX
-    }
-
-    /// Returns roughly `log(size * TTL)`. Among unprotected lock-like keys, the heaviest are
-    /// evicted first.
-    pub(crate) fn weight(self) -> usize {
-        self.size_class() + self.ttl_class()
-    }
-
-    /// Returns the weight at which another key is considered significantly heavier than this one:
-    /// about twice the size or twice the TTL.
-    pub(crate) fn heavier_weight(self) -> usize {
-        self.weight() + CLASSES_PER_DOUBLING
     }
 
     fn size_class(self) -> usize {
@@ -109,14 +97,12 @@ impl Histogram {
 pub(crate) struct LockUsage {
     by_size: Histogram,
     tokens_by_ttl: Histogram,
-    by_weight: Histogram,
 }
 
 impl LockUsage {
     /// Adds a key to the counts, or removes it.
     pub(super) fn count(&mut self, lock: LockLike, is_added: bool) {
         self.by_size.change(lock.size_class(), lock.used_bytes, is_added);
-        self.by_weight.change(lock.weight(), lock.used_bytes, is_added);
         if lock.is_token() {
             self.tokens_by_ttl.change(lock.ttl_class(), lock.used_bytes, is_added);
         }
@@ -125,7 +111,6 @@ impl LockUsage {
     /// Adds the keys of a whole database to the counts, or removes them.
     pub(super) fn count_all(&mut self, database: &Self, is_added: bool) {
         self.by_size.change_all(&database.by_size, is_added);
-        self.by_weight.change_all(&database.by_weight, is_added);
         self.tokens_by_ttl.change_all(&database.tokens_by_ttl, is_added);
     }
 
@@ -145,11 +130,6 @@ impl LockUsage {
         let (by_ttl, ttl) = (&self.tokens_by_ttl, lock.ttl_class());
         self.by_size.up_to(lock.size_class()) <= share
             || lock.is_token() && (by_ttl.up_to(ttl) <= share || by_ttl.as_rare_as(ttl) <= share)
-    }
-
-    /// Whether any key has at least this weight.
-    pub(crate) fn has_weight(&self, weight: usize) -> bool {
-        self.by_weight.0.iter().skip(weight).any(|bytes| *bytes > 0)
     }
 }
 

@@ -16,14 +16,17 @@
 mod arena;
 pub(crate) mod changed_keys;
 mod changes;
+pub(crate) mod classes;
 pub(crate) mod cow;
 mod database;
 mod databases;
 mod defrag;
 pub(crate) mod expiry_index;
 mod freeze;
+mod key_counts;
 pub(crate) mod locks;
 pub(crate) mod prefetch;
+mod sampling;
 pub(crate) mod slot;
 pub(crate) mod slot_groups;
 mod slot_tables;
@@ -34,17 +37,18 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 pub use arena::GARBAGE_DIVISOR;
-pub(crate) use database::{Database, ItemClass};
+pub(crate) use database::Database;
 pub(crate) use databases::{Databases, STAGING_DB, is_charged};
 pub(crate) use slot_tables::slot_table_bytes;
 
 use changed_keys::ChangedKeys;
+use classes::{ClassRules, ClassUsage, EvictionClass};
 use database::MemoryUsage;
 use defrag::Defragmenter;
 use expiry_index::ExpiryEntry;
 use locks::LockUsage;
 use prefetch::PrefetchCache;
-use slot::SlotRef;
+use slot::{EvictionData, SlotRef};
 
 use crate::base::key_hash::hash_of;
 use crate::types::value::ItemRef;
@@ -64,6 +68,9 @@ pub(crate) struct Keyspace {
     hash_key: [u64; 2],
     /// The sum of the databases' usage.
     usage: MemoryUsage,
+    rules: ClassRules,
+    /// Set if keys have moved to a database with other rules.
+    has_stale_classes: bool,
     /// Whether a snapshot is in progress.
     is_frozen: bool,
     /// Databases that were flushed before the snapshot in progress could write them.
@@ -107,9 +114,9 @@ impl Keyspace {
         self.usage.item_bytes
     }
 
-    /// Returns the part of [`Self::used_bytes`] that belongs to the keys of one class.
-    pub(crate) const fn bytes_of(&self, class: ItemClass) -> u64 {
-        self.usage.bytes_of(class)
+    /// Returns the keys and bytes of each class, in the order of [`EvictionClass::ALL`].
+    pub(crate) const fn class_usage(&self) -> [ClassUsage; EvictionClass::COUNT] {
+        self.usage.classes
     }
 
     /// Returns the memory charged for the slot tables of the databases beyond the first 16.
@@ -239,26 +246,10 @@ impl Keyspace {
         );
     }
 
-    /// A key's LRU or LFU data, which is local to this node. `None` until it is first set.
+    /// Returns the class and the LRU word of a key.
     #[inline]
-    pub(crate) fn lru_word(&self, location: Location) -> Option<&Cell<u32>> {
-        self.databases[location.db].slots.at(location.slot).lru_word(location.position)
-    }
-
-    /// Returns the LRU words of the key at `first` and of the later keys in its slot. A word that
-    /// was never set is 0.
-    #[inline]
-    pub(crate) fn lru_words_from(&self, first: Location) -> impl Iterator<Item = u32> {
-        let slot = self.databases[first.db].slots.at(first.slot);
-        (first.position..slot.len())
-            .map(move |position| slot.lru_word(position).map_or(0, Cell::get))
-    }
-
-    pub(crate) fn set_lru_word(&mut self, location: Location, word: u32) {
-        self.databases[location.db]
-            .slots
-            .at_mut(location.slot)
-            .set_lru_word(location.position, word);
+    pub(crate) fn eviction_data(&self, location: Location) -> &EvictionData {
+        &self.databases[location.db].slots.at(location.slot).eviction_data()[location.position]
     }
 
     /// Gives all keys the same LRU word.

@@ -6,12 +6,13 @@
 
 use alloc::vec::Vec;
 
+use super::key_counts::KeyCounts;
 use super::slot::{GROUP_SLOTS, SlotGroup};
 use super::{Database, Keyspace, Location, STAGING_DB, is_charged};
 use crate::base::key_hash::SLOTS;
 
 /// The size of a non-empty database, excluding its groups. The key counts account for most of it.
-const BASE_BYTES: u64 = 72 << 10;
+const BASE_BYTES: u64 = 36 << 10;
 /// The size of a group, including the unused part of its arena and its copy-on-write table during a
 /// snapshot.
 const GROUP_BYTES: u64 = 44 << 10;
@@ -35,18 +36,8 @@ impl Database {
         self.usage.table_bytes / self.keys.max(1) as u64
     }
 
-    /// The number of keys in the slots below `end`.
-    pub(super) fn keys_below(&self, mut end: usize) -> u32 {
-        let mut keys = 0;
-        while end > 0 {
-            keys += self.counts.get(end).copied().unwrap_or(0);
-            end &= end - 1;
-        }
-        keys
-    }
-
-    fn keys_in_group(&self, group: usize) -> u32 {
-        self.keys_below((group + 1) * GROUP_SLOTS) - self.keys_below(group * GROUP_SLOTS)
+    fn keys_in_group(&self, group: usize) -> usize {
+        self.counts.below((group + 1) * GROUP_SLOTS) - self.counts.below(group * GROUP_SLOTS)
     }
 }
 
@@ -79,7 +70,7 @@ impl Keyspace {
         let mut bytes = 0;
         if is_charged(db) && db != STAGING_DB {
             if database.keys == 0 {
-                database.counts = Vec::new();
+                database.counts = KeyCounts::default();
             } else {
                 let groups = (0..SLOTS / GROUP_SLOTS).filter(|it| database.keys_in_group(*it) > 0);
                 bytes = slot_table_bytes(1, groups.count());

@@ -70,6 +70,7 @@ impl<T: Copy + Default + Ord> SortedChunks<T> {
     }
 
     /// Iterates over the values in ascending order.
+    #[cfg(test)]
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = T> {
         self.chunks.values().flatten().copied()
     }

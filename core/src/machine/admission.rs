@@ -1,8 +1,9 @@
 //! Runs a request atomically within its memory budget.
 //!
-//! A request that exceeds the replicated limits is rolled back. If the policy allows eviction, the
-//! state machine evicts keys and retries the request. Otherwise the request fails with an `OOM`
-//! error.
+//! A request that exceeds the replicated limits is rolled back. A script or a removal runs again with
+//! a reserve, because it may free memory. If the request still does not fit and the policy allows
+//! eviction, the state machine evicts keys and retries it. That is rare, because a gateway waits for
+//! room if it can tell the size of a request. Otherwise the request fails with an `OOM` error.
 //!
 //! Each replica also holds memory of its own (`local_memory.rs`). If the request would fit without
 //! that memory, the replica rolls the request back, releases the memory and retries. The rollback
@@ -11,16 +12,15 @@
 use alloc::format;
 
 use super::Executor;
-use super::eviction::{argument_bytes, can_evict_in_time, evict_for_request, may_evict_for};
+use super::eviction::{argument_bytes, can_evict_in_time, evict_for_request, may_free_memory};
+use super::request_memory::RequestMemory;
 use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::commands::lookup;
 use crate::entry::RequestBody;
 use crate::spec::Flags;
-use crate::state::gateways::PART_COPIES;
 use crate::state::{MemoryLimits, Savepoint};
-use crate::txn::temporary_bytes_min;
 
 const TOO_MUCH_INDEXING: ReplyError = ReplyError::from_static(
     "ERR updating the search indexes exceeds the limit of about two seconds of work; the request was \
@@ -61,19 +61,19 @@ pub fn only_deletes(name: &[u8]) -> bool {
     lookup(name).is_some_and(|spec| spec.flags.contains(Flags::ONLY_DELETES))
 }
 
-/// Returns the least memory that a write of `request_bytes` needs in order to run, if it has the
-/// given command name and an argument of `argument_bytes`. Returns `None` if the command is unknown
-/// or only reads.
-pub fn request_bytes_min(name: &[u8], request_bytes: usize, argument_bytes: usize) -> Option<u64> {
-    let spec = lookup(name).filter(|spec| spec.handler.is_write())?;
-    let temporary = temporary_bytes_min(spec, argument_bytes);
-    Some((PART_COPIES + 1) * request_bytes as u64 + temporary as u64)
-}
-
 /// One attempt to run a request.
 struct Attempt {
     limits: MemoryLimits,
     start: Savepoint,
+    /// The size of the keys and indexes before the request.
+    data_bytes: u64,
+}
+
+/// What the earlier attempts of a request have done to make it fit.
+#[derive(Default)]
+struct Retries {
+    evicted_bytes: u64,
+    has_reserve: bool,
 }
 
 impl Executor<'_> {
@@ -89,25 +89,30 @@ impl Executor<'_> {
         body: Option<&RequestBody<'_>>,
         mut request: impl FnMut(&mut Self) -> Result<T, AbortReason>,
     ) -> Result<T> {
-        let mut evicted = 0;
+        let mut retries = Retries::default();
         loop {
-            let attempt = self.begin_attempt(body);
+            let attempt = self.begin_attempt(body, &retries);
             let outcome = request(self);
-            let stored = self.state.stored_bytes();
-            let fits = !self.state.budget().is_exceeded() && stored <= attempt.limits.stored_max;
+            // A cache keeps the result even if the data grew, because the leader evicts the excess.
+            let misuses_reserve = retries.has_reserve
+                && !self.state.evicts()
+                && self.state.charged_bytes() > attempt.data_bytes;
+            let fits = !self.state.budget().is_exceeded()
+                && self.state.stored_bytes() <= attempt.limits.stored_max
+                && !misuses_reserve;
             match outcome {
                 Ok(outcome) if fits => {
                     self.state.commit();
                     return Ok(outcome);
                 }
-                outcome => self.prepare_retry(&attempt, outcome.err(), body, &mut evicted)?,
+                outcome => self.prepare_retry(&attempt, outcome.err(), body, &mut retries)?,
             }
             self.state.request.is_script_exhausted = false;
         }
     }
 
     #[inline]
-    fn begin_attempt(&mut self, body: Option<&RequestBody<'_>>) -> Attempt {
+    fn begin_attempt(&mut self, body: Option<&RequestBody<'_>>, retries: &Retries) -> Attempt {
         self.state.assert_committed();
         let mut limits = self.state.limits();
         if self.state.gateways.partial_bytes() > 0
@@ -115,9 +120,11 @@ impl Executor<'_> {
             && call.arguments().next().is_some_and(only_deletes)
         {
             limits.total_max = limits.total_max.saturating_add(self.state.deletion_bytes_max());
+        } else if retries.has_reserve {
+            limits.total_max += self.state.reserve_bytes();
         }
         self.memory.begin_request(self.state, &mut limits);
-        Attempt { limits, start: self.state.savepoint() }
+        Attempt { limits, start: self.state.savepoint(), data_bytes: self.state.charged_bytes() }
     }
 
     /// Rolls back a failed attempt and frees memory for a retry.
@@ -130,7 +137,7 @@ impl Executor<'_> {
         attempt: &Attempt,
         aborted: Option<AbortReason>,
         body: Option<&RequestBody<'_>>,
-        evicted: &mut u64,
+        Retries { evicted_bytes: evicted, has_reserve }: &mut Retries,
     ) -> Result<()> {
         let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
@@ -140,25 +147,38 @@ impl Executor<'_> {
         self.state.commit();
         self.state.local.script_report.clear();
         self.deferred.clear();
+        let reserve = if *has_reserve { self.state.reserve_bytes() } else { 0 };
         let (shortfall, available) = match needed {
             Some(_) if is_out_of_time => return Err(TOO_MUCH_INDEXING),
             Some(needed) if needed <= total_max => {
                 self.memory.release_local_memory(self.state, needed, self.sink);
                 return Ok(());
             }
-            Some(needed) => (needed - total_max, total_max - stored),
+            Some(_)
+                if !*has_reserve
+                    && self.state.reserve_bytes() > 0
+                    && body.is_some_and(may_free_memory) =>
+            {
+                *has_reserve = true;
+                return Ok(());
+            }
+            // The reserve shrinks as memory is freed, so eviction has to replace all of it.
+            Some(needed) => (needed - total_max + reserve, total_max - stored),
             None => match aborted {
                 Some(AbortReason::Panicked) => {
                     self.state.local.counters.contained_panics += 1;
                     return Err(PANICKED);
                 }
                 Some(AbortReason::InstructionLimit) => return Err(INSTRUCTION_LIMIT_EXCEEDED),
-                None => (grown - stored_max, stored_max - stored),
+                None if grown > stored_max => (grown - stored_max, stored_max - stored),
+                None => (reserve, total_max - reserve - stored),
             },
         };
-        let target = shortfall.max(EVICTED_BYTES_MIN).max(*evicted);
+        let target_min = if needed.is_some() { EVICTED_BYTES_MIN.max(*evicted) } else { 0 };
+        let target = shortfall.max(target_min);
         let body = body.filter(|body| {
-            may_evict_for(body) && can_evict_in_time(self.state, evicted.saturating_add(shortfall))
+            RequestMemory::of(self.state, body, argument_bytes(body)).is_some()
+                && can_evict_in_time(self.state, evicted.saturating_add(shortfall))
         });
         let start = self.state.work().mark();
         let freed = body.map_or(0, |body| {

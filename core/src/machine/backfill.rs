@@ -1,12 +1,10 @@
 //! Continues the backfills of search indexes at the start of an entry. Each key is indexed like a
-//! request: within a memory budget, and with eviction if the policy allows it.
+//! request: within a memory budget. If that is too small, the backfill waits for the leader to make room.
 
 use alloc::vec::Vec;
 
-use super::eviction::evict_for_request;
-use super::{Executor, Sink};
-use crate::search::index::backfill::{BACKFILL_INSTRUCTIONS, Backfill};
-use crate::state::State;
+use super::Executor;
+use crate::search::index::backfill::BACKFILL_INSTRUCTIONS;
 use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill, save_centers};
 
 impl Executor<'_> {
@@ -54,23 +52,10 @@ impl Executor<'_> {
         });
         let Ok((progress, spent)) = outcome else {
             self.state.local.counters.rejected_oom = rejected_oom; // no client was refused
-            evict_or_pause(self.state, name, self.sink);
+            self.state.set_backfill(name, paused_backfill(self.state, name)?);
             return None;
         };
         self.state.set_backfill(name, progress?);
         Some(spent)
     }
-}
-
-/// Makes room for the next entry to repeat a step that did not fit. The full need of the step
-/// is unknown, so the free memory grows by at least half. If eviction frees less, the backfill
-/// continues only if that has improved its conditions enough.
-fn evict_or_pause(state: &mut State, name: &[u8], sink: &mut dyn Sink) {
-    let Some(paused) = paused_backfill(state, name) else { return };
-    let limits = state.limits();
-    let shortfall = state.budget().needed().unwrap_or(0).saturating_sub(limits.total_max);
-    let target = shortfall.max((limits.total_max - limits.stored) / 2);
-    let freed = evict_for_request(state, 0, shortfall, target, None, sink);
-    let shortage = paused.shortage.filter(|_| freed < target);
-    state.set_backfill(name, Backfill { shortage, ..paused });
 }

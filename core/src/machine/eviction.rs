@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::reports::{gather_deliveries, report_changes};
 use super::request::{calls_of, reject_if_any};
+use super::request_memory::LEADING_ARGUMENTS;
 use super::{Sink, StateMachine};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::ReplyError;
@@ -20,13 +21,12 @@ use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::Flags;
 use crate::state::State;
 use crate::state::eviction::{
-    EvictionOrder, Protection, USED, Victim, VictimSearch, confirm_victim, evict_key,
-    sample_for_request,
+    Chooser, EvictionOrder, USED, Victim, VictimSearch, confirm_victim, evict_key,
 };
 use crate::state::local::lru::lru_word;
 
-/// Eviction for a large request stops after this many consecutive samples find no evictable key.
-const MISSES_MAX: usize = 256;
+/// The number of victims that one search chooses while a request is applied.
+const FALLBACK_VICTIMS_MAX: usize = 64;
 /// The maximum number of keys evicted for a small request. Evicting this many takes about a second.
 const EVICTED_KEYS_MAX: u64 = 250_000;
 /// A multipart request may evict one extra key for each multiple of this many bytes that it has
@@ -34,9 +34,8 @@ const EVICTED_KEYS_MAX: u64 = 250_000;
 const REQUEST_BYTES_PER_EVICTED_KEY: u64 = 512;
 /// The most memory that a large request is expected to need, as a multiple of its size.
 const REQUEST_COPIES_MAX: u64 = 8;
-/// How many leading arguments may be inspected before a request is charged for its memory. Keys
-/// among these arguments are never evicted to make room for the same request.
-const LEADING_ARGUMENTS: usize = 1024;
+/// A request with a larger value always has several parts.
+const LARGE_VALUE_BYTES: usize = 256 << 10;
 
 impl StateMachine {
     /// Chooses at most `count` keys whose eviction would free about `bytes`. `clock` is the node's
@@ -49,19 +48,13 @@ impl StateMachine {
         seed: u64,
     ) -> Vec<Victim> {
         self.state.local.lru.set_time(clock.0);
-        VictimSearch::new(&self.state, bytes, count, seed).run()
+        VictimSearch::run(&self.state, Chooser::Leader, bytes, count, seed)
     }
 
-    /// Continues a search after [`Self::choose_victims`] has found nothing, because that examines only
-    /// some of the keys. Call it with the parts 0, 1 and so on, which together cover about a million
-    /// keys. Returns `None` after the last part.
-    pub fn choose_victims_in_part(
-        &self,
-        bytes: u64,
-        count: usize,
-        part: u64,
-    ) -> Option<Vec<Victim>> {
-        VictimSearch::new(&self.state, bytes, count, part).run_part(part)
+    /// Returns the database and the name of the first 100 collections that have lost their protection
+    /// and were evicted since the last call. Long names are truncated.
+    pub fn take_evicted_collections(&mut self) -> Vec<(usize, Vec<u8>)> {
+        self.state.local.take_evicted_collections()
     }
 
     /// Sets whether subsequent reads leave LRU and LFU data unchanged (CLIENT NO-TOUCH).
@@ -97,28 +90,26 @@ pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
     calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
 }
 
-/// Returns whether keys may be evicted to make room for a request.
-pub(super) fn may_evict_for(body: &RequestBody<'_>) -> bool {
-    !calls_of(body).any(|call| has_flag(&call, Flags::NO_EVICT))
+/// Returns whether a request adds data only through scripts, so that it may free memory.
+pub(super) fn may_free_memory(body: &RequestBody<'_>) -> bool {
+    !calls_of(body).any(|call| has_flag(&call, Flags::DENY_OOM | Flags::NO_EVICT))
 }
 
 /// Memory for the full argument list has not been charged, and the first few arguments are enough
 /// to identify the command.
 fn has_flag(call: &Call<'_>, flag: Flags) -> bool {
     let argv: Vec<&[u8]> = call.arguments().take(LEADING_ARGUMENTS).collect();
-    resolve(&argv).is_ok_and(|spec| spec.flags.contains(flag))
+    resolve(&argv).is_ok_and(|spec| spec.flags.intersects(flag))
 }
 
-/// Applies `EVICT`. An empty list means that the leader found nothing to evict. Writes above
-/// the limit are then rejected until the data shrinks. If the work of one command does not
-/// suffice for all keys, the leader has to propose the rest again.
+/// Applies `EVICT`. If the work of one command does not suffice for all keys, the leader has to
+/// propose the rest again.
 pub(super) fn evict(
     state: &mut State,
     db: usize,
     pairs: &[&[u8]],
     sink: &dyn Sink,
 ) -> Reply<'static> {
-    let now = state.stamp.time.0;
     let (pairs, _) = pairs.as_chunks::<2>();
     let (mut evicted, start) = (0, state.work().mark());
     for (index, [key, revision]) in pairs.iter().enumerate() {
@@ -130,26 +121,27 @@ pub(super) fn evict(
             state.keyspace.prefetch(PrefetchIntent::Write, next);
         }
         let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        if let Some(location) = confirm_victim(state, db, key, revision, now) {
+        // An expired key must get its `expired` event.
+        if let Some(location) = confirm_victim(state, db, key, revision)
+            && state.keyspace.item(location).record.is_live(state.stamp.time.0)
+        {
             state.local.lru.record_eviction(lru_word(state, location));
             evict_key(state, location, key);
             evicted += 1;
         }
     }
-    state.finish_eviction(pairs.len(), evicted);
     state.commit();
     gather_deliveries(state, sink);
-    Reply::Int(evicted as i64)
+    Reply::Int(evicted)
 }
 
 /// Applies `MAKEROOM`.
-pub(super) fn apply_make_room(
-    state: &mut State,
-    bytes: &[u8],
-    sink: &mut dyn Sink,
-) -> Reply<'static> {
+pub(super) fn apply_make_room(state: &mut State, node: u64, bytes: &[u8]) -> Reply<'static> {
     let bytes = parse_int(bytes).map_or(0, i64::unsigned_abs);
-    evict_bytes(state, bytes.min(state.evictable_for(u64::MAX)), None, sink);
+    // Another node may have asked first.
+    let available = state.free_bytes_max().saturating_sub(state.gateways.room_bytes(Some(node)));
+    let is_granted = bytes <= available && state.total_bytes_max().is_some();
+    state.gateways_mut().set_room(node, if is_granted { bytes } else { 0 });
     Reply::Ok
 }
 
@@ -165,6 +157,8 @@ pub(super) fn can_evict_in_time(state: &State, bytes: u64) -> bool {
     bytes <= evicted_keys_max(state).saturating_mul(average)
 }
 
+/// The fallback for a request whose memory was not known in advance. It cannot consider reads.
+///
 /// Evicts about `target` bytes for a request of `request_bytes` that needs `shortfall` more
 /// bytes, and returns the number of bytes freed. Evicts nothing if the shortfall exceeds the
 /// evictable bytes.
@@ -194,31 +188,26 @@ fn evict_bytes(
     let (mut keys_left, mut freed) = (evicted_keys_max(state), 0);
     let calls = body.into_iter().flat_map(calls_of);
     let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
-    let (mut rng, mut misses) = (Rng::seeded(state.stamp.seed ^ state.revision), 0);
-    let mut protection_max = Protection::Evictable;
+    let chooser = Chooser::AllReplicas { spared: &spared };
+    let mut rng = Rng::seeded(state.stamp.seed ^ state.revision);
     let (start, work_max) = (state.work().mark(), keys_left / EVICTED_KEYS_MAX * EXCESS_MAX);
-    while freed < target
-        && misses < MISSES_MAX
-        && keys_left > 0
-        && state.work().is_below(start, work_max)
-    {
-        let Some(location) =
-            sample_for_request(state, &mut rng, &spared, protection_max, state.work())
-        else {
-            misses += 1;
-            if misses == MISSES_MAX / 2 {
-                protection_max = Protection::LastResort;
-            }
-            continue;
-        };
-        (misses, keys_left) = (0, keys_left - 1);
-        let key = state.keyspace.item(location).key.to_vec();
-        let before = state.charged_bytes();
-        evict_key(state, location, &key);
-        // Measured before the commit, which may append the event to a feed.
-        freed += before - state.charged_bytes();
-        state.commit();
-        report_changes(state, sink);
+    while freed < target && keys_left > 0 && state.work().is_below(start, work_max) {
+        let victims =
+            VictimSearch::run(state, chooser, target - freed, FALLBACK_VICTIMS_MAX, rng.next());
+        if victims.is_empty() {
+            break;
+        }
+        keys_left = keys_left.saturating_sub(victims.len() as u64);
+        for victim in victims {
+            let Some(location) = victim.confirm(state) else { continue };
+            let before = state.charged_bytes();
+            evict_key(state, location, &victim.key);
+            state.local.counters.evicted_keys_fallback += 1;
+            // Measured before the commit, which may append the event to a feed.
+            freed += before - state.charged_bytes();
+            state.commit();
+            report_changes(state, sink);
+        }
     }
     freed
 }
@@ -242,11 +231,16 @@ pub(super) fn clear_capacity(state: &mut State, node: &[u8]) -> Reply<'static> {
     Reply::Ok
 }
 
-/// Returns an error if memory is full and the request may allocate. A transaction is rejected
-/// as a whole.
+/// Returns an error if the request may allocate, and either memory is full or eviction could not make
+/// room for one of its values. A transaction is rejected as a whole.
 pub(super) fn check_memory_limit(state: &State, body: &RequestBody<'_>) -> Option<ReplyError> {
-    if !state.is_full() {
+    let is_full = state.is_full();
+    if !is_full && state.gateways.partial_bytes() == 0 {
         return None;
     }
-    reject_if_any(body, ReplyError::OUT_OF_MEMORY, |call| has_flag(&call, Flags::DENY_OOM))
+    let is_too_large =
+        |value: &[u8]| value.len() > LARGE_VALUE_BYTES && !state.can_hold(value.len() as u64);
+    reject_if_any(body, ReplyError::OUT_OF_MEMORY, |call| {
+        (is_full || call.arguments().any(is_too_large)) && has_flag(&call, Flags::DENY_OOM)
+    })
 }

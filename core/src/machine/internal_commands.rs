@@ -27,7 +27,9 @@ use crate::base::error::ReplyError;
 use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::commands::server::acl;
-use crate::commands::server::config::{self, ADDRESS_PARAMETER, CAPACITY_PARAMETER};
+use crate::commands::server::config::{
+    self, ADDRESS_PARAMETER, CAPACITY_PARAMETER, SPILL_PARAMETER,
+};
 use crate::entry::UnblockMode;
 use crate::shard::Layout;
 use crate::spec::local_commands::CLIENT_UNBLOCK;
@@ -48,6 +50,8 @@ pub(super) struct Deferred {
     announced: Option<String>,
     /// Bytes of data that the gateway's node can hold, and the ids of the voters.
     capacity: Option<(u64, Vec<u64>)>,
+    /// Announced together with the capacity.
+    can_spill: bool,
     /// The configuration that the gateway's node was started with.
     start_config: Option<Box<StartConfig>>,
     /// Users whose connections the other gateways must close.
@@ -107,13 +111,14 @@ impl Deferred {
             let mut numbers =
                 value.split(|byte| *byte == b' ').map_while(parse_int).map(i64::unsigned_abs);
             self.capacity = numbers.next().map(|bytes| (bytes, numbers.collect()));
+            self.can_spill = find_value(SPILL_PARAMETER) == Some(b"yes");
         }
     }
 
     /// Runs the deferred effects of a committed request from `source`.
     #[cold]
     pub(super) fn run(&mut self, state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
-        let Self { unblocked, announced, capacity, start_config, disconnected, purges } =
+        let Self { unblocked, announced, capacity, can_spill, start_config, disconnected, purges } =
             core::mem::take(self);
         if purges {
             purge_replies(state);
@@ -134,6 +139,7 @@ impl Deferred {
         if let Some((bytes, voters)) = capacity {
             let stored = state.stored_bytes();
             state.gateways_mut().set_capacity(source.node, bytes, stored, &voters);
+            state.gateways_mut().set_can_spill(source.node, can_spill);
         }
     }
 }
@@ -156,7 +162,7 @@ impl Executor<'_> {
                 self.deferred.unblock_client(self.state, caller, source, client, mode)
             }
             [EVICT, pairs @ ..] => evict(self.state, db, pairs, self.sink),
-            [MAKE_ROOM, bytes] => apply_make_room(self.state, bytes, self.sink),
+            [MAKE_ROOM, bytes] => apply_make_room(self.state, source.node, bytes),
             [RESUME_SCRIPTS, clients @ ..] => self.resume_scripts(source.node, clients),
             [REMOVED, node] => clear_capacity(self.state, node),
             [b"FENCEFLOOR", token] => {

@@ -8,7 +8,7 @@ use super::reads::read_view;
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::state::tables::jobs::pending_jobs;
 use crate::state::tables::queue_rules::queue_rule;
-use crate::types::value::{TtlClass, TypeName};
+use crate::types::value::{KeyRole, TypeName};
 
 /// How clients use one key. See [`StateMachine::key_usage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,7 +52,7 @@ impl StateMachine {
         let mut usage = KeyUsage {
             type_name,
             expires_at: record.map(|it| it.expires_at).filter(|at| *at != NEVER).map(UnixMillis),
-            fencing_token: record.filter(|it| it.lock_ttl.is_some()).map(|it| it.fencing_token),
+            fencing_token: record.filter(|it| it.is_lock()).map(|it| it.fencing_token),
             waiters: self.state.waiters.count_on(db, key),
             pending_jobs: 0,
             dead_letter: None,
@@ -79,7 +79,7 @@ impl StateMachine {
                 name: item.key,
                 type_name: item.record.value.type_name(),
                 bytes: item.used_bytes(),
-                lock_class: item.record.lock_ttl.map(TtlClass::byte),
+                lock_class: item.record.role.filter(|it| it.is_lock()).map(KeyRole::byte),
             });
         })
     }

@@ -261,7 +261,7 @@ impl Schema {
         item.record.value.type_name() == self.key_type && self.has_prefix_of(item.key)
     }
 
-    pub(super) fn has_prefix_of(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_prefix_of(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 

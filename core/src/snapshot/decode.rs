@@ -37,7 +37,7 @@ use crate::state::waiters::{RequestSource, Waiter};
 use crate::state::{Replicated, State};
 use crate::txn::Handler;
 use crate::types::collection::Layout;
-use crate::types::value::{Record, TtlClass, TypeName, Value, tag};
+use crate::types::value::{KeyRole, Record, TypeName, Value, tag};
 use crate::types::{List, ListEnd};
 
 /// A cursor over a section's body.
@@ -109,8 +109,8 @@ pub struct DumpedKey {
     pub key: Vec<u8>,
     /// The expiry as Unix time in milliseconds, if any.
     pub expires_at: Option<u64>,
-    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
-    pub lock_class: u8,
+    /// The byte that marks a lock-like key or a queue, or 0 for any other key.
+    pub role: u8,
     /// The value or a part of it, depending on `part`.
     pub payload: Vec<u8>,
     /// How much of the value the payload holds.
@@ -141,7 +141,7 @@ pub enum DumpedPart {
 impl DumpedKey {
     /// Returns a part that has no key.
     const fn continuation(payload: Vec<u8>, part: DumpedPart) -> Self {
-        Self { db: 0, key: Vec::new(), expires_at: None, lock_class: 0, payload, part }
+        Self { db: 0, key: Vec::new(), expires_at: None, role: 0, payload, part }
     }
 }
 
@@ -343,7 +343,7 @@ fn restore_machine(state: &mut Replicated, record: MachineRecord) -> Result<(), 
         u128::from_le_bytes(record.cluster_id.try_into().map_err(|_| INVALID_RECORD)?);
     state.keyspace.set_hash_key(record.hash_key.try_into().map_err(|_| INVALID_RECORD)?);
     state.revision = if is_injected(Canary::SnapshotLacksTokens) { 0 } else { record.revision };
-    (state.applied, state.exhausted_at) = (record.applied, record.exhausted_at);
+    state.applied = record.applied;
     state.waiters.set_next_number(record.next_waiter);
     Ok(())
 }
@@ -365,6 +365,8 @@ fn restore_gateway(items: &mut ItemSink, mut body: &[u8]) -> Result<(), Snapshot
         is_too_small: record.is_too_small,
         start_record: record.start_record,
         joined: if items.dumped.is_some() { Vec::new() } else { body.to_vec() },
+        can_spill: record.can_spill,
+        room_bytes: record.room_bytes,
         is_deleting: record.is_deleting,
         dropped: dropped.map_err(|_| INVALID_RECORD)?,
         unreachable_since: record.unreachable_since.map(UnixMillis),
@@ -420,6 +422,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             | TableId::Deliveries
             | TableId::IndexCenters
             | TableId::Batches
+            | TableId::QueueNames
             | TableId::SuspendedClients,
             Some(_),
         ) => return Ok(()),
@@ -493,7 +496,7 @@ impl ItemSink {
         let (payload, expires_at) = (header.expect("a list has a header"), self.wall_time(at));
         let elements = list.iter_from(0).flat_map(rdb::parts::element).collect();
         self.dumped.as_mut().expect("only a dump has jobs").extend([
-            DumpedKey { db, key, expires_at, lock_class: 0, payload, part: DumpedPart::First },
+            DumpedKey { db, key, expires_at, role: 0, payload, part: DumpedPart::First },
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Left))),
             DumpedKey::continuation(elements, DumpedPart::Next),
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Right))),
@@ -521,16 +524,9 @@ impl ItemSink {
         let field = record.as_ref().value.as_ttl_hash().and_then(|it| it.first_deadline_from(0));
         let now = PostponedDeadlines::of(&self.state).now_for(field.map_or(NEVER, |(at, _)| at));
         if record.as_ref().is_live(now.time.0) && db != STAGING_DB {
-            let lock_class = record.lock_ttl.map_or(0, TtlClass::byte);
+            let role = record.role.map_or(0, KeyRole::byte);
             let (key, payload) = (key.to_vec(), rdb::parts::whole(&record.value, now));
-            dumped.push(DumpedKey {
-                db,
-                key,
-                expires_at,
-                lock_class,
-                payload,
-                part: DumpedPart::Whole,
-            });
+            dumped.push(DumpedKey { db, key, expires_at, role, payload, part: DumpedPart::Whole });
         }
         true
     }
@@ -586,11 +582,11 @@ impl PartialItem {
         }
         self.has_dumped_part = true;
         let is_visible = self.record.expires_at > now.time.0 && self.db != STAGING_DB;
-        let lock_class = self.record.lock_ttl.map_or(0, TtlClass::byte);
+        let role = self.record.role.map_or(0, KeyRole::byte);
         for (payload, part) in parts.into_iter().filter(|_| is_visible) {
             let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
             let key = if has_key { self.key.clone() } else { Vec::new() };
-            dumped.push(DumpedKey { db: self.db, key, expires_at, lock_class, payload, part });
+            dumped.push(DumpedKey { db: self.db, key, expires_at, role, payload, part });
         }
         true
     }
@@ -636,8 +632,8 @@ fn slot_section(
             expires_at = NEVER;
         }
         let kind = body.number(1)? as u8;
-        let class = if kind & tag::LOCK == 0 { 0 } else { body.number(1)? as u8 };
-        let (lock_ttl, kind) = (TtlClass::from_byte(class), kind & !tag::LOCK);
+        let class = if kind & tag::HAS_ROLE == 0 { 0 } else { body.number(1)? as u8 };
+        let (role, kind) = (KeyRole::from_byte(class), kind & !tag::HAS_ROLE);
         let (key, length) = (body.number(4)? as usize, body.number(4)? as usize);
         let (type_name, encoding) =
             TypeName::from_tag(kind).ok_or(SnapshotError::Damaged("unknown value type"))?;
@@ -646,8 +642,7 @@ fn slot_section(
             Layout::NumberedTree | Layout::TwoTrees => body.u64()? as i64,
         };
         let key = body.read_bytes(key)?;
-        let record =
-            |value| Record { value, expires_at, modified_revision, fencing_token, lock_ttl };
+        let record = |value| Record { value, expires_at, modified_revision, fencing_token, role };
         let jobs = items.take_jobs(db, key, expires_at, type_name);
         if encoding.layout == Layout::Bytes && length <= body.0.len() && jobs.is_none() {
             // Most values are small, and need no buffer.

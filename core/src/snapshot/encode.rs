@@ -27,7 +27,7 @@ use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
 use crate::state::{Replicated, State};
 use crate::types::digest::deletion_term;
-use crate::types::value::{Content, Item, ItemRef, TtlClass};
+use crate::types::value::{Content, Item, ItemRef, KeyRole};
 use crate::types::value_reader::{ReadPosition, read_chunk};
 
 /// The number of slots that can be visited for the cost of writing one byte.
@@ -347,7 +347,6 @@ fn machine_record(state: &Replicated) -> MachineRecord {
         cluster_id: state.cluster_id.to_le_bytes().to_vec(),
         revision: state.revision,
         hash_key: state.keyspace.hash_key().to_vec(),
-        exhausted_at: state.exhausted_at,
         next_waiter: if has_waiters { state.waiters.next_number() } else { 0 },
     }
 }
@@ -361,6 +360,8 @@ fn gateway_record(node: u64, gateway: &Gateway) -> GatewayRecord {
         announced: gateway.announced.clone(),
         capacity_bytes: gateway.capacity_bytes,
         is_too_small: gateway.is_too_small,
+        can_spill: gateway.can_spill,
+        room_bytes: gateway.room_bytes,
         is_deleting: gateway.is_deleting,
         dropped: gateway.dropped.map(i32::from),
         unreachable_since: gateway.unreachable_since.map(|since| since.0),
@@ -403,7 +404,7 @@ fn put_item_header(body: &mut Vec<u8>, item: ItemRef<'_>) {
     let record = item.record;
     put(body, &[record.expires_at, record.modified_revision, record.fencing_token]);
     body.push(record.tag());
-    body.extend(record.lock_ttl.map(TtlClass::byte));
+    body.extend(record.role.map(KeyRole::byte));
     let (length, first) = match record.value.content() {
         Content::Bytes(bytes) => (bytes.len(), None),
         content @ Content::Entries { first, .. } => (content.tree_size().0, first),

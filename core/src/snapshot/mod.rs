@@ -9,12 +9,12 @@
 //! section  = length u32 (of kind and body) · checksum u64 (XXH3 of kind and body)
 //!            · kind u8 · body                                    (see `sections.rs`)
 //! item     = expires at u64 · changed u64 · fencing token u64 · type u8
-//!            · [TTL class u8] · key length u32 · length u32
+//!            · [role u8] · key length u32 · length u32
 //!            · [first element number, or count of deadlines i64] · key · value
 //! ```
 //!
 //! `type` also specifies the value's encoding and whether the key is lock-like
-//! (`types::value::tag`). Only lock-like keys have a TTL class. A tree-encoded value has `length`
+//! (`types::value::tag`). Only lock-like keys and queues have a role. A tree-encoded value has `length`
 //! entries, each prefixed with its length as a varint, and a list value also stores the number of
 //! its first element. Any other value has `length` bytes. A value that does not fit in its section
 //! may be split at any byte, and continues in the sections that directly follow. A slot may have

@@ -59,8 +59,6 @@ pub(super) struct MachineRecord {
     /// Two words.
     #[prost(fixed64, repeated, tag = "8")]
     pub(super) hash_key: Vec<u64>,
-    #[prost(uint64, tag = "9")]
-    pub(super) exhausted_at: u64,
     #[prost(uint64, tag = "10")]
     pub(super) next_waiter: u64,
 }
@@ -87,6 +85,10 @@ pub(super) struct GatewayRecord {
     pub(super) unreachable_since: Option<u64>,
     #[prost(bytes, tag = "10")]
     pub(super) start_record: Vec<u8>,
+    #[prost(uint64, tag = "11")]
+    pub(super) room_bytes: u64,
+    #[prost(bool, tag = "12")]
+    pub(super) can_spill: bool,
 }
 
 #[derive(prost::Message)]

@@ -20,8 +20,8 @@ use crate::entry::{BatchPart, Proposal};
 /// larger requests before assigning sequence numbers.
 const JOINED_BYTES_MAX: usize = 1 << 30;
 
-/// The number of copies of a multi-part request: one in the state, and one in its gateway or in a
-/// snapshot.
+/// The number of copies of a multi-part request while it arrives: one in the state, and one in its
+/// gateway or in a snapshot. Only the first is left when the request runs.
 pub(crate) const PART_COPIES: u64 = 2;
 
 /// A node may lack `1 / CAPACITY_TOLERANCE_DIVISOR` of the capacity that the data needs. A cache is
@@ -67,6 +67,10 @@ pub(crate) struct Gateway {
     pub(crate) capacity_bytes: u64,
     /// Set if the data did not fit into `capacity_bytes`, which then does not limit the cluster.
     pub(crate) is_too_small: bool,
+    /// Whether the node can place memory in a file when it exceeds its limit.
+    pub(crate) can_spill: bool,
+    /// The memory that the leader keeps free for the gateway's large requests and replies, in bytes.
+    pub(crate) room_bytes: u64,
     /// The configuration that the node last started with (`machine/start_config.rs`), or empty if
     /// it was not reported.
     pub(crate) start_record: Vec<u8>,
@@ -105,6 +109,8 @@ impl Gateway {
             return Ok(Cow::Borrowed(&[]));
         }
         coverage::reached(Mark::PartsJoined);
+        // The request takes the room now, so the leader must not make it a second time.
+        self.room_bytes = 0;
         if let Some(dropped) = self.dropped.take() {
             return Err(dropped);
         }
@@ -127,6 +133,7 @@ impl Gateway {
             | u8::from(self.unreachable_since.is_some()) << 1
             | u8::from(self.is_too_small) << 3
             | u8::from(self.is_deleting) << 4
+            | u8::from(self.can_spill) << 5
     }
 
     /// Discards the partially received batch.
@@ -134,7 +141,7 @@ impl Gateway {
         if !self.joined.is_empty() {
             self.dropped = Some(DropReason::Expired);
         }
-        (self.joined, self.is_deleting) = (Vec::new(), false);
+        (self.joined, self.is_deleting, self.room_bytes) = (Vec::new(), false, 0);
     }
 }
 
@@ -200,7 +207,7 @@ impl Gateways {
         let mut gateway = Gateway { state, announced: announced.into(), ..Gateway::default() };
         if let Some(old) = self.all.remove(&node) {
             (gateway.capacity_bytes, gateway.start_record) = (old.capacity_bytes, old.start_record);
-            gateway.is_too_small = old.is_too_small;
+            (gateway.is_too_small, gateway.can_spill) = (old.is_too_small, old.can_spill);
         }
         self.insert(node, gateway);
         true
@@ -249,7 +256,7 @@ impl Gateways {
             Ok(Cow::Borrowed(_)) => {}
             Ok(Cow::Owned(joined)) => {
                 self.update_totals();
-                self.partial_bytes += PART_COPIES * joined.len() as u64;
+                self.partial_bytes += joined.len() as u64;
             }
             Err(_) => self.update_totals(),
         }
@@ -321,10 +328,42 @@ impl Gateways {
         self.update_totals();
     }
 
+    /// Records whether a node can place memory in a file.
+    pub(crate) fn set_can_spill(&mut self, node: u64, can_spill: bool) {
+        self.all.entry(node).and_modify(|gateway| gateway.can_spill = can_spill);
+    }
+
+    /// Returns whether a node has announced that it can place memory in a file.
+    pub fn can_spill(&self, node: u64) -> bool {
+        self.get(node).is_some_and(|gateway| gateway.can_spill)
+    }
+
+    /// Returns whether every node survives a request that exceeds the cluster's capacity by half.
+    pub(crate) fn can_exceed_capacity(&self) -> bool {
+        let too_small = 1..self.min_capacity.map_or(0, |bytes| bytes + bytes / 2);
+        self.all.values().all(|it| it.can_spill || !too_small.contains(&it.capacity_bytes))
+    }
+
+    /// Sets the bytes that the leader keeps free for a node.
+    pub(crate) fn set_room(&mut self, node: u64, bytes: u64) {
+        self.all.entry(node).and_modify(|gateway| gateway.room_bytes = bytes);
+    }
+
+    /// Returns the bytes that a node has asked the leader to keep free.
+    pub fn room_of(&self, node: u64) -> u64 {
+        self.get(node).map_or(0, |gateway| gateway.room_bytes)
+    }
+
+    /// Returns the bytes that the leader keeps free for all reachable nodes, apart from `except`.
+    pub fn room_bytes(&self, except: Option<u64>) -> u64 {
+        let others = self.iter().filter(|(node, _)| Some(*node) != except).map(|(_, it)| it);
+        others.filter(|it| it.unreachable_since.is_none()).map(|it| it.room_bytes).sum()
+    }
+
     /// Forgets the capacity of a node that has left the cluster.
     pub(crate) fn clear_capacity(&mut self, node: u64) {
         if let Some(gateway) = self.all.get_mut(&node) {
-            (gateway.capacity_bytes, gateway.is_too_small) = (0, false);
+            (gateway.capacity_bytes, gateway.is_too_small, gateway.room_bytes) = (0, false, 0);
             self.update_totals();
         }
     }

@@ -50,7 +50,7 @@ impl Replicated {
 
     /// Returns whether a key was created like a lock, by one command with both `NX` and a TTL.
     pub fn is_lock_like(&self, db: usize, key: &[u8]) -> bool {
-        self.keyspace.find_item(db, key).is_some_and(|(_, it)| it.record.lock_ttl.is_some())
+        self.keyspace.find_item(db, key).is_some_and(|(_, it)| it.record.is_lock())
     }
 
     /// The cluster's identity; 0 before bootstrap.

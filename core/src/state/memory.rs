@@ -100,6 +100,25 @@ impl Replicated {
         self.gateways.min_capacity().map(|capacity| capacity + headroom(capacity))
     }
 
+    /// Returns [`headroom`] for the cluster's capacity, or 0 if there is no limit.
+    pub fn headroom(&self) -> u64 {
+        self.gateways.min_capacity().map_or(0, headroom)
+    }
+
+    /// Returns the bytes that requests may use beside the state, or `u64::MAX` if there is no limit.
+    pub fn free_bytes(&self) -> u64 {
+        self.total_bytes_max().map_or(u64::MAX, |total| total.saturating_sub(self.stored_bytes()))
+    }
+
+    /// Returns the bytes that a script or a removal may use on top of its limits. It then has as much
+    /// memory as a large `DEL` has on a full node.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        let capacity = self.gateways.min_capacity().filter(|_| self.gateways.can_exceed_capacity());
+        capacity
+            .map_or(0, |it| (self.stored_bytes() + deletion_bytes_max(it)).saturating_sub(it))
+            .min(self.deletion_bytes_max() + self.headroom() / 2)
+    }
+
     /// Returns [`deletion_bytes_max`] for the cluster's capacity.
     pub(crate) fn deletion_bytes_max(&self) -> u64 {
         self.gateways.min_capacity().map_or(0, deletion_bytes_max)

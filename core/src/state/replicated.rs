@@ -49,9 +49,6 @@ pub struct Replicated {
     pub(crate) keyspace: Keyspace,
     pub(crate) revision: u64,
     pub(crate) tombstones: Tombstones,
-    /// The total size of all keys at the time the leader found nothing to evict, or `u64::MAX` if
-    /// eviction is not exhausted.
-    pub(crate) exhausted_at: u64,
 
     pub(crate) gateways: Gateways,
     pub(crate) waiters: Waiters,
@@ -76,7 +73,6 @@ impl Default for Replicated {
             keyspace: Keyspace::default(),
             revision: 0,
             tombstones: Tombstones::default(),
-            exhausted_at: u64::MAX,
             gateways: Gateways::default(),
             waiters: Waiters::default(),
             subscriptions: Subscriptions::default(),
@@ -202,7 +198,6 @@ impl Replicated {
         put(self.cluster_id);
         put(u128::from(self.level));
         put(u128::from(self.revision));
-        put(u128::from(self.exhausted_at));
         self.keyspace.hash_key().iter().for_each(|word| put(u128::from(*word)));
         for (db, database) in self.keyspace.databases().replicated() {
             put(db as u128);
@@ -218,6 +213,7 @@ impl Replicated {
             put(xxh3_128(&gateway.joined));
             put(u128::from(gateway.flags()));
             put(u128::from(gateway.capacity_bytes));
+            put(u128::from(gateway.room_bytes));
             gateway.unreachable_since.inspect(|since| put(u128::from(since.0)));
             if !gateway.start_record.is_empty() {
                 put(xxh3_128(&gateway.start_record));

@@ -16,7 +16,7 @@ use crate::keyspace::{Database, Location, is_charged};
 use crate::script::cache::{self, ScriptCache};
 use crate::script::functions;
 use crate::search::index::{DocumentUndo, Index};
-use crate::types::value::{Content, Record};
+use crate::types::value::{Content, KeyRole, Record};
 
 /// The capacity of the undo list that is retained between commands.
 const RETAINED_CAPACITY: usize = 1024;
@@ -55,6 +55,10 @@ pub(super) enum Undo {
         location: Location,
         expires_at: u64,
         modified_revision: u64,
+    },
+    RoleChanged {
+        location: Location,
+        old: Option<KeyRole>,
     },
     /// This many keys were deleted in a row. [`UndoList::pop_removal`] returns them.
     Removed(usize),
@@ -98,8 +102,8 @@ pub(super) enum Undo {
     Script(cache::ScriptUndo),
     ScriptsFlushed(Box<ScriptCache>),
     Library(functions::LibraryUndo),
-    /// The previous settings, and the previous `Replicated::exhausted_at`.
-    Configured(Box<Settings>, u64),
+    /// The previous settings.
+    Configured(Box<Settings>),
     Subscription(pubsub::SubscriptionChange),
     Message(pubsub::MessageUndo),
     User(acl::UserUndo),
@@ -144,7 +148,7 @@ impl Undo {
             Self::Script(change) => (change.bytes() as u64, 0),
             Self::ScriptsFlushed(scripts) => (scripts.size().1 as u64, 0),
             Self::Library(change) => (change.bytes() as u64, 0),
-            Self::Configured(old, _) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
+            Self::Configured(old) => ((size_of::<Settings>() + old.used_bytes()) as u64, 0),
             Self::Subscription(change) => (change.bytes() as u64, 0),
             Self::Message(pubsub::MessageUndo::Published(bytes)) => (*bytes as u64, 0),
             Self::User(change) => (change.bytes() as u64, 0),

@@ -61,9 +61,16 @@ pub(crate) fn temporary_bytes(argv: &[&[u8]]) -> usize {
     bytes.max(one_at_a_time)
 }
 
-/// Returns the temporary memory that a command needs for a value of `length` bytes.
-pub(crate) const fn temporary_bytes_min(spec: &CommandSpec<Handler>, length: usize) -> usize {
-    if stores_strings(spec) { 0 } else { ARGUMENT_COPIES * length }
+/// Returns the temporary memory that a command needs for `count` arguments, of which the longest has
+/// `longest` bytes.
+pub(crate) const fn temporary_bytes_min(
+    spec: &CommandSpec<Handler>,
+    count: usize,
+    longest: usize,
+) -> usize {
+    let copies_longest = !stores_strings(spec) || count * ARGUMENT_BYTES > SMALL_BYTES_MAX;
+    count * (ARGUMENT_BYTES + size_of::<&[u8]>())
+        + if copies_longest { ARGUMENT_COPIES * longest } else { 0 }
 }
 
 /// Returns whether a command copies its values straight into the state, without parsing them.

@@ -3,18 +3,23 @@
 use alloc::vec::Vec;
 
 use super::{Txn, View};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::error::Result;
 use crate::base::key_hash::slot_of;
 use crate::state::tables::feeds::{Feed, all_feeds, define_feed, delete_feed};
 use crate::state::tables::jobs::{PendingJob, add_pending_job, jobs_of, pending_job, pending_jobs};
+use crate::state::tables::queue_names::add_queue_name;
 use crate::state::tables::queue_rules::{
     QueueRule, all_queue_rules, delete_queue_rule, put_queue_rule, queue_rule,
 };
 use crate::state::tables::{TableId, delete_row};
 use crate::types::ListEnd;
+use crate::types::value::KeyRole;
 
 /// A blocking pop is matched against the queue rules by at most this many of its keys.
 const MATCHED_KEYS_MAX: usize = 1024;
+/// A blocking pop marks at most this many of its keys as queues.
+const RECORDED_KEYS_MAX: usize = 256;
 
 impl<'a> View<'a> {
     /// Returns the queue rules of all databases.
@@ -41,6 +46,29 @@ impl<'a> View<'a> {
 }
 
 impl Txn<'_> {
+    /// Records for eviction that the running command has popped from the collection at `key`.
+    pub(crate) fn record_pop(&mut self, key: &[u8]) {
+        self.add_role(key, KeyRole::POPPED);
+    }
+
+    /// Records for eviction that a blocking pop or a move between lists has named `keys`. Only workers
+    /// use those commands, whereas a plain pop may just limit the length of a history.
+    pub(crate) fn record_queues<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        for key in keys.into_iter().take(RECORDED_KEYS_MAX) {
+            self.add_role(key, KeyRole::QUEUE);
+            if !is_injected(Canary::PopsNotRecorded) {
+                add_queue_name(self.state, key);
+            }
+        }
+    }
+
+    fn add_role(&mut self, key: &[u8], role: KeyRole) {
+        let found = self.state.keyspace.find(self.db, key);
+        if let Some(location) = found.filter(|_| !is_injected(Canary::PopsNotRecorded)) {
+            self.state.add_role(location, role);
+        }
+    }
+
     /// Adds a queue rule, or replaces the rule with the same database and pattern.
     pub(crate) fn put_queue_rule(&mut self, rule: &QueueRule<'_>) {
         put_queue_rule(self.state, rule);

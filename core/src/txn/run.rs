@@ -7,6 +7,7 @@ use crate::base::reply::Reply;
 use crate::spec::args::Args;
 use crate::spec::{CommandSpec, Flags, KeyFlags};
 use crate::state::notify::{EventClass, check_notification_work};
+use crate::types::value::TypeName;
 
 /// The maximum reply size for a read that goes through the log. The size is limited because the
 /// reply has to be copied.
@@ -34,14 +35,23 @@ impl Txn<'_> {
                 if self.settings().events().is_on() {
                     self.check_notification_work(spec, argv)?;
                 }
-                self.run_charged(spec, argv, |txn| txn.block(run, argv))
+                self.run_charged(spec, argv, |txn| txn.block(spec, run, argv))
             }
             _ => self.run(spec, argv).map(Blocking::Done),
         }
     }
 
-    fn block(&mut self, run: BlockHandler, argv: &[&[u8]]) -> Result<Blocking> {
-        self.without_lookup_stats(|txn| run(txn, Args::new(argv)))
+    fn block(
+        &mut self,
+        spec: &CommandSpec<Handler>,
+        run: BlockHandler,
+        argv: &[&[u8]],
+    ) -> Result<Blocking> {
+        let outcome = self.without_lookup_stats(|txn| run(txn, Args::new(argv)))?;
+        if let Handler::Block { kind: TypeName::List | TypeName::Zset, .. } = spec.handler {
+            self.record_queues(spec.keys.extract(argv));
+        }
+        Ok(outcome)
     }
 
     /// Runs a write without counting its lookups as keyspace hits or misses. Lookups by a script's
@@ -73,7 +83,7 @@ impl Txn<'_> {
             self.notify_misses(spec, argv);
         }
         let after_misses = self.state.mark();
-        let outcome = self.run_charged(spec, argv, |txn| txn.handle(handler, argv));
+        let outcome = self.run_charged(spec, argv, |txn| txn.handle(spec, handler, argv));
         // Exceeding the budget does not count as a rejection. Read budgets differ between replicas,
         // but all replicas must publish the same notifications.
         let is_rejected = || outcome.is_err() && !self.state.budget().is_exceeded();
@@ -84,7 +94,12 @@ impl Txn<'_> {
         outcome
     }
 
-    fn handle(&mut self, handler: Handler, argv: &[&[u8]]) -> Result<Reply<'static>> {
+    fn handle(
+        &mut self,
+        spec: &CommandSpec<Handler>,
+        handler: Handler,
+        argv: &[&[u8]],
+    ) -> Result<Reply<'static>> {
         match handler {
             Handler::Read(read) => {
                 let reply = read(&self.view(), Args::new(argv))?;
@@ -100,7 +115,7 @@ impl Txn<'_> {
                 self.without_lookup_stats(|txn| write(txn, Args::new(argv)))
             }
             // A command cannot block inside a script or a transaction.
-            Handler::Block { run, empty_reply, .. } => Ok(match self.block(run, argv)? {
+            Handler::Block { run, empty_reply, .. } => Ok(match self.block(spec, run, argv)? {
                 Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => empty_reply.reply(),
             }),

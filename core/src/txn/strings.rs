@@ -6,7 +6,7 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::state::departures::next_lock_waiter;
-use crate::types::value::{TtlClass, Value};
+use crate::types::value::{KeyRole, Value};
 
 /// The per-key overhead of a write, in bytes: the slot entry and the undo record.
 const KEY_BYTES: usize = 192;
@@ -44,7 +44,7 @@ impl Txn<'_> {
         if until <= self.now {
             self.remove(key);
         } else {
-            let ttl = TtlClass::of(until.0 - self.now.0);
+            let ttl = KeyRole::lock(until.0 - self.now.0);
             self.state.set_string(self.db, key, value, (until.0.min(NEVER - 1), ttl));
         }
     }
@@ -62,7 +62,7 @@ impl Txn<'_> {
         assert!(self.now < until && until.0 < NEVER, "a lock expires, and not at once");
         self.state.budget().reserve(KEY_BYTES + key.len() + value.len())?;
         self.notify_new(key);
-        self.state.set_string(self.db, key, value, (until.0, Some(TtlClass::FAIR_LOCK)));
+        self.state.set_string(self.db, key, value, (until.0, Some(KeyRole::FAIR_LOCK)));
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::value::{Content, ItemRef, TtlClass};
+use super::value::{Content, ItemRef, KeyRole};
 use crate::base::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 /// Values up to this length are hashed together with their key and metadata.
@@ -34,9 +34,9 @@ pub(crate) fn key_term(scratch: &mut Vec<u8>, item: ItemRef<'_>) -> u128 {
             (content.tree_size().0, &tree_summary[..])
         }
     };
-    // The top byte is free for the TTL class, because no key is long enough to use it.
+    // The top byte is free for the role, because no key is long enough to use it.
     let key_and_class =
-        item.key.len() as u64 | u64::from(record.lock_ttl.map_or(0, TtlClass::byte)) << 56;
+        item.key.len() as u64 | u64::from(record.role.map_or(0, KeyRole::byte)) << 56;
     let numbers = [
         key_and_class,
         length as u64,

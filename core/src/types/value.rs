@@ -248,8 +248,8 @@ pub(crate) mod tag {
     pub(crate) const HASH_TTL_LARGE: u8 = 13;
     pub(crate) const STREAM: u8 = 14;
     pub(crate) const JSON: u8 = 15;
-    /// A flag that is ORed into the tag if the key is lock-like.
-    pub(crate) const LOCK: u8 = 0x80;
+    /// A flag that is ORed into the tag if the key has a role.
+    pub(crate) const HAS_ROLE: u8 = 0x80;
 }
 
 /// For a string, the name that OBJECT ENCODING reports depends on its contents. See
@@ -595,18 +595,33 @@ pub(crate) const fn log_class(number: u64) -> u8 {
     (4 * (power - 1)) as u8 + ((number >> (power - 2)) & 3) as u8
 }
 
-/// The class of a lock-like key's original TTL. The remaining TTL would be useless for classifying
-/// keys, because it eventually becomes short for every key.
+/// What commands have revealed about the purpose of a key: that it may be a lock, or a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TtlClass(NonZeroU8);
+pub(crate) struct KeyRole(NonZeroU8);
 
-impl TtlClass {
-    /// Marks a lock that BSETNX has granted. No TTL has this class.
+impl KeyRole {
+    /// A list or sorted set that has been popped from.
+    pub(crate) const POPPED: Self = Self(NonZeroU8::MIN.saturating_add(log_class(u64::MAX)));
+    /// A list or sorted set that a worker has used, with a blocking pop or a move between lists.
+    pub(crate) const QUEUE: Self = Self(Self::POPPED.0.saturating_add(1));
+    /// A lock that BSETNX has granted.
     pub(crate) const FAIR_LOCK: Self = Self(NonZeroU8::MAX);
 
-    /// Returns the class of a TTL in milliseconds, or `None` for 0.
-    pub(crate) fn of(ttl_ms: u64) -> Option<Self> {
+    /// Returns the role of a string that one command has created with `NX` and a TTL of `ttl_ms`, or
+    /// `None` for 0. It records the class of that TTL. The remaining TTL would not tell locks from
+    /// cache entries, because it eventually becomes short for every key.
+    pub(crate) fn lock(ttl_ms: u64) -> Option<Self> {
         Self::from_byte(log_class(ttl_ms))
+    }
+
+    /// Returns whether this is the role of a lock-like key or a BSETNX lock.
+    pub(crate) const fn is_lock(self) -> bool {
+        !matches!(self, Self::POPPED | Self::QUEUE)
+    }
+
+    /// Returns whether a key of this type can have the role.
+    pub(crate) fn suits(self, type_name: TypeName) -> bool {
+        if self.is_lock() { type_name == TypeName::String } else { type_name.is_queue() }
     }
 
     /// The inverse of [`Self::byte`]. Returns `None` for 0.
@@ -615,7 +630,7 @@ impl TtlClass {
         NonZeroU8::new(byte).map(Self)
     }
 
-    /// Returns the byte that represents the class in the keyspace, snapshots and the digest.
+    /// Returns the byte that represents the role in the keyspace, snapshots and the digest.
     pub(crate) const fn byte(self) -> u8 {
         self.0.get()
     }
@@ -629,9 +644,7 @@ pub(crate) struct Record {
     pub(crate) expires_at: u64,
     pub(crate) modified_revision: u64,
     pub(crate) fencing_token: u64,
-    /// Set if the key is lock-like, meaning that it was created by a single command with both `NX`
-    /// and a TTL.
-    pub(crate) lock_ttl: Option<TtlClass>,
+    pub(crate) role: Option<KeyRole>,
 }
 
 /// A borrowed [`Record`].
@@ -641,7 +654,7 @@ pub(crate) struct RecordRef<'a> {
     pub(crate) expires_at: u64,
     pub(crate) modified_revision: u64,
     pub(crate) fencing_token: u64,
-    pub(crate) lock_ttl: Option<TtlClass>,
+    pub(crate) role: Option<KeyRole>,
 }
 
 /// A key and its record.
@@ -661,31 +674,30 @@ pub(crate) struct ItemRef<'a> {
 impl Record {
     /// Creates the record of a key that is written at `revision`.
     pub(crate) const fn new(value: Value, expires_at: u64, revision: u64) -> Self {
-        Self {
-            value,
-            expires_at,
-            modified_revision: revision,
-            fencing_token: revision,
-            lock_ttl: None,
-        }
+        Self { value, expires_at, modified_revision: revision, fencing_token: revision, role: None }
     }
 
     pub(crate) const fn as_ref(&self) -> RecordRef<'_> {
-        let Self { expires_at, modified_revision, fencing_token, lock_ttl, .. } = *self;
+        let Self { expires_at, modified_revision, fencing_token, role, .. } = *self;
         RecordRef {
             value: ValueRef::External(&self.value),
             expires_at,
             modified_revision,
             fencing_token,
-            lock_ttl,
+            role,
         }
     }
 }
 
 impl RecordRef<'_> {
-    /// Returns the value's tag combined with the lock flag, as the digest and snapshots store it.
+    /// Returns the value's tag combined with the flag for a role, as the digest and snapshots store it.
     pub(crate) fn tag(self) -> u8 {
-        self.value.tag() | if self.lock_ttl.is_some() { tag::LOCK } else { 0 }
+        self.value.tag() | if self.role.is_some() { tag::HAS_ROLE } else { 0 }
+    }
+
+    /// Returns whether the key was created like a lock.
+    pub(crate) fn is_lock(self) -> bool {
+        self.role.is_some_and(KeyRole::is_lock)
     }
 
     /// Returns whether the key is visible at `now`. A key that has expired, or whose hash fields
@@ -711,15 +723,9 @@ impl ItemRef<'_> {
     }
 
     pub(crate) fn to_item(self) -> Item {
-        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } =
-            self.record;
-        let record = Record {
-            value: value.to_value(),
-            expires_at,
-            modified_revision,
-            fencing_token,
-            lock_ttl,
-        };
+        let RecordRef { value, expires_at, modified_revision, fencing_token, role } = self.record;
+        let record =
+            Record { value: value.to_value(), expires_at, modified_revision, fencing_token, role };
         Item { key: self.key.into(), record }
     }
 }
@@ -738,7 +744,7 @@ mod tests {
                     (found, inner.name, inner.layout),
                     (*name, encoding.name, encoding.layout)
                 );
-                assert_eq!(encoding.tag & tag::LOCK, 0);
+                assert_eq!(encoding.tag & tag::HAS_ROLE, 0);
                 if encoding.layout != Layout::Bytes {
                     assert_eq!(name.begin_decoding(encoding.tag, 0).tag(), encoding.tag);
                 }

@@ -28,12 +28,13 @@ pub fn choose_victims(world: &World, bytes: u64, count: usize, seed: u64) -> Vec
     world.machine.choose_victims(bytes, count, UnixMillis(world.now), seed)
 }
 
-/// Evicts until memory is within the limit or no victim remains. Returns the evicted keys.
+/// Evicts until memory is within the limit and all room is free, or no victim remains. Returns the evicted keys.
 pub fn evict_to_limit(world: &mut World) -> Vec<String> {
     let mut evicted = Vec::new();
     for seed in 0.. {
         let limit = world.machine.memory_limit().unwrap_or(u64::MAX);
-        let excess = world.machine.used_bytes().saturating_sub(limit);
+        let excess =
+            world.machine.used_bytes().saturating_sub(limit).max(world.machine.room_shortfall());
         let seed = seed ^ world.machine.revision() << 8;
         let victims = if excess > 0 { choose_victims(world, excess, 64, seed) } else { Vec::new() };
         if victims.is_empty() {
@@ -89,8 +90,8 @@ fn locks_and_queues_are_protected() {
                 [
                     format!("SET lock:{number} token NX PX 600000"),
                     format!("SET text:{number} value PX 600000"),
-                    format!("RPUSH list:{number} job"),
-                    format!("ZADD rank:{number} 1 member"),
+                    format!("RPUSH list:{} job", number % 30),
+                    format!("ZADD rank:{} 1 member", number % 30),
                     format!("HSET hash:{number} field value"),
                 ]
             })
@@ -132,7 +133,7 @@ fn locks_and_queues_are_protected() {
     );
     let all =
         evicted_by_kind("maxmemory-policy allkeys-lfu evict-protect no evict-protect-keys large");
-    assert_eq!(all, ["hash 100", "list 100", "lock 100", "rank 100", "text 100"]);
+    assert_eq!(all, ["hash 100", "list 30", "lock 100", "rank 30", "text 100"]);
 }
 
 /// Other nodes periodically report their reads to the leader, so the leader avoids evicting those
@@ -231,33 +232,25 @@ fn tiny_limit_rejects_the_first_key() {
     assert_eq!(configured_world("maxmemory 1").query("SET key 1"), OOM_ERROR);
 }
 
-/// If nothing can be evicted, writes are rejected once memory use reaches the limit. If keys can be
-/// evicted, memory use may slightly exceed the limit until the leader evicts them.
+/// Writes are rejected exactly while the keys that cannot be evicted exceed the limit.
 #[test]
-fn writes_are_rejected_when_no_victim_remains() {
-    let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");
-    let push = format!("RPUSH list {:0>2000}", 1);
-    assert_eq!((world.query(&push), world.query("SET text 1")), (":1".to_owned(), "Ok".to_owned()));
-    let victims = choose_victims(&world, 5000, 9, 1);
-    assert_eq!(world.run(0, &[evict_call(&victims)]).replies(), [":1"]);
-    assert!(choose_victims(&world, 5000, 9, 1).is_empty() && !world.machine.is_full());
-    world.run(0, &[evict_call(&[])]);
-    assert_eq!(world.query("SET text 1"), OOM_ERROR);
-    assert!(world.restored(100).machine.is_full());
-    world.query("LPOP list");
-    assert_eq!(world.query(&push), ":1", "memory use has dropped since eviction was exhausted");
-}
-
-/// Writes are accepted as soon as the keys that filled memory lose their protection.
-#[test]
-fn a_change_of_settings_ends_exhaustion() {
-    let mut world =
-        configured_world("maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys big");
-    assert_eq!(world.query(&format!("SET big {:0>2000}", 1)), "Ok");
-    world.run(0, &[evict_call(&[])]);
-    assert_eq!(world.query("SET text 1"), OOM_ERROR);
-    assert_eq!(world.query("CONFIG SET evict-protect-keys other"), "Ok");
-    assert_eq!(world.query("SET text 1"), "Ok");
+fn writes_are_rejected_while_protected_keys_fill_the_memory() {
+    for (fill, release) in [
+        ("RPUSH list", "LPOP list"),
+        ("RPUSH list", "EXPIRE list 100"),
+        ("RPUSH list", "CONFIG SET evict-protect no"),
+        ("SET named", "CONFIG SET evict-protect-keys other"),
+        ("SET named", "RENAME named other"),
+    ] {
+        let mut world = configured_world(
+            "maxmemory 1000 maxmemory-policy allkeys-lru evict-protect-keys named",
+        );
+        world.query(&format!("{fill} {:0>2000}", 1));
+        assert_eq!(world.query("SET text 1"), OOM_ERROR, "{fill}");
+        assert!(world.restored(100).machine.is_full());
+        world.query(release);
+        assert_eq!(world.query("SET text 1"), "Ok", "{release}");
+    }
 }
 
 /// The node with the least memory sets the limit for all nodes until it is removed from the
@@ -450,5 +443,25 @@ fn protected_keys_with_one_hash_tag_do_not_hide_the_others() {
         configured_world("maxmemory 100mb maxmemory-policy allkeys-lru evict-protect-keys *job*");
     write_keys(&mut world, "{job}", 30_000);
     write_keys(&mut world, "page", 10);
-    assert!((0..20).all(|seed| !choose_victims(&world, 1, 1, seed).is_empty()));
+    assert!((0..20).all(|seed| choose_victims(&world, u64::MAX, 100, seed).len() == 10));
+}
+
+/// The keys of one hash tag are stored in the order of their creation.
+#[test]
+fn keys_next_to_protected_ones_are_not_singled_out() {
+    let mut world = configured_world("maxmemory-policy allkeys-lru evict-protect-keys *kept*");
+    for (name, count) in [("kept", 20_000), ("hot", 20), ("idle", 500)] {
+        let lines = (0..count).map(|number| split_args(&format!("SET {{tag}}{name}:{number} 1")));
+        world.run(0, &lines.collect::<Vec<_>>());
+    }
+    world.now += 10_000;
+    (0..20).for_each(|number| drop(world.read(&format!("GET {{tag}}hot:{number}"))));
+    for _ in 0..20 {
+        world.query(&format!("CONFIG SET maxmemory {}", world.machine.used_bytes() - 400));
+        let evicted = evict_to_limit(&mut world);
+        assert!(
+            !evicted.is_empty() && evicted.iter().all(|key| key.contains("idle")),
+            "{evicted:?}"
+        );
+    }
 }

@@ -1,5 +1,5 @@
 //! Tests which keys are protected from eviction: lock-like keys (up to their share of memory),
-//! queues without a TTL, and keys that match `evict-protect-keys`.
+//! collections without a TTL (up to theirs), and keys that the operator has named.
 
 use steadfast_core::entry::{encode_bootstrap, encode_register};
 use steadfast_core::state::settings::Settings;
@@ -79,24 +79,6 @@ fn keys_with_a_ttl_are_evicted_and_locks_stay() {
     }
 }
 
-/// When there are too many lock-like keys to protect, the larger and longer-lived ones are evicted
-/// first, even if they are newer.
-#[test]
-fn largest_and_longest_lived_are_evicted_first() {
-    let large = format!("SET page:# {} NX EX 60", "x".repeat(400));
-    for policy in POLICIES {
-        for (count, lines) in [(200, large.as_str()), (1000, "SET page:# token NX EX 3600")] {
-            let mut world = cache(policy);
-            flood(&mut world, 200, "SET lock:# token NX EX 60");
-            assert!(
-                Some(world.machine.lock_like_bytes()) > world.machine.lock_like_protection_limit()
-            );
-            flood(&mut world, count, lines);
-            assert_eq!(count_existing(&world, "lock", 200), 200, "{policy}, {count}");
-        }
-    }
-}
-
 /// A session and a large lock-like entry that are read constantly survive a flood of smaller,
 /// shorter-lived lock-like entries.
 #[test]
@@ -136,17 +118,132 @@ fn a_victim_that_has_become_protected_stays() {
     let mut world = cache("allkeys-lru");
     flood(&mut world, 200, "SET lock:# token NX EX 60");
     let victims = choose_victims(&world, u64::MAX, 1000, 1);
-    assert!(victims.len() > 180);
+    assert!(victims.len() > 150);
+    world.query(&format!("CONFIG SET maxmemory {}", 2 * LIMIT));
     world.run(0, &[evict_call(&victims)]);
     let left = world.machine.lock_like_bytes();
-    assert!((LIMIT / 20 - 100..=LIMIT / 20).contains(&left), "{left}");
+    assert!((LIMIT / 10 - 100..=LIMIT / 10).contains(&left), "{left}");
+}
+
+/// Each history takes about 200 bytes, so 1,500 of them turn the cache over five times.
+fn histories(lines: &str) -> String {
+    lines.replace('%', &"m".repeat(110))
+}
+
+#[test]
+fn histories_are_evicted_and_queues_stay() {
+    let queues = [
+        "LPUSH kept:0 a b;BRPOP kept:0 1",
+        "LPUSH kept:1 a b;RPOPLPUSH kept:1 kept:2",
+        "ZADD kept:3 1 a 2 b;BZPOPMIN kept:3 1",
+        "XADD kept:4 * job 1;XGROUP CREATE kept:4 workers 0",
+        "QUEUE SET kept:5 DEADLETTER kept:6;LPUSH kept:5 a;LPUSH kept:6 a",
+        "LPUSH kept:7 a;CONFIG SET evict-protect-keys kept:7",
+        "LPUSH old a b;BLMPOP 1 1 old LEFT;RENAME old kept:8",
+        "SET kept:9 token NX EX 600",
+        "LPUSH kept:10 a;LPUSH kept:11 a;BRPOP kept:10 kept:11 kept:12 1;LPUSH kept:10 b",
+        "QUEUE SET mail;LPUSH mail:dead a",
+        "LPUSH popped:0 a b;RPOP popped:0;ZADD popped:1 1 a 2 b;ZPOPMIN popped:1",
+    ];
+    for policy in &POLICIES[..3] {
+        for history in ["RPUSH chat:@:# %", "RPUSH chat:@:# old %;LPOP chat:@:#"] {
+            let mut world = cache(policy);
+            flood(&mut world, 1, &queues.join(";"));
+            for round in 0..75 {
+                flood(&mut world, 1, "LPUSH busy job");
+                flood(&mut world, 20, &histories(&history.replace('@', &round.to_string())));
+                if round == 20 {
+                    world = world.restored(1000);
+                    flood(&mut world, 1, "LPUSH kept:12 a");
+                }
+            }
+            assert!(world.machine.statistics().evicted_collections > 500);
+            assert_eq!(count_existing(&world, "kept", 13), 13, "{policy}, {history}");
+            assert_eq!([world.read("LLEN busy"), world.read("LLEN mail:dead")], [":75", ":1"]);
+            let popped = if history.contains("LPOP") { 0 } else { 2 };
+            assert_eq!(count_existing(&world, "popped", 2), popped, "{policy}, {history}");
+        }
+    }
+}
+
+#[test]
+fn names_of_empty_queues_take_limited_memory() {
+    let mut world = cache("allkeys-lru");
+    let [first, second] = ["first", "second"].map(|name| {
+        flood(&mut world, 1100, &format!("LPUSH {name}:# reply;BRPOP {name}:# 1"));
+        world.machine.stored_bytes()
+    });
+    assert!(first > 100_000 && second == first, "{first}, {second}");
+}
+
+/// Beyond their share, idle collections must not displace the keys that are in use.
+#[test]
+fn collections_keep_their_share_of_the_memory() {
+    for (history, share) in
+        [("RPUSH chat:# %", LIMIT / 4), ("RPUSH chat:# old %;LPOP chat:#", LIMIT / 2)]
+    {
+        let mut world = cache("allkeys-lru");
+        flood(&mut world, 1, "SET session:0 1");
+        flood(&mut world, 600, &histories(&format!("{history};GET session:0")));
+        assert_eq!(count_existing(&world, "session", 1), 1);
+        let bytes = world.machine.used_bytes() / count_existing(&world, "chat", 600) as u64;
+        flood(&mut world, 1000, &histories("SET page:# %"));
+        let left = count_existing(&world, "chat", 600) as u64;
+        assert!(left.abs_diff(share / bytes) <= 1, "{left} of {bytes} bytes");
+    }
+}
+
+#[test]
+fn queues_are_evicted_only_instead_of_refusing_a_write() {
+    let mut world = cache("allkeys-lru");
+    flood(&mut world, 250, &histories("LPUSH queue:# a %;BRPOP queue:# 1"));
+    flood(&mut world, 1000, &histories("SET page:# %"));
+    assert_eq!(count_existing(&world, "queue", 250), 250);
+    // This one never has a worker.
+    let mut jobs = 0;
+    while !world.query(&histories("LPUSH backlog %")).starts_with("-OOM") {
+        jobs += 1;
+        evict_to_limit(&mut world);
+    }
+    assert_eq!(world.read("LLEN backlog"), format!(":{jobs}"));
+    assert_eq!(
+        [count_existing(&world, "queue", 250), count_existing(&world, "queue", 150)],
+        [64, 0]
+    );
+}
+
+/// A restored replica classifies all keys from scratch.
+#[test]
+fn evictable_bytes_follow_the_keys_and_the_rules() {
+    let mut world = cache("allkeys-lru");
+    flood(&mut world, 100, "RPUSH list:# a b c;LPOP list:#;SET text:# 1");
+    for change in [
+        "BLPOP list:1 1",
+        "QUEUE SET list:2*",
+        "SET list:20 text",
+        "SWAPDB 0 1",
+        "SWAPDB 0 1;EXPIRE list:3 100",
+        "RENAME list:4 list:200",
+        "QUEUE DEL list:2*",
+        "FLUSHALL",
+    ] {
+        let before = (world.machine.candidate_bytes(), world.read("DBSIZE"));
+        assert!(world.script(&format!("{change};!budget")).starts_with('-'));
+        assert_eq!((world.machine.candidate_bytes(), world.read("DBSIZE")), before, "{change}");
+        flood(&mut world, 1, change);
+        let after = world.machine.candidate_bytes();
+        assert!(
+            after != before.0 && after == world.restored(100).machine.candidate_bytes(),
+            "{change}"
+        );
+    }
 }
 
 /// Eviction finds the last few keys with a TTL among many queues, and evicts large lock-like keys
 /// before any write is rejected. Locks are not evicted.
 #[test]
 fn writes_are_refused_only_for_locks_and_queues() {
-    let mut world = configured_world("maxmemory-policy allkeys-lru");
+    let mut world = configured_world("maxmemory-policy allkeys-lru evict-protect-keys queue:??*");
     flood(&mut world, 1, &format!("SET page {} NX EX 60;SET lock token NX EX 60", "x".repeat(600)));
     let queues: Vec<Argv> =
         (0..20_000).map(|it| split_args(&format!("RPUSH queue:{it} job"))).collect();
@@ -157,8 +254,7 @@ fn writes_are_refused_only_for_locks_and_queues() {
         assert_eq!(choose_victims(&world, 1, 1, seed)[0].key, b"queue:7");
     }
     assert_eq!(evict_to_limit(&mut world), ["queue:7", "page"]);
-    assert!(!world.machine.is_full_of_protected_keys());
-    world.run(0, &[evict_call(&[])]);
+    assert!(world.machine.is_full_of_protected_keys());
     assert!(world.query("SET key 1").starts_with("-OOM"));
     assert_eq!(world.machine.statistics().rejected_protected, 1);
     assert_eq!(world.read("GET lock"), "token");
@@ -170,12 +266,11 @@ fn writes_are_refused_only_for_locks_and_queues() {
 fn writes_are_accepted_while_eviction_catches_up() {
     let mut world = configured_world("maxmemory 1000 maxmemory-policy allkeys-lru");
     world.query(&format!("RPUSH queue {:0>2000}", 1));
-    world.run(0, &[evict_call(&[])]);
-    assert!(world.machine.is_full() && !world.machine.awaits_eviction());
+    assert!(world.machine.is_full());
     world.query("DEL queue");
     world.query("SETRANGE large 20000000 x");
     assert_eq!(world.query("SET key 1"), "Ok");
-    assert!(world.machine.awaits_eviction());
+    assert!(world.machine.exceeds_limit());
 }
 
 /// If a client is blocked on a stream that has a TTL, the stream is evicted last. The client is

@@ -208,6 +208,7 @@ fn backfill_that_does_not_fit_is_idle_until_it_can_continue() {
         assert_eq!(world.machine.work_instructions(), before);
         assert!(read(&world, "FT.SEARCH i *").starts_with("-OOM the index is incomplete"));
         world.query(remedy);
+        crate::eviction::evict_to_limit(&mut world);
         assert!(world.machine.next_deadline() < idle, "{remedy}");
         finish_backfill(&mut world);
         assert_eq!(read(&world, "FT.SEARCH i * NOCONTENT"), "[:1 j]", "{remedy}");

@@ -19,6 +19,7 @@ mod engine;
 mod events;
 mod eviction;
 mod eviction_protection;
+mod eviction_room;
 mod fair_locks;
 mod feeds;
 mod index_costs;

@@ -395,14 +395,11 @@ fn write_whose_index_entries_do_not_fit_is_rolled_back() {
 #[test]
 fn eviction_removes_keys_from_the_index() {
     let mut world = filled(&mut Model::new(5), 100);
-    for line in [
-        CREATE,
-        "CONFIG SET maxmemory-policy allkeys-random",
-        "CONFIG SET room-bytes 1000",
-        "MAKEROOM 8000",
-    ] {
+    for line in [CREATE, "CONFIG SET maxmemory-policy allkeys-random"] {
         world.query(line);
     }
+    let victims = crate::eviction::choose_victims(&world, 8000, 100, 1);
+    world.run(0, &[crate::eviction::evict_call(&victims)]);
     let keys = world.machine.key_count(0);
     assert!((50..90).contains(&keys), "index memory counts as freed: {keys} keys are left");
     assert_eq!(read(&world, "FT.SEARCH i * LIMIT 0 0"), format!("[:{keys}]"));

@@ -12,6 +12,7 @@ use steadfast_core::entry::{
     BatchPart, encode_bootstrap, encode_entry, encode_proposal, encode_register, push_command,
 };
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
+use steadfast_core::state::eviction::evict_argv;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
@@ -85,6 +86,27 @@ impl Node {
             self.apply(&[encode_proposal(1, 1, self.sequence, BatchPart::Whole, batch)]);
         }
     }
+
+    /// Applies one command.
+    fn call(&mut self, argv: &[&[u8]]) {
+        let mut batch = Vec::new();
+        push_command(&mut batch, 7, UnixMillis(u64::MAX), 0, argv);
+        self.run(BATCH, &[batch]);
+    }
+
+    /// Like [`Self::run`], but the cache is full, and the node evicts keys as a leader does.
+    fn run_evicting(&mut self, times: usize, batches: &[Vec<u8>]) {
+        let limit = self.machine.used_bytes();
+        let settings = format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru");
+        self.call(&settings.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        for batch in batches.iter().take(times / BATCH) {
+            self.run(BATCH, std::slice::from_ref(batch));
+            let excess = self.machine.used_bytes().saturating_sub(limit);
+            let victims = self.machine.choose_victims(excess, KEYS, NOW, self.sequence);
+            self.call(&evict_argv(&victims));
+        }
+        assert_eq!(self.machine.statistics().evicted_keys, times as u64, "each SET evicts one key");
+    }
 }
 
 /// Returns encoded batches that contain one command for each key.
@@ -127,6 +149,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             "hset" => format!("HSET hash element:{number:012} {value}"),
             "zadd" => format!("ZADD zset {} element:{number:012}", number * 7 % KEYS + phase),
             "lpush" => format!("LPUSH list {value}"),
+            "evict" => format!("SET key:{phase}:{number:010} {number:0200}"),
             "rpop" => "RPOP list".to_owned(),
             "eval" => format!("EVAL return(redis.call('get',KEYS[1])) 1 key:{number:012}"),
             _ => format!("SET key:{number:012} {value}"),
@@ -167,6 +190,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "set" | "incr" | "hset" | "zadd" | "lpush" | "rpop" | "eval" => {
             node.run(times, &measured_batches);
         }
+        "evict" => node.run_evicting(times, &measured_batches),
         "encode" => encode_entries(times, &value),
         "log" => {
             let payload: bytes::Bytes = vec![7; 100 * BATCH].into();

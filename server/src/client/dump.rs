@@ -94,7 +94,7 @@ impl Dump {
             // disk if one value needs more memory than is free.
             let charged_max =
                 if self.has_disk { account.budget().own_usable() / 4 } else { usize::MAX };
-            if !account.set_session(DUMP_BYTES + charged_max.min(2 * buffered)) {
+            if !account.set_dump(DUMP_BYTES + charged_max.min(2 * buffered)) {
                 return Poll::Ready(Err(DumpError::NoMemory));
             }
             self.converter.decode(&chunk)?;

@@ -138,6 +138,18 @@ impl Client {
         }
     }
 
+    /// Returns true if a command inside MULTI must wait for memory. If `input_bytes` is given, the
+    /// charge for the input falls to that value when the command runs.
+    #[inline]
+    pub(crate) fn wait_to_queue(&self, argv: &[&[u8]], input_bytes: Option<usize>) -> bool {
+        // EXEC and DISCARD have no arguments, and free memory.
+        self.account.queued() > 0 && argv.len() > 1 && {
+            let released = input_bytes.map_or(0, |kept| self.account.input().saturating_sub(kept));
+            let bytes = 2 * packed::PackedCommands::encoded_len(argv);
+            self.account.wait_to_queue(bytes.saturating_sub(released))
+        }
+    }
+
     /// Returns true if the connection may be closed to free memory. The client whose command is
     /// running is never evictable.
     pub(crate) fn is_evictable(&self) -> bool {

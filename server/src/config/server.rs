@@ -524,8 +524,8 @@ pub(super) const REPLICATED: &[Directive] = &[
         "evict-protect",
         ValueSyntax::YesNo,
         "protect queues and locks from eviction. This covers lists, sorted sets and streams \
-         without a TTL. It also covers strings set with NX and a TTL, as long as those strings \
-         use only a small share of memory (docs/eviction.md). If only protected keys remain, \
+         without a TTL, and strings set with NX and a TTL, each within limits \
+         (docs/eviction.md). If only protected keys remain, \
          writes are rejected",
         Effect::Replicated,
     ),

@@ -9,6 +9,7 @@ use steadfast_replication::types::CommittedEntry;
 use super::busy::NodeParts;
 use super::listeners::current_scope;
 use super::{EventLoop, shard};
+use crate::client::budget::Demand;
 use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
 use crate::stats::Stats;
@@ -111,6 +112,7 @@ impl EventLoop {
     pub(super) fn settle(&mut self) {
         self.timers.wake();
         self.replica.report_applied();
+        self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.advance_startup();
         if self.machine().has_suspended_clients() {
             self.replica.check_suspended_clients(&self.front);
@@ -168,6 +170,7 @@ impl EventLoop {
         self.replica.raft().flush(self.front.env.config());
         self.replica.begin_read_round();
         if self.replica.may_send_proposals(&self.front) {
+            self.replica.update_room(&self.front);
             if self.replica.snapshot_pressure(self.config()) >= 1.0
                 || self.evictor.evict_if_needed(&mut self.replica, &self.front)
             {
@@ -203,7 +206,10 @@ impl EventLoop {
     pub(super) fn update_budget(&mut self) {
         self.front.cursors.shrink(self.front.clients.budget().available());
         self.search_runner().charge_searches();
+        let is_room_reserved = self.replica.has_large_request();
         let budget = self.budget();
+        budget.set_room_reserved(is_room_reserved);
+        budget.set_can_spill(self.front.env.process().can_spill());
         // The size of a state that is being restored is not known yet.
         let data = if self.replica.is_restoring() {
             self.config().data_limit_bytes()
@@ -217,10 +223,14 @@ impl EventLoop {
             self.front.env.process().release_memory();
         }
         budget.set_tracking_bytes(self.front.tracking.memory_bytes());
-        budget.set_evictable(self.machine().evictable_bytes());
+        let machine = self.machine();
+        budget.set_data_min(
+            machine.evicts().then(|| machine.stored_bytes() - machine.candidate_bytes()),
+        );
         budget.serve_waiters();
-        if let Some(bytes) = budget.bytes_to_evict() {
-            self.evictor.evict_for_client(&mut self.replica, &self.front, bytes);
+        // The timer notices a new demand. An old one must end as soon as its request has run.
+        if budget.demand() != Demand::default() {
+            budget.measure_demand();
         }
     }
 

@@ -328,7 +328,7 @@ impl SearchRunner<'_> {
             (read.command.first(), self.front.env.now(), self.replica.machine());
         let limits = StepLimits {
             work: self.front.env.config().search_step_work,
-            bytes: self.front.clients.budget().available() as u64 / 4 * 3,
+            bytes: self.front.clients.budget().search_bytes_max(),
             retention_divisor: 2 + self.searches.running.len() as u64,
             shares_memory: search.size != SearchSize::Large && !self.searches.running.is_empty(),
         };

@@ -127,8 +127,10 @@ async fn save_snapshots(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
                     front.env.request_flush(); // the proposals may have been waiting for this step
                 }
                 let Some(took) = took else { break };
-                // During a shutdown, there is no need to pause for clients.
-                let pressure = if front.lifecycle.is_closing() {
+                // During a shutdown, there is no need to pause for clients. Evicted keys free their
+                // memory only once the snapshot has written them.
+                let pressure = if front.lifecycle.is_closing() || replica.clients_await_room(front)
+                {
                     1.0
                 } else {
                     replica.snapshot_pressure(front.env.config())

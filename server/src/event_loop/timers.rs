@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::{EventLoop, SharedEventLoop, shard};
 use crate::info::{self, health};
-use crate::replica::Evictor;
 use crate::stats::Counter;
 use crate::stats::timeline::Sample;
 
@@ -79,6 +78,8 @@ impl EventLoop {
             shard::update(self, now);
         }
         self.update_budget();
+        self.budget().measure_demand();
+        self.replica.update_room(&self.front);
         self.expire_memory_waits(waited);
         self.poll_deferred_commands(true);
         self.replica.return_jobs(&self.front.env, now);
@@ -86,7 +87,10 @@ impl EventLoop {
         self.front.clients.expire_pause(self.front.env.now());
         self.run_ready_reads();
         self.replica.request_tick_if_due(&self.front.env);
-        if self.replica.proposals().has_waiting() || self.machine().exceeds_limit() {
+        if self.replica.proposals().has_waiting()
+            || self.machine().exceeds_limit()
+            || self.machine().room_shortfall() > 0
+        {
             self.flush(); // there may be keys to evict by now
         }
         self.sample_stats(now);
@@ -110,13 +114,17 @@ impl EventLoop {
         if !self.front.lifecycle.has_started() {
             self.advance_startup(); // a leader that is too small may get no further event
         }
-        Evictor::report_reads(&mut self.replica, &self.front);
+        self.replica.report_reads(&self.front);
+        self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.close_log_if_drained();
     }
 
     /// Times out clients that are waiting for memory, if no memory has been released for half of
-    /// `request-timeout`.
+    /// `request-timeout`. The time in which the leader makes room for them does not count.
     fn expire_memory_waits(&self, elapsed: Duration) {
+        if self.replica.clients_await_room(&self.front) {
+            return;
+        }
         let has_large_backlog = self.replica.proposals().memory_bytes() > self.budget().limit() / 4
             || self.backpressure.has_parked();
         self.budget().expire_waiters(

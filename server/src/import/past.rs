@@ -121,7 +121,7 @@ impl Selection for PastSelection {
         let id = KeyId::new(entry.db, &entry.key);
         let skipped = if entry.expires_at.is_some_and(|at| at <= self.now_ms) {
             &mut stats.expired_keys
-        } else if entry.lock_class != 0 && !self.filter.restores_locks {
+        } else if entry.role != 0 && !entry.is_queue && !self.filter.restores_locks {
             &mut stats.skipped_locks
         } else if self.later.is_replaced(id) {
             if entry.is_queue {

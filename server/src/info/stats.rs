@@ -35,6 +35,8 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     let refused = machine.rejected_oom + counters.get(Counter::RefusedOutOfMemory);
     out.put("refused_out_of_memory", refused);
     out.put("evicted_lock_like_keys", machine.evicted_lock_like_keys);
+    out.put("evicted_collections", machine.evicted_collections);
+    out.put("evicted_keys_fallback", machine.evicted_keys_fallback);
     let refused = machine.rejected_protected + counters.get(Counter::RefusedByProtection);
     out.put("refused_by_evict_protection", refused);
     out.put("evicted_clients", counters.get(Counter::EvictedClients));

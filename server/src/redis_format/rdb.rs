@@ -24,8 +24,9 @@ pub(super) const SAVE_MARKER: &str = "steadfast-save";
 pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
 /// The auxiliary field with the name and the slots of the shard that wrote the file.
 pub(super) const SHARD: &str = "steadfast-shard";
-/// The auxiliary field that precedes a lock-like key. Its value is one byte, the class of the TTL.
-pub(super) const LOCK: &str = "steadfast-lock";
+/// The auxiliary field that precedes a lock-like key or a queue. Its value is one byte, the role of
+/// the key.
+pub(super) const ROLE: &str = "steadfast-lock";
 
 /// The maximum number of key bytes quoted in an error.
 const KEY_BYTES_SHOWN: usize = 60;
@@ -60,8 +61,8 @@ pub struct RdbEntry {
     pub expires_at: Option<u64>,
     /// The access statistics, if the file has them.
     pub usage: Option<KeyUsage>,
-    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
-    pub lock_class: u8,
+    /// The byte that marks a lock-like key or a queue, or 0 for any other key.
+    pub role: u8,
     /// Whether the value is a list, a sorted set or a stream.
     pub is_queue: bool,
     /// Whether clients push to the right end of this list. Only an undo knows that.
@@ -81,8 +82,8 @@ pub struct RdbEntry {
 impl RdbEntry {
     /// Returns what a node needs to know about the key.
     pub fn header(&self) -> KeyHeader<'_> {
-        let Self { expires_at, usage, lock_class, grows_right, has_consumers, .. } = *self;
-        KeyHeader { key: &self.key, expires_at, usage, lock_class, grows_right, has_consumers }
+        let Self { expires_at, usage, role, grows_right, has_consumers, .. } = *self;
+        KeyHeader { key: &self.key, expires_at, usage, role, grows_right, has_consumers }
     }
 }
 
@@ -261,8 +262,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
             Ok(DATA_LIMIT) => {
                 parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)
             }
-            Ok(LOCK) => {
-                next_key.lock_class = self.text()?.first().copied().unwrap_or(0);
+            Ok(ROLE) => {
+                next_key.role = self.text()?.first().copied().unwrap_or(0);
                 None
             }
             _ => self.skipping().string().map(|()| None)?,

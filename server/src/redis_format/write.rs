@@ -8,7 +8,7 @@ use steadfast_core::rdb::{crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
-use super::rdb::{DATA_LIMIT, FENCING_TOKEN, LOCK, SAVE_MARKER, SHARD, opcode};
+use super::rdb::{DATA_LIMIT, FENCING_TOKEN, ROLE, SAVE_MARKER, SHARD, opcode};
 use super::shard::ShardSlots;
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
@@ -171,8 +171,8 @@ impl RdbWriter {
             return false;
         }
         self.select(key.db, out);
-        if key.lock_class != 0 {
-            self.aux_field(LOCK, &[key.lock_class], out);
+        if key.role != 0 {
+            self.aux_field(ROLE, &[key.role], out);
         }
         // The checksum is fastest on long input.
         let start = out.len();

@@ -1,4 +1,5 @@
-//! Reports how much data this node can hold. The smallest node limits the data on all nodes.
+//! Reports how much data this node can hold, and how much room it needs (`room.rs`). The smallest node
+//! limits the data on all nodes.
 //!
 //! A node that is too small for the existing data would make all nodes evict. The state machine
 //! ignores its capacity instead, unless a majority of the voters is that small. The node keeps
@@ -6,11 +7,15 @@
 
 use std::time::Duration;
 
-use steadfast_core::state::eviction::REMOVED;
+use steadfast_core::base::coverage::{self, Mark};
+use steadfast_core::machine::RequestMemory;
+use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED};
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::Role;
 
 use super::Replica;
+use super::room::{Room, request_memory};
+use crate::env::Env;
 use crate::frontend::Frontend;
 
 /// How often a leader that is too small tries to transfer its leadership.
@@ -48,6 +53,77 @@ impl Replica {
     pub(crate) fn required_capacity(&self) -> u64 {
         self.machine.required_capacity(&self.voters())
     }
+
+    /// Returns the memory of the next waiting request, if it is large and eviction can make it fit.
+    pub(super) fn memory_of_next_request(&mut self) -> RequestMemory {
+        self.proposals.memory_of_first(|bytes| request_memory(&self.machine, bytes))
+    }
+
+    /// Returns whether the next waiting request, or one in flight, needs room.
+    pub(crate) fn has_large_request(&mut self) -> bool {
+        self.memory_of_next_request().room_bytes + self.proposals.memory_inflight().room_bytes > 0
+    }
+
+    /// Returns whether the next waiting request must wait until the leader has made room for it.
+    pub(super) fn next_request_awaits_room(&mut self, env: &Env) -> bool {
+        let bytes = self.memory_of_next_request().room_bytes;
+        if bytes == 0 || bytes > self.machine.free_bytes_max() || self.status().disk_full() {
+            return false;
+        }
+        let room = self.room();
+        if !room.can_provide(bytes) {
+            // A slow client of another node must not stop all writes of this one.
+            let latest = env.now() + env.config().request_timeout() / 2;
+            return self.proposals.first_deadline() > Some(latest);
+        }
+        let is_reserved = room.is_reserved(bytes)
+            && self.proposals.is_applied(self.room_sequence)
+            && !self.proposals.has_parts_inflight();
+        !is_reserved && !room.is_free_for_all(bytes)
+    }
+
+    /// Returns whether clients wait for memory that eviction or the end of a snapshot will provide.
+    pub(crate) fn clients_await_room(&self, front: &Frontend) -> bool {
+        let budget = front.clients.budget();
+        let wanted = budget.demand().wanted;
+        wanted > budget.usable()
+            && self.room().can_provide(self.room().for_clients(budget, wanted))
+            && (self.machine.candidate_bytes() > 0 || self.machine.frozen_bytes() > 0)
+            && self.may_ask_for_room(front)
+            && !self.has_timed_out(&front.env)
+    }
+
+    /// Proposes `MAKEROOM` if the room that this node needs has changed.
+    pub(crate) fn update_room(&mut self, front: &Frontend) {
+        // A request in flight is about to take its room, which ends the reservation.
+        if !self.proposals.is_applied(self.room_sequence)
+            || self.proposals.memory_inflight().room_bytes > 0
+        {
+            return;
+        }
+        let request = self.memory_of_next_request().room_bytes;
+        if let Some(bytes) = self.room().change(front.clients.budget(), request)
+            && self.may_ask_for_room(front)
+        {
+            coverage::reached(Mark::RoomRequested);
+            self.report_reads(front);
+            let argv = [MAKE_ROOM.to_vec(), bytes.to_string().into_bytes()];
+            self.room_sequence = self.propose_internal(&front.env, 0, &argv);
+        }
+    }
+
+    fn may_ask_for_room(&self, front: &Frontend) -> bool {
+        self.may_send_proposals(front)
+            && (!front.lifecycle.is_closing() || self.proposals.has_waiting())
+            && !front.lifecycle.is_importing()
+            && !self.status().disk_full()
+            && self.check_health().is_ok()
+    }
+
+    fn room(&self) -> Room<'_> {
+        let inflight = self.proposals.memory_inflight().room_bytes;
+        Room::new(&self.machine, self.node_id(), self.status().members().len(), inflight)
+    }
 }
 
 impl CapacityReporter {
@@ -60,11 +136,15 @@ impl CapacityReporter {
             return;
         }
         let capacity = front.env.config().data_limit_bytes();
-        let is_recorded = replica.machine.gateways().capacity_of(replica.node_id()) == capacity;
+        let (gateways, can_spill) = (replica.machine.gateways(), front.env.process().can_spill());
+        let is_recorded = gateways.capacity_of(replica.node_id()) == capacity
+            && gateways.can_spill(replica.node_id()) == can_spill;
         if !is_recorded || replica.is_too_small() && capacity >= replica.required_capacity() {
             let numbers = std::iter::once(capacity).chain(replica.voters());
             let value = numbers.map(|it| it.to_string()).collect::<Vec<_>>().join(" ");
-            let argv = ["CONFIG", "SET", "room-bytes", &value].map(Vec::from);
+            let can_spill = if can_spill { "yes" } else { "no" };
+            let argv =
+                ["CONFIG", "SET", "room-bytes", &value, "can-spill", can_spill].map(Vec::from);
             self.sequence = replica.propose_internal(&front.env, 0, &argv);
             warn_if_limiting(replica, front, capacity);
         } else if replica.is_too_small() {

@@ -3,13 +3,14 @@
 //! The leader chooses the keys (`core/src/state/eviction/mod.rs`) and logs the eviction ahead of
 //! its own clients' writes. It counts those unapplied writes as used memory, so usage stays below
 //! the limit and no write is rejected. Writes that arrive through other nodes may exceed the limit
-//! slightly. Beyond that margin, they also wait for an eviction.
+//! slightly. Beyond that margin, they also wait for an eviction. The same eviction makes room for large
+//! requests (`room.rs`).
 
 use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::eviction::{MAKE_ROOM, Victim, evict_argv};
+use steadfast_core::state::eviction::{Victim, evict_argv};
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::Role;
 
@@ -17,9 +18,13 @@ use super::Replica;
 use crate::frontend::Frontend;
 use crate::stats::Counter;
 
-/// Maximum number of keys chosen per event loop iteration. This takes about half a millisecond.
-const VICTIMS_MAX: usize = 256;
-/// The backoff after a search that found no evictable key. Unsuccessful searches are slow.
+/// The maximum number of keys in one eviction. Choosing and removing them takes a few milliseconds.
+const VICTIMS_MAX: usize = 2048;
+/// The bytes after which one eviction ends. A snapshot in progress has to copy them.
+const VICTIM_BYTES_MAX: u64 = 4 << 20;
+/// The evicted collections of this interval share one line in the log.
+const COLLECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// The backoff after a search that found no evictable key.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Minimum interval between repetitions of an out-of-memory warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
@@ -32,12 +37,10 @@ pub(crate) struct Evictor {
     last_eviction_sequence: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
-    /// The part of the keys at which an unsuccessful search continues in the next iteration.
-    next_part: u64,
-    /// The sequence number of the last eviction for a client's large request or reply.
-    client_eviction_sequence: u64,
-    /// No further keys are evicted for a client before this time.
-    client_retry_at: Duration,
+    /// `(time, count)` of the last line about evicted collections.
+    collections_logged: (Duration, u64),
+    /// The time of the last warning about evicted collections.
+    collection_warning_logged: Option<Duration>,
     /// `(time, count)` of the last warning about rejected writes.
     rejection_logged: Option<(Duration, u64)>,
     /// `(time, count)` of the last warning about evicted lock-like keys.
@@ -47,10 +50,9 @@ pub(crate) struct Evictor {
 }
 
 impl Evictor {
-    /// On the leader, proposes an eviction if memory use exceeds the limit. Returns true if client
-    /// requests must wait for an eviction to be applied.
+    /// On the leader, proposes an eviction if memory use exceeds the limit or room is missing. Returns
+    /// true if client requests must wait for an eviction to be applied.
     pub(crate) fn evict_if_needed(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
-        let part = std::mem::take(&mut self.next_part);
         let Some(limit) = replica.machine.memory_limit().filter(|_| replica.machine.evicts())
         else {
             return false;
@@ -60,84 +62,43 @@ impl Evictor {
             return false;
         }
         // A load leaves out the keys that do not fit, so nothing may be evicted ahead of it.
-        let pending_bytes = match replica.machine.load_phase() {
+        let small_bytes = match replica.machine.load_phase() {
             Some(LoadPhase::Running(_)) => 0,
-            _ => replica.proposals.waiting_bytes() + replica.proposals.bytes_inflight(),
+            _ => replica.proposals.small_bytes() as u64,
         };
-        let used = replica.machine.used_bytes() + pending_bytes as u64;
-        let Some(excess) = used.checked_sub(limit).filter(|excess| *excess > 0) else {
+        let large_bytes = replica.memory_of_next_request().stored_bytes
+            + replica.proposals.memory_inflight().stored_bytes;
+        let (machine, is_leader) = (&replica.machine, replica.status().role() == Role::Leader);
+        let excess = (machine.used_bytes() + small_bytes + large_bytes).saturating_sub(limit);
+        let shortfall = machine.room_shortfall();
+        // If this node is unhealthy, the others may have enough memory.
+        if excess == 0 && shortfall == 0 || replica.check_health().is_err() {
             return false;
-        };
-        if replica.check_health().is_err() {
-            return false; // the other nodes may have enough memory
         }
-        // the other half of the slack is for other nodes' clients
-        let is_far_over = excess > replica.machine.memory_slack() / 2;
-        if replica.status().role() != Role::Leader {
-            // Clients can write faster than the leader evicts. They wait for the eviction instead
-            // of being rejected.
-            return is_far_over && replica.machine.awaits_eviction();
-        }
-        let applied_sequence = replica.applied_sequence();
-        if self.last_eviction_sequence > applied_sequence {
-            return is_far_over;
-        }
+        // Clients can write faster than the leader evicts. Writes stop at half of the slack or the
+        // margin, because those of other nodes may be in flight.
+        let is_far_over =
+            excess > machine.memory_slack() / 2 && (is_leader || machine.exceeds_limit());
+        let must_wait =
+            (is_far_over || shortfall > machine.room_margin() / 2) && machine.candidate_bytes() > 0;
         let now = front.env.now();
-        if now < self.retry_at && !replica.machine.awaits_eviction() {
-            return false;
+        if !is_leader
+            || self.last_eviction_sequence > replica.applied_sequence()
+            || now < self.retry_at && machine.candidate_bytes() == 0
+        {
+            return must_wait;
         }
         let (clock, seed) = (replica.log_time(&front.env), replica.read_seed());
-        let mut victims = replica.machine.choose_victims(excess, VICTIMS_MAX, clock, seed);
-        // A few large values among many protected keys must be found before a write is refused.
-        if victims.is_empty()
-            && replica.machine.awaits_eviction()
-            && let Some(found) = replica.machine.choose_victims_in_part(excess, VICTIMS_MAX, part)
-        {
-            if found.is_empty() {
-                self.next_part = part + 1;
-                front.env.request_flush();
-                return true;
-            }
-            victims = found;
-        }
+        let bytes = excess.max(shortfall).min(VICTIM_BYTES_MAX);
+        let victims = machine.choose_victims(bytes, VICTIMS_MAX, clock, seed);
         if victims.is_empty() {
             coverage::reached(Mark::NothingToEvict);
             self.retry_at = now + RETRY_DELAY;
-            if replica.machine.used_bytes() > limit && !replica.machine.is_eviction_exhausted() {
-                self.last_eviction_sequence =
-                    replica.propose_internal(&front.env, 0, &evict_argv(&[]));
-            }
             return false;
         }
         coverage::reached(Mark::Evicted);
         self.evict(replica, front, victims);
-        is_far_over
-    }
-
-    /// Evicts about `bytes` so that a client's large request or reply fits. Does nothing while an
-    /// earlier such eviction is in flight, or while deleted values are still being freed.
-    pub(crate) fn evict_for_client(&mut self, replica: &mut Replica, front: &Frontend, bytes: u64) {
-        let applied_sequence = replica.applied_sequence();
-        let is_idle = self.client_eviction_sequence <= applied_sequence
-            && replica.machine.unfreed() == 0
-            && replica.machine.frozen_bytes() == 0;
-        let may_write = front.lifecycle.has_started()
-            && !front.lifecycle.is_closing()
-            && !front.lifecycle.is_importing()
-            && replica.check_health().is_ok();
-        let now = front.env.now();
-        if is_idle
-            && may_write
-            && replica.machine.request_bytes_after_eviction() > 0
-            && now >= self.client_retry_at
-        {
-            self.client_retry_at = now + RETRY_DELAY; // all keys may be protected
-            self.client_eviction_sequence = replica.propose_internal(
-                &front.env,
-                0,
-                &[MAKE_ROOM.to_vec(), bytes.to_string().into_bytes()],
-            );
-        }
+        must_wait
     }
 
     fn evict(&mut self, replica: &mut Replica, front: &Frontend, mut victims: Vec<Victim>) {
@@ -149,25 +110,34 @@ impl Evictor {
         }
     }
 
-    /// Reports this follower's reads to the leader, which needs them to choose the keys to evict.
-    /// Reporting starts when memory use reaches 3/4 of the limit.
-    pub(crate) fn report_reads(replica: &mut Replica, front: &Frontend) {
-        let is_leader = replica.status().role() == Role::Leader;
-        // On a full disk, the remaining space is reserved for deletes.
-        let may_report = front.lifecycle.has_started()
-            && !is_leader
-            && !front.lifecycle.is_closing()
-            && !replica.status().disk_full();
-        let is_nearly_full = |limit: u64| replica.machine.used_bytes() >= limit - limit / 4;
-        let should_report = may_report
-            && replica.machine.evicts()
-            && replica.machine.memory_limit().is_some_and(is_nearly_full);
-        replica.machine.set_read_reporting(should_report);
-        if should_report {
-            for (db, argv) in replica.machine.take_read_reports() {
-                replica.propose_internal(&front.env, db, &argv);
-            }
+    /// Logs the names of the lists, sorted sets and streams without a TTL that have been evicted.
+    pub(crate) fn log_evicted_collections(&mut self, replica: &mut Replica, front: &Frontend) {
+        let total = replica.machine.statistics().evicted_collections;
+        let (logged_at, logged) = self.collections_logged;
+        // The replay at startup repeats evictions that have been logged before.
+        let is_replay = !front.lifecycle.has_started();
+        if total == logged || front.env.now() < logged_at + COLLECTION_LOG_INTERVAL && !is_replay {
+            return;
         }
+        let now = front.env.now();
+        self.collections_logged = (now, total);
+        let names = replica.machine.take_evicted_collections().into_iter();
+        let names: Vec<_> =
+            names.map(|(db, key)| format!("\"{}\" (db {db})", key.escape_ascii())).collect();
+        if is_replay || names.is_empty() {
+            return;
+        }
+        if self.collection_warning_logged.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+            self.collection_warning_logged = Some(now);
+            tracing::warn!(
+                "there are too many lists, sorted sets and streams without a TTL to protect them all, so \
+                 the least recently used are being evicted. This is harmless if they are cache entries, \
+                 such as chat histories. If one can hold jobs, add it to `evict-protect-keys`"
+            );
+        }
+        let others = total.saturating_sub(logged + names.len() as u64);
+        let others = if others > 0 { format!(", and {others} more") } else { String::new() };
+        tracing::info!("evicted collections without a TTL: {}{others}", names.join(", "));
     }
 
     /// Counts a command that is rejected locally because memory is full, and returns the error
@@ -202,8 +172,8 @@ impl Evictor {
             self.lock_eviction_logged = Some((now, evicted));
             tracing::warn!(
                 "eviction protection is lifted for some lock-like keys (strings set with NX and a \
-                 TTL) because they use {} of {limit} bytes. {evicted} of them were evicted, \
-                 starting with the largest and longest-lived. This is harmless if they are cache \
+                 TTL) because they use {} of {limit} bytes. {evicted} of them were evicted. \
+                 This is harmless if they are cache \
                  entries. If a lock must never be evicted, add it to `evict-protect-keys`",
                 replica.machine.lock_like_bytes()
             );
@@ -212,9 +182,9 @@ impl Evictor {
             self.protection_logged = Some(now);
             tracing::warn!(
                 "memory is full: {} of {limit} bytes are used, and only protected keys are left. \
-                 `evict-protect` covers locks, as well as lists, sorted sets and streams that \
-                 have no TTL. `evict-protect-keys` covers keys that match its patterns. Writes \
-                 that need more memory are refused with OOM; nothing was lost. Delete keys, give \
+                 `evict-protect` covers locks, and a limited number of lists, sorted sets and streams \
+                 without a TTL. `evict-protect-keys`, QUEUE and FEED cover the keys that they name. Writes \
+                 that need more memory are refused with OOM. Delete keys, give \
                  them a TTL, change those settings, or {}",
                 replica.machine.used_bytes(),
                 Self::how_to_raise_limit(replica)
@@ -256,7 +226,7 @@ impl Evictor {
             return;
         }
         let reason = if replica.machine.evicts() {
-            "the eviction policy cannot find keys to evict fast enough"
+            "the eviction policy covers none of the keys"
         } else {
             "`maxmemory-policy noeviction` prevents eviction"
         };

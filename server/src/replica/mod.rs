@@ -26,6 +26,7 @@ mod publish;
 mod raft;
 pub mod rdb_save;
 mod reads;
+mod room;
 pub mod sandbox;
 mod scrub;
 pub(crate) mod snapshot;
@@ -90,6 +91,8 @@ pub(crate) struct Replica {
     health: StateHealth,
     raft: RaftHandle,
     proposals: Proposals<ReplyTo>,
+    /// The sequence number of the last `MAKEROOM`.
+    room_sequence: u64,
     awaited: AwaitedReplies,
     progress: StallTracker,
     reads: PendingReads,
@@ -124,6 +127,7 @@ impl Replica {
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),
+            room_sequence: 0,
             awaited: AwaitedReplies::new(),
             progress: StallTracker::default(),
             reads: PendingReads::new(),

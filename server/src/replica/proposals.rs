@@ -14,6 +14,7 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::entry::{self, BatchPart};
+use steadfast_core::machine::RequestMemory;
 use steadfast_replication::types::PROPOSAL_BYTES_MAX;
 
 /// The capacity that the open buffer keeps when it is drained. The limit stops a huge request from
@@ -30,6 +31,8 @@ pub(crate) struct Proposals<O> {
     open: Vec<u8>,
     start: usize,
     waiting: VecDeque<WaitingRequest<O>>,
+    /// The result of [`Self::memory_of_first`].
+    first_memory: Option<RequestMemory>,
     numbered: VecDeque<NumberedBatch<O>>,
     /// The number of proposals in `numbered`.
     inflight: usize,
@@ -53,6 +56,8 @@ struct WaitingRequest<O> {
 struct NumberedBatch<O> {
     last_sequence: u64,
     proposals: usize,
+    /// The estimate for a request with several parts.
+    memory: RequestMemory,
     bytes: usize,
     /// The owner of each request, until the request has been answered or has timed out.
     owners: Vec<Option<O>>,
@@ -73,6 +78,7 @@ impl<O> Proposals<O> {
             open: Vec::new(),
             start: 0,
             waiting: VecDeque::new(),
+            first_memory: None,
             numbered: VecDeque::new(),
             inflight: 0,
             bytes_inflight: 0,
@@ -142,6 +148,48 @@ impl<O> Proposals<O> {
         self.bytes_inflight
     }
 
+    /// Returns the deadline of the oldest waiting request.
+    pub(super) fn first_deadline(&self) -> Option<Duration> {
+        self.waiting.front().map(|request| request.deadline)
+    }
+
+    /// Returns the memory of the oldest waiting request if it needs several parts, and zeros otherwise.
+    /// `estimate` gets the bytes of each such request once.
+    pub(super) fn memory_of_first(
+        &mut self,
+        estimate: impl FnOnce(&[u8]) -> Option<RequestMemory>,
+    ) -> RequestMemory {
+        let large = self.waiting.front().filter(|request| request.bytes > PROPOSAL_BYTES_MAX);
+        large.map_or_else(RequestMemory::default, |request| {
+            let bytes = &self.open[self.start..][..request.bytes];
+            *self.first_memory.get_or_insert_with(|| estimate(bytes).unwrap_or_default())
+        })
+    }
+
+    /// Returns the total of [`Self::memory_of_first`] for the requests in flight.
+    pub(super) fn memory_inflight(&self) -> RequestMemory {
+        self.numbered.iter().fold(RequestMemory::default(), |sum, batch| RequestMemory {
+            stored_bytes: sum.stored_bytes + batch.memory.stored_bytes,
+            room_bytes: sum.room_bytes + batch.memory.room_bytes,
+        })
+    }
+
+    /// Returns whether a request with several parts is in flight.
+    pub(super) fn has_parts_inflight(&self) -> bool {
+        self.inflight > self.numbered.len()
+    }
+
+    /// Returns the size of the clients' requests with one part that are in flight, or that wait ahead
+    /// of all larger ones.
+    pub(super) fn small_bytes(&self) -> usize {
+        let is_small = |bytes: &usize| *bytes <= PROPOSAL_BYTES_MAX;
+        let waiting = Some(self.waiting_bytes()).filter(is_small).unwrap_or_else(|| {
+            self.waiting.iter().map(|request| request.bytes).take_while(is_small).sum()
+        });
+        let inflight = self.numbered.iter().filter(|batch| !batch.owners.is_empty());
+        waiting + inflight.map(|batch| batch.bytes).filter(is_small).sum::<usize>()
+    }
+
     /// Returns the memory used by all unapplied requests. Waiting requests count twice, because
     /// numbering copies them.
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -183,6 +231,9 @@ impl<O> Proposals<O> {
         });
         let owners = owners.collect();
         self.emit_batch(origin, &open[self.start..self.start + bytes], owners, deadline, &mut emit);
+        if let (Some(batch), Some(memory)) = (self.numbered.back_mut(), self.first_memory) {
+            batch.memory = memory;
+        }
         self.open = open;
         self.discard_front(bytes);
     }
@@ -192,6 +243,7 @@ impl<O> Proposals<O> {
     /// quadratic time.
     fn discard_front(&mut self, bytes: usize) {
         self.start += bytes;
+        self.first_memory.take_if(|_| bytes > 0);
         assert_eq!(
             self.waiting.is_empty(),
             self.start == self.open.len(),
@@ -262,8 +314,14 @@ impl<O> Proposals<O> {
         self.requests_inflight += owners.len();
         self.inflight += part_count;
         self.bytes_inflight += bytes;
-        let numbered_batch =
-            NumberedBatch { last_sequence, proposals: part_count, bytes, owners, deadline };
+        let numbered_batch = NumberedBatch {
+            last_sequence,
+            proposals: part_count,
+            memory: RequestMemory::default(),
+            bytes,
+            owners,
+            deadline,
+        };
         self.numbered.push_back(numbered_batch);
     }
 

@@ -235,6 +235,7 @@ impl Replica {
             && self.proposals.has_waiting()
             && self.proposals.proposals_inflight() < inflight_max
             && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
+            && !self.next_request_awaits_room(env)
         {
             let deadlines = self.deadlines_by_size(env);
             let of_small_request = deadlines(0);

@@ -40,6 +40,7 @@ ENVIRONMENTS = {
     "test_python_lock.py": ["base", "latest"],
     "test_python_package.py": ["latest"],
     "test_python_shards.py": ["base", "latest"],
+    "test_queues_in_full_cache.py": ["latest"],
     "test_search.py": ["base", "latest"],
     "test_tls.py": ["base", "latest"],
 }

@@ -94,6 +94,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("disk-usage"),
     checker("memory"),
     checker("capacity"),
+    checker("eviction"),
     // These two checkers examine sets of runs rather than a single run, but are validated with
     // injected bugs in the same way.
     checker(DETERMINISM),

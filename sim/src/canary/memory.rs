@@ -31,6 +31,36 @@ pub(super) const EXPIRING_LISTS_KEPT: CanarySpec = CanarySpec::new(
 )
 .found_in("full-cache", 20);
 
+/// Sessions that are in use disappear.
+pub(super) const EVICTION_IGNORES_READS: CanarySpec = CanarySpec::new(
+    "eviction-ignores-reads",
+    InjectedBug::Product(Canary::EvictionIgnoresReads),
+    "the leader chooses the keys to evict without regard to reads",
+    &["eviction"],
+)
+.found_in("large-requests", 10)
+.alone();
+
+/// The jobs of a queue whose workers have stopped are lost.
+pub(super) const POPS_NOT_RECORDED: CanarySpec = CanarySpec::new(
+    "pops-not-recorded",
+    InjectedBug::Product(Canary::PopsNotRecorded),
+    "a list that has been popped from is evicted like a chat history",
+    &["eviction"],
+)
+.found_in("large-requests", 10)
+.alone();
+
+/// A large request evicts keys that are in use.
+pub(super) const ROOM_IGNORED: CanarySpec = CanarySpec::new(
+    "room-ignored",
+    InjectedBug::Product(Canary::RoomIgnored),
+    "a gateway sends a large request before the leader has made room for it",
+    &["eviction"],
+)
+.found_in("large-requests", 10)
+.alone();
+
 /// A paused former lock holder cannot be distinguished from the current one.
 pub(super) const TOKENS_WRAP_AROUND: CanarySpec = CanarySpec::new(
     "tokens-wrap-around",

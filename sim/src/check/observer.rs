@@ -86,6 +86,8 @@ pub struct Observations {
     pub cancellations: Cancellations,
     /// The highest index that a node has reached while it served clients.
     pub served_index: u64,
+    /// Whether a node has evicted a key that the leader had not chosen.
+    pub has_evicted_in_apply: bool,
     /// The nodes' leases.
     pub leases: LeaseChecker,
     /// The status that each node's latest process publishes.
@@ -331,6 +333,8 @@ impl Observer for NodeObserver {
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _untracked = heap::untracked();
         self.check_capacity(index, machine);
+        self.observations.borrow_mut().has_evicted_in_apply |=
+            machine.statistics().evicted_keys_fallback > 0;
         let digest = machine.digest();
         let mut record = LogRecord {
             term,

@@ -654,6 +654,7 @@ impl Model {
 fn is_node_report(call: &Argv) -> bool {
     let is = |at: usize, arg: &[u8]| call.get(at).is_some_and(|actual| actual == arg);
     is(0, b"USED")
+        || is(0, b"MAKEROOM")
         || is(0, b"CONFIGURE")
         || is(0, b"REMOVED")
         || is(0, b"RESUMESCRIPTS")

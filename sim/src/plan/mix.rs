@@ -108,6 +108,10 @@ pub enum WorkloadKind {
     Cache,
     /// Cache entries that fill the memory that the other workloads leave: `workload/cache.rs`.
     LargeEntries,
+    /// Chat histories, large values and large transactions on full nodes: `workload/histories.rs`.
+    Histories,
+    /// Reads of keys that must not be evicted: `workload/histories.rs`. It needs `Histories`.
+    HotKeys,
     /// High-numbered databases, stream trimming and the settings that they depend on:
     /// `workload/settings.rs`.
     Settings,
@@ -252,7 +256,10 @@ impl WorkloadMix {
         !self.kinds.iter().any(|kind| {
             matches!(
                 kind,
-                WorkloadKind::Generated | WorkloadKind::Oversized | WorkloadKind::Settings
+                WorkloadKind::Generated
+                    | WorkloadKind::Oversized
+                    | WorkloadKind::Settings
+                    | WorkloadKind::Histories
             )
         })
     }

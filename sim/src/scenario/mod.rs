@@ -38,6 +38,7 @@ mod full_disk;
 mod full_memory;
 pub(crate) mod interrupted_formation;
 mod jobs;
+mod large_requests;
 mod leader_without_quorum;
 mod leases;
 mod lock_under_gc;
@@ -242,6 +243,11 @@ pub const ALL: &[Scenario] = &[
         description: "swarm faults with a flood of lock-like cache entries and expiring lists, alongside a \
              lock and a queue",
         plan: full_cache::plan,
+    },
+    Scenario {
+        name: "large-requests",
+        description: "large values and transactions on nodes that are full of chat histories",
+        plan: large_requests::plan,
     },
     Scenario {
         name: "oversized",

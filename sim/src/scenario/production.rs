@@ -174,8 +174,8 @@ fn full_cluster(seed: u64, nodes: u64) -> Plan {
 pub(super) fn use_full_cache(header: &mut PlanHeader) {
     header.maxmemory = LARGE_MAXMEMORY;
     header.snapshot_log_bytes *= 4; // each snapshot is much larger than usual
-    // Large values that cannot be evicted would leave no room for the cache, and others meet the
-    // known problem `large-requests`.
+    // Large values that cannot be evicted would leave no room for the cache. `LargeEntries` has
+    // those that can.
     (header.mix.kilobytes, header.mix.large_values) = (false, false);
     header.mix.kinds.retain(|kind| *kind != WorkloadKind::Locks);
     header.mix.kinds.push(WorkloadKind::Locks);

@@ -37,9 +37,22 @@ pub(super) async fn use_large_entries(client: &mut WorkloadClient) {
     let request = match client.rng.below(10) {
         0..2 => Request::command([b"STRLEN", &key]),
         2 => Request::command([b"SET", &key, &value, b"NX", b"PX", b"60000"]),
+        3 if client.rng.chance(5) => large_request(client, &key),
         _ => large_entry_request(client),
     };
     client.call(request).await;
+}
+
+/// Returns one value, or a transaction of many, that takes a sixth of the cache.
+fn large_request(client: &mut WorkloadClient, key: &[u8]) -> Request {
+    let count = client.rng.pick(&[1, 40]);
+    let offset = (LARGE_MAXMEMORY / 6 / count).to_string();
+    let calls = (0..count).flat_map(|number| {
+        let key = [b"page:{", key, b"}", number.to_string().as_bytes()].concat();
+        let write = argv([b"SETRANGE", &key, offset.as_bytes(), &client.unique_value()]);
+        [write, argv([b"PEXPIRE", &key, b"60000"])]
+    });
+    Request::Transaction(calls.collect())
 }
 
 /// Returns about how many large entries fit in all Raft groups together.

@@ -15,6 +15,7 @@ mod feeds;
 mod fences;
 pub mod fields;
 mod generated;
+mod histories;
 mod jobs;
 mod limiter;
 mod locks;
@@ -119,6 +120,7 @@ pub struct ClientProgress {
     has_set_queue_rules: bool,
     consumer: feeds::Consumer,
     has_created_indexes: bool,
+    has_backlog: bool,
 }
 
 /// A simulated client that runs the workloads.
@@ -214,6 +216,10 @@ impl WorkloadClient {
         if self.at.0 == 1 && self.mix.kinds.contains(&WorkloadKind::LargeEntries) {
             return cache::fill_cache(self).await;
         }
+        if !self.progress.has_backlog && self.mix.kinds.contains(&WorkloadKind::Histories) {
+            self.progress.has_backlog = true;
+            return histories::prepare(self).await;
+        }
         match self.rng.pick(&self.mix.kinds) {
             WorkloadKind::Counters => counters::use_counters(self, private_counter).await,
             WorkloadKind::Registers => registers::use_registers(self).await,
@@ -232,6 +238,8 @@ impl WorkloadClient {
             WorkloadKind::Oversized => oversized::send_oversized(self).await,
             WorkloadKind::Cache => cache::use_cache(self).await,
             WorkloadKind::LargeEntries => cache::use_large_entries(self).await,
+            WorkloadKind::Histories => histories::write_histories(self).await,
+            WorkloadKind::HotKeys => histories::read_hot_keys(self).await,
             WorkloadKind::Settings => settings::use_settings(self).await,
             WorkloadKind::Discovery => discovery::discover_leader(self).await,
             WorkloadKind::Fences => fences::use_fencing_tokens(self).await,

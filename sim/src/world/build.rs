@@ -321,6 +321,8 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     } else if header.mix.kinds.contains(&WorkloadKind::LargeEntries) {
         policies.extend(volatile);
         COUNTED_KEYS.clone_into(&mut protected);
+    } else if header.mix.kinds.contains(&WorkloadKind::HotKeys) {
+        policies.truncate(1);
     }
     let policy = policies.get(header.seed as usize % policies.len()).copied().unwrap_or_default();
     let settings = [

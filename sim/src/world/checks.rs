@@ -74,6 +74,12 @@ impl FinishedRun<'_> {
             let mut found = closed_connections::check(plan, &it.operations, &it.log);
             found.extend(divergence::check(&it.operations, &observations));
             found.extend(messages::check(plan, &it.operations, &it.subscriptions, &it.log));
+            if observations.has_evicted_in_apply
+                && plan.header.mix.kinds.contains(&WorkloadKind::HotKeys)
+            {
+                let text = "a request evicted keys by itself instead of waiting for the leader";
+                found.push(Violation::new("eviction", text.to_owned()));
+            }
             if is_modeled {
                 found.extend(final_state::check(&it.log, &observations.final_states));
             }

@@ -550,7 +550,7 @@ pub(super) const fn pop_event(end: ListEnd) -> &'static str {
 /// Pops one element. Returns `None` if the list does not exist.
 pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: ListEnd) -> Result<Option<Vec<u8>>> {
     let budget = tx.budget();
-    tx.edit(key, pop_event(end), |list: &mut List| {
+    let popped = tx.edit(key, pop_event(end), |list: &mut List| {
         // Looking up the element costs as much as popping it, so only check its size when the
         // budget is tight.
         let fits = budget.would_fit(list.bytes()) || {
@@ -563,7 +563,8 @@ pub(super) fn pop_one(tx: &mut Txn<'_>, key: &[u8], end: ListEnd) -> Result<Opti
         }
         let has_changed = element.is_some();
         (element, has_changed)
-    })
+    })?;
+    Ok(popped.inspect(|_| tx.record_pop(key)))
 }
 
 /// Pops up to `count` elements and returns them in pop order. Returns `None` if the list does not
@@ -578,7 +579,7 @@ pub(super) fn pop_many(
         return Ok(None);
     }
     let budget = tx.budget();
-    tx.edit(key, pop_event(end), |list: &mut List| {
+    let popped = tx.edit(key, pop_event(end), |list: &mut List| {
         let (length, taken) = (list.len(), count.min(list.len()));
         let elements = match end {
             ListEnd::Left => list.iter_from(0),
@@ -592,7 +593,11 @@ pub(super) fn pop_many(
             ListEnd::Right => list.trim(0, length - taken),
         }
         (Some(elements), taken > 0)
-    })
+    })?;
+    if count > 0 {
+        tx.record_pop(key);
+    }
+    Ok(popped)
 }
 
 /// Pops an element from `from` and pushes it to `to`, which may be the same list. Returns `None` if
@@ -617,6 +622,7 @@ pub(super) fn move_one(
             ((), true)
         })?;
         tx.notify(EventClass::List, pop_event(from_end), from);
+        tx.record_queues([from, to]);
         return Ok(element);
     }
     tx.edit(to, push_event(to_end), |list: &mut List| {
@@ -625,6 +631,7 @@ pub(super) fn move_one(
     })?;
     tx.wake(to);
     let element = pop_one(tx, from, from_end)?;
+    tx.record_queues([from, to]);
     tx.count_two_changes_as_one();
     Ok(element)
 }

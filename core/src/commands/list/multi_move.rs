@@ -160,6 +160,7 @@ impl<'a> ListMove<'a> {
             pop_many(tx, from, from_end, count)?;
             tx.wake(to);
         }
+        tx.record_queues([from, to]);
         Ok(Some(bulk_array(moved)))
     }
 }

@@ -22,6 +22,8 @@ pub(crate) const ADDRESS_PARAMETER: &[u8] = b"announced";
 /// The bytes may be followed by the ids of the voters, separated by spaces. Without voters, the
 /// node is never too small.
 pub(crate) const CAPACITY_PARAMETER: &[u8] = b"room-bytes";
+/// The parameter with which a node announces whether it can place memory in a file: `yes` or `no`.
+pub(crate) const SPILL_PARAMETER: &[u8] = b"can-spill";
 
 static SET: CommandSpec<Handler> = local_commands::CONFIG_SET.with_handler(Handler::Write(set));
 
@@ -38,7 +40,7 @@ pub(crate) fn changes_settings(argv: &[&[u8]]) -> bool {
 }
 
 fn is_setting(name: &[u8]) -> bool {
-    name != ADDRESS_PARAMETER && name != CAPACITY_PARAMETER
+    ![ADDRESS_PARAMETER, CAPACITY_PARAMETER, SPILL_PARAMETER].contains(&name)
 }
 
 /// Applies all settings or none. The value of `requirepass` is encoded by [`Users::from_password`],

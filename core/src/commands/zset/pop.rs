@@ -36,7 +36,7 @@ pub(in crate::commands) fn pop(
     let event = if end == ZsetEnd::Lowest { "zpopmin" } else { "zpopmax" };
     let budget = tx.budget();
     tx.expect_edits(count);
-    tx.edit(key, event, |zset: &mut Zset| {
+    let popped = tx.edit(key, event, |zset: &mut Zset| {
         let (length, count) = (zset.len(), count.min(zset.len()));
         let members = match end {
             ZsetEnd::Lowest => zset.as_ref().iter_from(0),
@@ -56,7 +56,11 @@ pub(in crate::commands) fn pop(
         let from = if end == ZsetEnd::Lowest { 0 } else { length - count };
         zset.remove_range(from, from + count);
         (popped, count > 0)
-    })
+    })?;
+    if !popped.is_empty() {
+        tx.record_pop(key);
+    }
+    Ok(popped)
 }
 
 /// Returns the first of `keys` that exists.

@@ -2,20 +2,20 @@
 //!
 //! ```text
 //! item = flags u8 · key length · value length, or index of the external value
-//!      · [TTL class u8] · revision u64 · [fencing token u64] · [expires at u64] · key · [value]
+//!      · [role u8] · revision u64 · [fencing token u64] · [expires at u64] · key · [value]
 //! ```
 //!
 //! Lengths are varints with 7 bits per byte, least significant first. The other numbers have a
 //! fixed width, because an item is decoded several times per command. The fencing token is present
 //! only if it differs from the revision, the expiry time only if the key has a deadline, and the
-//! TTL class only if the key is lock-like.
+//! role only if the key has one.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{ExternalValues, UNREADABLE};
 use crate::base::stamp::NEVER;
-use crate::types::value::{InlineValue, Record, TtlClass};
+use crate::types::value::{InlineValue, KeyRole, Record};
 use crate::types::{put_length, split_length};
 
 /// The maximum size of an item's flags, lengths and metadata.
@@ -25,12 +25,12 @@ const HAS_DEADLINE: u8 = 2;
 const IS_EXTERNAL: u8 = 4;
 const IS_HASH: u8 = 8;
 const IS_ZSET: u8 = 16;
-const IS_LOCK: u8 = 32;
+const HAS_ROLE: u8 = 32;
 const IS_SET: u8 = 64;
 /// A set of integers.
 const IS_INTS: u8 = IS_SET | IS_HASH;
 const ENCODING_MASK: u8 = IS_HASH | IS_ZSET | IS_SET;
-const FLAGS_MAX: u8 = HAS_FENCING_TOKEN | HAS_DEADLINE | IS_EXTERNAL | IS_LOCK | ENCODING_MASK;
+const FLAGS_MAX: u8 = HAS_FENCING_TOKEN | HAS_DEADLINE | IS_EXTERNAL | HAS_ROLE | ENCODING_MASK;
 
 /// The fields of an item as they are stored in the arena.
 pub(super) struct EncodedItem<'a> {
@@ -38,7 +38,7 @@ pub(super) struct EncodedItem<'a> {
     pub(super) expires_at: u64,
     pub(super) modified_revision: u64,
     pub(super) fencing_token: u64,
-    pub(super) lock_ttl: Option<TtlClass>,
+    pub(super) role: Option<KeyRole>,
     /// The inline value, or the index of the external value.
     pub(super) value: Result<InlineValue<'a>, u32>,
     /// The total encoded size in bytes.
@@ -93,27 +93,27 @@ impl<'a> EncodedItem<'a> {
     /// is unchanged.
     #[inline]
     pub(super) fn take_record(&self, external: &mut Option<Box<ExternalValues>>) -> Record {
-        let Self { expires_at, modified_revision, fencing_token, lock_ttl, .. } = *self;
+        let Self { expires_at, modified_revision, fencing_token, role, .. } = *self;
         let value = match self.value {
             Ok(inline) => inline.to_value(),
             Err(number) => {
                 external.as_mut().and_then(|external| external.take(number)).expect(UNREADABLE)
             }
         };
-        Record { value, expires_at, modified_revision, fencing_token, lock_ttl }
+        Record { value, expires_at, modified_revision, fencing_token, role }
     }
 
     /// Prepares `record` for encoding, with an empty key. A value that cannot be stored inline is
     /// moved to `external`.
     #[inline]
     pub(super) fn of(record: &'a mut Record, external: &mut Option<Box<ExternalValues>>) -> Self {
-        let Record { expires_at, modified_revision, fencing_token, lock_ttl, .. } = *record;
+        let Record { expires_at, modified_revision, fencing_token, role, .. } = *record;
         let value = if InlineValue::of(&record.value).is_some() {
             Ok(InlineValue::of(&record.value).expect("the value can be stored inline"))
         } else {
             Err(external.get_or_insert_default().put(core::mem::take(&mut record.value)))
         };
-        Self { key: &[], expires_at, modified_revision, fencing_token, lock_ttl, value, size: 0 }
+        Self { key: &[], expires_at, modified_revision, fencing_token, role, value, size: 0 }
     }
 
     /// Decodes the item at the start of `bytes`. Returns `None` if it is corrupt. Inlined because
@@ -128,10 +128,10 @@ impl<'a> EncodedItem<'a> {
             Some(length)
         };
         let (key, value) = (length()?, length()?);
-        let mut lock_ttl = None;
-        if flags & IS_LOCK != 0 {
-            let (class, remaining) = rest.split_first()?;
-            (lock_ttl, rest) = (TtlClass::from_byte(*class), remaining);
+        let mut role = None;
+        if flags & HAS_ROLE != 0 {
+            let (byte, remaining) = rest.split_first()?;
+            (role, rest) = (KeyRole::from_byte(*byte), remaining);
         }
         let modified_revision = number(&mut rest)?;
         let fencing_token =
@@ -155,7 +155,7 @@ impl<'a> EncodedItem<'a> {
             return None;
         };
         let size = bytes.len() - rest.len();
-        Some(Self { key, expires_at, modified_revision, fencing_token, lock_ttl, value, size })
+        Some(Self { key, expires_at, modified_revision, fencing_token, role, value, size })
     }
 
     /// Returns the flags, and the length of the inline value or the index of the external value.
@@ -172,7 +172,7 @@ impl<'a> EncodedItem<'a> {
             Ok(InlineValue::Ints(_)) => IS_INTS,
             Err(_) => IS_EXTERNAL,
         };
-        let lock = if self.lock_ttl.is_some() { IS_LOCK } else { 0 };
+        let lock = if self.role.is_some() { HAS_ROLE } else { 0 };
         let length = self.value.map_or_else(|number| number as usize, |value| value.bytes().len());
         (fencing_token | deadline | encoding | lock, length)
     }
@@ -196,8 +196,8 @@ impl<'a> EncodedItem<'a> {
         bytes[layout.size - value.len()..layout.size].copy_from_slice(value);
         let metadata_offset = layout
             .write_metadata((self.expires_at, self.modified_revision, self.fencing_token), bytes);
-        if let Some(class) = self.lock_ttl {
-            bytes[metadata_offset - 1] = class.byte();
+        if let Some(role) = self.role {
+            bytes[metadata_offset - 1] = role.byte();
         }
     }
 
@@ -210,8 +210,8 @@ impl<'a> EncodedItem<'a> {
         out.push(flags);
         put_length(out, self.key.len());
         put_length(out, length);
-        if let Some(class) = self.lock_ttl {
-            out.push(class.byte());
+        if let Some(role) = self.role {
+            out.push(role.byte());
         }
         out.extend_from_slice(&self.modified_revision.to_le_bytes());
         if flags & HAS_FENCING_TOKEN != 0 {

@@ -25,11 +25,14 @@ use encoding::EncodedItem;
 use index::{SlotIndex, fit_capacity, release_capacity};
 
 use super::arena::{Arena, moved};
+use super::classes::EvictionClass;
 use crate::base::budget::grow;
 use crate::base::key_hash::hash_of;
 use crate::base::prefetch::{prefetch, prefetch_prefix};
 use crate::types::FreeQueue;
-use crate::types::value::{InlineValue, Item, ItemRef, Record, RecordRef, Value, ValueRef};
+use crate::types::value::{
+    InlineValue, Item, ItemRef, KeyRole, Record, RecordRef, Value, ValueRef,
+};
 
 /// Slots per group. Large enough that partly filled segments waste little memory, and small enough
 /// for a one-byte index.
@@ -42,13 +45,37 @@ pub(crate) const UNREADABLE: &str =
 /// The item size that prefetching assumes.
 const ITEM_BYTES_PREFETCHED: usize = 112;
 
+/// What eviction needs to know about a key. It is stored apart from the item, so that sampling reads
+/// little memory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EvictionData {
+    /// An array of bytes needs no padding.
+    lru_word: Cell<[u8; 4]>,
+    class: EvictionClass,
+}
+
+impl EvictionData {
+    /// Returns the key's LRU or LFU data, which is local to this node.
+    pub(crate) const fn lru_word(&self) -> u32 {
+        u32::from_le_bytes(self.lru_word.get())
+    }
+
+    pub(crate) fn set_lru_word(&self, word: u32) {
+        self.lru_word.set(word.to_le_bytes());
+    }
+
+    pub(crate) const fn class(&self) -> EvictionClass {
+        self.class
+    }
+}
+
 /// The data of a slot other than its index.
 #[derive(Debug, Default)]
 #[repr(align(64))] // one cache line
 pub(crate) struct Slot {
     external: Option<Box<ExternalValues>>,
-    /// The LRU word of each item, by position. Trailing entries may be missing.
-    lru_words: Vec<Cell<u32>>,
+    /// One element for each item, by position.
+    eviction_data: Vec<EvictionData>,
     /// The revision of the last deletion. WATCH on a missing key compares against it.
     pub(crate) deleted_at: u64,
     /// Sum of the digest terms of this slot.
@@ -136,7 +163,7 @@ impl SlotGroup {
             let external = slot.external.as_mut().map(|it| {
                 Box::new(ExternalValues { values: moved(&mut it.values), free: it.free.clone() })
             });
-            let new = Slot { external, lru_words: moved(&mut slot.lru_words), ..*slot };
+            let new = Slot { external, eviction_data: moved(&mut slot.eviction_data), ..*slot };
             old.slots.push((old_index, core::mem::replace(slot, new)));
         }
         self.arena.reallocate(number, GROUP_SLOTS, &mut old.segments)
@@ -234,7 +261,7 @@ impl ExternalValues {
 
 impl Slot {
     pub(crate) const EMPTY: Self =
-        Self { external: None, lru_words: Vec::new(), deleted_at: 0, digest: 0 };
+        Self { external: None, eviction_data: Vec::new(), deleted_at: 0, digest: 0 };
 
     fn external(&self, number: u32) -> Option<&Value> {
         self.external.as_ref()?.values.get(number as usize)
@@ -249,13 +276,8 @@ impl Slot {
         self.external.as_mut()?.values.pop()
     }
 
-    /// Sets the LRU word of the item at `position`.
-    pub(crate) fn set_lru_word(&mut self, position: usize, word: u32) {
-        if self.lru_words.len() <= position {
-            fit_capacity(&mut self.lru_words, position + 1);
-            self.lru_words.resize(position + 1, Cell::new(0));
-        }
-        self.lru_words[position].set(word);
+    pub(super) fn set_class(&mut self, position: usize, class: EvictionClass) {
+        self.eviction_data[position].class = class;
     }
 }
 
@@ -282,9 +304,9 @@ impl<'a> SlotRef<'a> {
         self.encoded_at(self.index().address(position))
     }
 
-    /// The LRU word of an item.
-    pub(super) fn lru_word(self, position: usize) -> Option<&'a Cell<u32>> {
-        self.group.slots[usize::from(self.number)].lru_words.get(position)
+    /// Returns the eviction data of the items, by position.
+    pub(super) fn eviction_data(self) -> &'a [EvictionData] {
+        &self.group.slots[usize::from(self.number)].eviction_data
     }
 
     /// Prefetch stage 1: the index. Each stage reads the memory that the previous one prefetched.
@@ -340,11 +362,10 @@ impl<'a> SlotRef<'a> {
                 ValueRef::External(self.group.slots[usize::from(self.number)].external(number)?)
             }
         };
-        let EncodedItem { key, expires_at, modified_revision, fencing_token, lock_ttl, .. } =
-            encoded;
+        let EncodedItem { key, expires_at, modified_revision, fencing_token, role, .. } = encoded;
         Some(ItemRef {
             key,
-            record: RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl },
+            record: RecordRef { value, expires_at, modified_revision, fencing_token, role },
         })
     }
 
@@ -445,12 +466,15 @@ impl<'a> SlotMut<'a> {
         let address = arena.put(&bytes);
         arena.return_buffer(bytes);
         index.push(hash_of(hash_key, key), address, hash_at(arena, hash_key));
+        fit_capacity(&mut slot.eviction_data, index.len());
+        slot.eviction_data.push(EvictionData::default());
     }
 
     /// Removes an item and moves the last item to its position.
     pub(crate) fn swap_remove(&mut self, hash_key: [u64; 2], position: usize) -> Item {
-        self.remove_lru_word(position);
         let (index, slot, arena) = self.split();
+        slot.eviction_data.swap_remove(position);
+        release_capacity(&mut slot.eviction_data);
         let address = index.address(position);
         index.swap_remove(position, hash_at(arena, hash_key));
         let encoded = EncodedItem::read(arena.at(address)).expect(UNREADABLE);
@@ -472,26 +496,12 @@ impl<'a> SlotMut<'a> {
         }
         let (index, _, arena) = self.split();
         index.swap(position, last, hash_at(arena, hash_key));
-        if self.lru_words.len() == last {
-            let moved = self.lru_words.get(position).cloned().unwrap_or_default();
-            self.lru_words.push(moved);
-        }
-    }
-
-    /// Applies a swap-remove to the LRU words.
-    fn remove_lru_word(&mut self, position: usize) {
-        let last = self.len() - 1;
-        let moved = self.lru_words.get(last).map_or(0, Cell::get);
-        if let Some(word) = self.lru_words.get(position) {
-            word.set(moved);
-        }
-        self.lru_words.truncate(last);
-        release_capacity(&mut self.lru_words);
+        self.eviction_data.swap(position, last);
     }
 
     /// Sets the LRU word of every item to `word`.
     pub(crate) fn reset_lru_words(&mut self, word: u32) {
-        self.lru_words.iter().for_each(|lru_word| lru_word.set(word));
+        self.eviction_data.iter().for_each(|data| data.set_lru_word(word));
     }
 
     /// Replaces the record of an item, and returns the old one.
@@ -502,14 +512,14 @@ impl<'a> SlotMut<'a> {
 
     /// Like [`Self::replace`], for a string that is short enough to be stored inline.
     pub(crate) fn replace_with_string(&mut self, position: usize, record: RecordRef<'_>) -> Record {
-        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } = record;
+        let RecordRef { value, expires_at, modified_revision, fencing_token, role } = record;
         let value = Ok(InlineValue::String(value.flat_bytes()));
         self.replace_with(position, |_| EncodedItem {
             key: &[],
             expires_at,
             modified_revision,
             fencing_token,
-            lock_ttl,
+            role,
             value,
             size: 0,
         })
@@ -555,6 +565,15 @@ impl<'a> SlotMut<'a> {
         self.store_encoded(position, size, bytes);
     }
 
+    /// Sets the role of an item.
+    pub(super) fn set_role(&mut self, position: usize, role: Option<KeyRole>) {
+        let mut bytes = self.group.arena.take_buffer();
+        let before = self.encoded(position);
+        let size = before.size;
+        EncodedItem { role, ..before }.write(&mut bytes);
+        self.store_encoded(position, size, bytes);
+    }
+
     /// Truncates or zero-pads a string to `length`, and writes `bytes` at `offset`. The metadata is
     /// unchanged.
     pub(crate) fn edit_string(
@@ -564,7 +583,7 @@ impl<'a> SlotMut<'a> {
         offset: usize,
         bytes: &[u8],
     ) {
-        let EncodedItem { expires_at, modified_revision, fencing_token, lock_ttl, value, .. } =
+        let EncodedItem { expires_at, modified_revision, fencing_token, role, value, .. } =
             self.encoded(position);
         let mut string = match value.map(|inline| inline.bytes().to_vec()) {
             Ok(string) => string,
@@ -585,7 +604,7 @@ impl<'a> SlotMut<'a> {
         let value = Value::Growing(Box::new(string));
         self.replace(
             position,
-            Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
+            Record { value, expires_at, modified_revision, fencing_token, role },
         );
     }
 
@@ -640,7 +659,7 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
     use crate::base::stamp::NEVER;
-    use crate::types::value::{TtlClass, tag};
+    use crate::types::value::tag;
     use crate::types::{Hash, List, Zset};
 
     const HASH_KEY: [u64; 2] = [3, 4];
@@ -667,8 +686,8 @@ mod tests {
         };
         let expires_at = if rng.below(2) == 0 { NEVER } else { round };
         let fencing_token = if rng.below(2) == 0 { round } else { rng.next() };
-        let lock_ttl = TtlClass::of(round).filter(|_| rng.below(4) == 0);
-        Record { value, expires_at, modified_revision: round, fencing_token, lock_ttl }
+        let role = KeyRole::lock(round).filter(|_| rng.below(4) == 0);
+        Record { value, expires_at, modified_revision: round, fencing_token, role }
     }
 
     /// Key, type tag, value bytes and metadata.
@@ -705,7 +724,7 @@ mod tests {
                     let (_, tag, bytes, _) = &model[position];
                     assert_eq!(
                         (old.value.tag(), ValueRef::External(&old.value).flat_bytes()),
-                        (*tag & !tag::LOCK, &**bytes)
+                        (*tag & !tag::HAS_ROLE, &**bytes)
                     );
                     model[position] = summarize(&slot.as_ref().item(position));
                 }
@@ -715,7 +734,9 @@ mod tests {
                     expected.3 =
                         [round, round + 1, slot.as_ref().item(position).record.fencing_token];
                 }
-                4 if position < model.len() && model[position].1 & !tag::LOCK == tag::STRING => {
+                4 if position < model.len()
+                    && model[position].1 & !tag::HAS_ROLE == tag::STRING =>
+                {
                     let string = &mut model[position].2;
                     let length = string.len() + rng.below(40) as usize;
                     let offset = rng.below(length as u64 + 1) as usize;
@@ -731,9 +752,8 @@ mod tests {
             }
             rounds_by_layout[usize::from(slot.as_ref().index().has_table())] += 1;
             if round % 64 == 0 {
-                assert!(
-                    slot.as_ref().items().map(|item| summarize(&item)).eq(model.iter().cloned())
-                );
+                let items = slot.as_ref().items().map(|item| summarize(&item));
+                assert!(items.eq(model.iter().cloned()));
                 for (position, (key, ..)) in model.iter().enumerate() {
                     assert_eq!(slot.as_ref().find(hash_of(HASH_KEY, key), key), Some(position));
                 }

@@ -522,7 +522,8 @@ fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> Result<()> {
         let omits_indexes = is_injected(Canary::IndexEntriesNotReserved);
         state.stored_bytes() - if omits_indexes { state.indexes.used_bytes() } else { 0 }
     };
-    let (start, before, was_full) = (state.savepoint(), stored_bytes(state), state.is_full());
+    let (start, before, was_full) =
+        (state.savepoint(), stored_bytes(state), state.is_full() || state.exceeds_slack());
     load_slots(state, &bytes, &batch.slots(), LoadPurpose::Stage(time_shift(batch)))?;
     let memory_bytes = stored_bytes(state).saturating_sub(before);
     let exceeds_limit = state.memory_limit().is_some_and(|limit| state.used_bytes() > limit);

@@ -37,23 +37,23 @@ pub(crate) struct Backfill {
     pub(crate) shortage: Option<MemoryConditions>,
 }
 
-/// The conditions that decide whether a step of a backfill fits in memory.
+/// The conditions under which a step of a backfill did not fit in memory.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_field_names)] // the suffix is the unit
 pub(crate) struct MemoryConditions {
     pub(crate) free_bytes: u64,
     /// The size of the key that the step has to index.
     pub(crate) key_bytes: u64,
-    /// Grows with the set of keys that the policy may evict.
-    pub(crate) eviction_scope: u64,
+    /// The memory that the step had asked for when it failed. It may need more.
+    pub(crate) needed_bytes: u64,
 }
 
 impl MemoryConditions {
-    /// Returns whether a step that has failed under these conditions is likely to fail `now` too. A
-    /// failure can be expensive, so small improvements do not count.
-    pub(crate) const fn persist(self, now: Self) -> bool {
-        now.free_bytes - now.free_bytes / 16 <= self.free_bytes
-            && now.key_bytes >= self.key_bytes - self.key_bytes / 16
-            && now.eviction_scope <= self.eviction_scope
+    /// Returns whether the step is likely to fail with this memory and size of its key too. A failure
+    /// can be expensive, so small improvements do not count.
+    pub(crate) const fn persist(self, free_bytes: u64, key_bytes: u64) -> bool {
+        free_bytes - free_bytes / 16 <= self.free_bytes
+            && key_bytes >= self.key_bytes - self.key_bytes / 16
     }
 }
 

@@ -221,7 +221,7 @@ mod tests {
             expires_at: NEVER,
             modified_revision: 1,
             fencing_token: 1,
-            lock_ttl: None,
+            role: None,
         };
         let (item, source) = (&ItemRef { key: b"k", record }, &Source::of(record.value).unwrap());
         let status = |damage: fn(&mut Schema)| {

@@ -2,49 +2,46 @@
 //!
 //! The leader chooses victims from its local usage data (`state/local/lru.rs`) and writes them to
 //! the log. Every replica then removes the same keys, skipping any that were modified or became
-//! protected in the meantime. Queues without a TTL, a limited share of lock-like keys
-//! (`keyspace/locks.rs`) and keys that match `evict-protect-keys` are protected. So are BSETNX
-//! locks and the streams of feeds.
+//! protected in the meantime. `keyspace/classes.rs` sorts the keys into classes, and `protection.rs`
+//! decides which of those may be evicted.
+//!
+//! The leader evicts until the data is within its limit, and until the *room* is free that gateways
+//! and backfills have asked for.
 
 mod patterns;
+mod protection;
 mod victims;
 
 pub(crate) use patterns::KeyPatterns;
-pub(crate) use victims::VictimSearch;
+pub(super) use protection::class_rules;
+pub(crate) use victims::{Chooser, VictimSearch};
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+use protection::{Protection, ProtectionLimits};
+
 use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
-use super::tables::feeds::find_feed;
+use super::tables::indexes::room_for_backfills;
 use super::{Replicated, State};
 use crate::base::budget::NAME_COPIES;
 use crate::base::canary::{Canary, is_injected};
-use crate::base::cost::Work;
 use crate::base::coverage::{self, Mark};
-use crate::base::rng::Rng;
-use crate::base::stamp::NEVER;
 use crate::keyspace::changed_keys::INDEXED_DB;
-use crate::keyspace::locks::{self, LockLike};
-use crate::keyspace::{Database, ItemClass, Location, STAGING_DB};
-use crate::types::value::{KEY_OVERHEAD_BYTES, TtlClass};
+use crate::keyspace::classes::EvictionClass;
+use crate::keyspace::{Database, Location, locks};
+use crate::types::value::KEY_OVERHEAD_BYTES;
 
 /// When the policy allows eviction, writes are still accepted while eviction catches up. The data
 /// may exceed the limit by `limit / SLACK_DIVISOR`, clamped to `SLACK_BYTES`.
 const SLACK_DIVISOR: u64 = 16;
 const SLACK_BYTES: RangeInclusive<u64> = 8 << 20..=64 << 20;
 
-/// The exhausted flag is cleared once the data is at least `limit / RECOVERY_DIVISOR` below the
-/// limit.
-pub(super) const RECOVERY_DIVISOR: u64 = 64;
-
-/// The number of keys sampled per victim when evicting to make room for a large request.
-const SAMPLES_FOR_REQUEST: usize = 5;
-/// When evicting to make room for a large request, values above this size are evicted last.
-const LARGE_VALUE_BYTES: u64 = 1 << 20;
+/// The leader frees `1 / MARGIN_DIVISOR` of the headroom in addition to any room, for the small
+/// writes that arrive meanwhile.
+const MARGIN_DIVISOR: u64 = 12;
 
 /// `maxmemory-policy`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,16 +118,6 @@ impl EvictionPolicy {
     }
 }
 
-/// Whether a key may be evicted.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Protection {
-    Evictable,
-    /// Evicted only if a write would otherwise be refused.
-    LastResort,
-    /// Never evicted.
-    Protected,
-}
-
 /// A key that the leader has chosen for eviction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victim {
@@ -145,8 +132,14 @@ pub struct Victim {
     pub bytes: u64,
 }
 
-/// Returns the arguments of the `EVICT` call for `victims`, which must all be in one database. An
-/// empty list reports that no key can be evicted.
+impl Victim {
+    /// Calls [`confirm_victim`].
+    pub(crate) fn confirm(&self, state: &Replicated) -> Option<Location> {
+        confirm_victim(state, self.db.into(), &self.key, u64::from_le_bytes(self.revision))
+    }
+}
+
+/// Returns the arguments of the `EVICT` call for `victims`, which must all be in one database.
 pub fn evict_argv(victims: &[Victim]) -> Vec<&[u8]> {
     let pairs = victims.iter().flat_map(|victim| [&victim.key[..], &victim.revision]);
     core::iter::once(EVICT).chain(pairs).collect()
@@ -161,8 +154,9 @@ pub(crate) const USED: &[u8] = b"USED";
 /// The capacity of a node that is merely down still counts, because that node must be able to hold
 /// the state when it comes back.
 pub const REMOVED: &[u8] = b"REMOVED";
-/// The internal command that a node uses to request eviction when it lacks memory for a large
-/// request or reply that can fit. Its argument is the number of bytes in decimal.
+/// The internal command with which a node asks the leader to keep memory free for its large requests
+/// and replies. The argument is the number of bytes in decimal. It holds until the node's next
+/// `MAKEROOM` or large request is applied, and is ignored if eviction cannot provide that much.
 pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
 impl Replicated {
@@ -185,20 +179,30 @@ impl Replicated {
         })
     }
 
-    /// Returns whether commands that may need more memory are being rejected. If the policy allows
-    /// eviction, this happens only when nothing is left to evict, or when eviction has fallen so
-    /// far behind that a node would run out of memory.
+    /// Returns whether commands that may need more memory are being rejected, because the keys that
+    /// cannot be evicted exceed the limit.
     pub fn is_full(&self) -> bool {
         let Some(limit) = self.memory_limit() else { return false };
         // A limit that is too small for a single key counts as exceeded even when there are no
         // keys. Applications use `maxmemory 1` to test their OOM handling.
-        let used = self.used_bytes().max(KEY_OVERHEAD_BYTES);
-        used > limit
-            && (!self.settings().policy().evicts()
-                || used >= self.exhausted_at
-                || self
-                    .capacity_for_keys()
-                    .is_some_and(|capacity| used > capacity + self.slack(capacity)))
+        let excess = self.used_bytes().saturating_sub(limit);
+        let ordinary = self.keyspace.class_usage()[EvictionClass::Ordinary as usize].bytes;
+        self.configured_limit() < Some(KEY_OVERHEAD_BYTES)
+            || excess > 0
+                && (!self.evicts() || excess > ordinary && excess > self.candidate_bytes())
+    }
+
+    /// Returns false if eviction would remove all other keys for a value of `bytes`, and then still
+    /// not reach the limit.
+    pub(crate) fn can_hold(&self, bytes: u64) -> bool {
+        let needed = || (self.used_bytes() + bytes).saturating_sub(self.candidate_bytes());
+        !self.evicts() || self.memory_limit().is_none_or(|limit| needed() <= limit)
+    }
+
+    /// Returns whether eviction has fallen so far behind that the data has used up its slack above the
+    /// capacity.
+    pub(crate) fn exceeds_slack(&self) -> bool {
+        self.capacity_for_keys().is_some_and(|it| self.used_bytes() > it + self.slack(it))
     }
 
     /// Returns whether data is limited by the capacity of the smallest node rather than by
@@ -215,27 +219,26 @@ impl Replicated {
         if self.settings().policy().evicts() { slack } else { 0 }
     }
 
-    /// Returns the bytes of the keys that the policy may evict. Protected locks and the keys that
-    /// match `evict-protect-keys` are included, because they are not counted separately.
+    /// Estimates the bytes that eviction can free. Unless the result is 0, some key can be evicted.
     pub fn candidate_bytes(&self) -> u64 {
-        let queues = self.keyspace.bytes_of(ItemClass::PersistentQueue);
-        let kept = match self.settings().policy().candidates {
-            Candidates::NoKeys => return 0,
-            Candidates::Volatile => queues + self.keyspace.bytes_of(ItemClass::Persistent),
-            Candidates::All if self.settings().protects_locks_and_queues() => queues,
-            Candidates::All => 0,
-        };
-        self.charged_bytes() - kept
+        if !self.evicts() {
+            return 0;
+        }
+        let limits = ProtectionLimits::of(self);
+        let bytes: u64 = EvictionClass::ALL.map(|class| limits.evictable_bytes(class)).iter().sum();
+        // Indexes and slot tables are not counted by class, so they are assumed to shrink with the keys.
+        let scaled = u128::from(bytes) * u128::from(self.charged_bytes());
+        (scaled / u128::from(self.keyspace.used_bytes().max(1))) as u64
     }
 
-    /// Returns the bytes allowed for each group of protected locks. Slot tables are not subtracted
-    /// from the capacity here, because they can use nearly all of it, which would leave no lock
-    /// protected.
-    pub(crate) fn lock_share(&self) -> u64 {
+    /// Returns the limit of which locks and collections get their shares. Slot tables are not
+    /// subtracted from the capacity here, because they can use nearly all of it, which would leave no
+    /// lock protected.
+    fn limit_for_shares(&self) -> u64 {
         let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
         let capacity =
             self.gateways.min_capacity().map(|bytes| bytes.saturating_sub(self.metadata_bytes()));
-        maxmemory.into_iter().chain(capacity).min().map_or(u64::MAX, locks::share_of)
+        maxmemory.into_iter().chain(capacity).min().unwrap_or(u64::MAX)
     }
 
     /// Returns how far the data may exceed [`Self::memory_limit`], in bytes, while eviction catches
@@ -244,10 +247,18 @@ impl Replicated {
         self.memory_limit().map_or(0, |limit| self.slack(limit))
     }
 
-    /// Returns whether eviction is pending. This is false once the leader has reported that nothing
-    /// is left to evict.
-    pub fn awaits_eviction(&self) -> bool {
-        self.exhausted_at == u64::MAX && self.exceeds_limit()
+    /// Returns the bytes that the leader frees in addition to the room that was asked for.
+    pub fn room_margin(&self) -> u64 {
+        self.headroom() / MARGIN_DIVISOR
+    }
+
+    /// Returns the bytes that the leader must evict for the room that gateways and backfills have
+    /// asked for, including [`Self::room_margin`].
+    pub fn room_shortfall(&self) -> u64 {
+        match self.gateways.room_bytes(None) + room_for_backfills(self) {
+            0 => 0,
+            room => (room + self.room_margin()).saturating_sub(self.free_bytes()),
+        }
     }
 
     /// Returns whether the data exceeds its limit and the policy allows eviction.
@@ -255,17 +266,12 @@ impl Replicated {
         self.evicts() && self.memory_limit().is_some_and(|limit| self.used_bytes() > limit)
     }
 
-    /// Returns whether the leader found nothing to evict and the data has not shrunk since.
-    pub fn is_eviction_exhausted(&self) -> bool {
-        self.used_bytes() >= self.exhausted_at
-    }
-
     /// Returns whether writes are being rejected solely because all eviction candidates are
     /// protected.
     pub fn is_full_of_protected_keys(&self) -> bool {
         let is_volatile = self.settings().policy().is_volatile();
         let has_ttl = |database: &Database| database.deadlines().count() > 0;
-        self.is_eviction_exhausted()
+        self.is_full()
             && self.exceeds_limit()
             && (!is_volatile || self.keyspace.databases().iter().any(has_ttl))
     }
@@ -280,7 +286,9 @@ impl Replicated {
     /// cover locks.
     pub fn lock_like_protection_limit(&self) -> Option<u64> {
         let is_relevant = self.evicts() && self.settings().protects_locks_and_queues();
-        self.memory_limit().filter(|_| is_relevant).map(|_| self.lock_share())
+        self.memory_limit()
+            .filter(|_| is_relevant)
+            .map(|_| locks::share_of(self.limit_for_shares()))
     }
 
     /// Returns whether the policy evicts keys when memory is full.
@@ -288,19 +296,17 @@ impl Replicated {
         self.settings().policy().evicts()
     }
 
-    /// Returns the maximum number of bytes that may be evicted for a request or reply of unknown
-    /// size. Such eviction never takes the data below half of the capacity. Otherwise a request
+    /// Returns the maximum number of bytes that may be evicted for work of unknown size.
+    /// Such eviction never takes the data below half of the capacity. Otherwise a request
     /// that turns out to be too large could empty the cache.
-    pub fn evictable_bytes(&self) -> u64 {
+    pub(crate) fn evictable_bytes(&self) -> u64 {
         self.evictable_for(0)
     }
 
-    /// Returns the most memory that a request can get if all keys that the policy allows are
-    /// evicted. Returns 0 if there is no such key or no limit.
-    pub fn request_bytes_after_eviction(&self) -> u64 {
-        let candidates = self.candidate_bytes();
-        let total = self.total_bytes_max().filter(|_| candidates > 0);
-        total.map_or(0, |total| total.saturating_sub(self.stored_bytes() - candidates))
+    /// Returns what [`Self::free_bytes`] would be if all keys that can be evicted were gone.
+    pub fn free_bytes_max(&self) -> u64 {
+        let kept = self.stored_bytes() - self.candidate_bytes();
+        self.total_bytes_max().map_or(u64::MAX, |total| total.saturating_sub(kept))
     }
 
     /// Like [`Self::evictable_bytes`], but goes below half of the capacity as far as a request that
@@ -326,51 +332,15 @@ fn eviction_gain(state: &Replicated, location: Location) -> u64 {
     item.used_bytes() + indexed + if tables_count { tables } else { 0 }
 }
 
-/// Depends only on replicated state, so that every replica can verify the leader's choice.
-fn protection(state: &Replicated, location: Location) -> Protection {
-    let (item, settings) = (state.keyspace.item(location), state.settings());
-    let has_ttl = item.record.expires_at != NEVER;
-    let is_candidate = match settings.policy().candidates {
-        Candidates::NoKeys => false,
-        Candidates::All => true,
-        Candidates::Volatile => has_ttl,
-    };
-    let matches_pattern = || settings.protected_keys().matches(item.key);
-    if !is_candidate || matches_pattern() && !is_injected(Canary::ProtectedKeysEvicted) {
-        return Protection::Protected;
-    }
-    if item.record.lock_ttl == Some(TtlClass::FAIR_LOCK) && !is_injected(Canary::FairLockEvicted)
-        || find_feed(state, location.db, item.key).is_some()
-        || location.db == STAGING_DB
-    {
-        return Protection::Protected;
-    }
-    if !settings.protects_locks_and_queues() {
-        return Protection::Evictable;
-    }
-    if let Some(lock) = LockLike::of(&item)
-        && state.keyspace.locks().protects(lock, state.lock_share())
-        && !is_injected(Canary::LocksEvicted)
-    {
-        return if lock.is_token() { Protection::Protected } else { Protection::LastResort };
-    }
-    let may_be_queue = item.record.value.type_name().is_queue();
-    if may_be_queue && (!has_ttl || is_injected(Canary::ExpiringListsKept)) {
-        Protection::Protected
-    } else if may_be_queue && state.waiters.is_blocked_on(location.db, item.key) {
-        // the queue is in use, but blocked readers do not update its LRU word
-        Protection::LastResort
-    } else {
-        Protection::Evictable
-    }
-}
-
 /// Removes a key and counts it as evicted.
 pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
-    let is_lock_like = state.keyspace.item(location).record.lock_ttl.is_some();
-    if is_lock_like && state.settings().protects_locks_and_queues() {
+    let class = state.keyspace.eviction_data(location).class();
+    if matches!(class, EvictionClass::Lock | EvictionClass::LargeLock) {
         coverage::reached(Mark::LockLikeEvicted);
         state.local.counters.evicted_lock_like_keys += 1;
+    } else if class.is_collection() {
+        coverage::reached(Mark::CollectionEvicted);
+        state.local.record_evicted_collection(location.db, key);
     }
     state.local.counters.evicted_keys += 1;
     state.charge_due_item(NAME_COPIES * key.len());
@@ -378,68 +348,20 @@ pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
     notify(state, location.db, EventClass::Evicted, "evicted", key);
 }
 
-/// Returns the location of the key at `rank` across all databases.
-fn location_at(state: &Replicated, mut rank: u64) -> Option<Location> {
-    for (db, database) in state.keyspace.databases().numbered() {
-        let keys = database.key_count() as u64;
-        if rank < keys {
-            return state.keyspace.nth(db, rank as usize);
-        }
-        rank -= keys;
-    }
-    None
-}
-
-/// Samples keys and returns one to evict for a large request: the least recently written key,
-/// or the first to expire. If that key is lock-like, a significantly heavier lock-like key is
-/// preferred. Every replica must make the same choice, so the choice cannot depend on reads.
-pub(crate) fn sample_for_request(
-    state: &Replicated,
-    rng: &mut Rng,
-    spared: &BTreeSet<&[u8]>,
-    protection_max: Protection,
-    work: &Work,
-) -> Option<Location> {
-    let keys = state.keyspace.key_count() as u64;
-    let samples =
-        (0..SAMPLES_FOR_REQUEST).filter_map(|_| location_at(state, rng.below(keys.max(1))));
-    let passes = 1 + state.settings().protected_keys().count();
-    let samples: Vec<Location> = samples
-        .inspect(|location| work.add_bytes(passes * state.keyspace.item(*location).key.len()))
-        .filter(|location| protection(state, *location) <= protection_max)
-        .filter(|sample| !spared.contains(state.keyspace.item(*sample).key))
-        .collect();
-    let by_deadline = state.settings().policy().order == EvictionOrder::SoonestDeadline;
-    let oldest = samples.iter().copied().min_by_key(|location| {
-        let item = state.keyspace.item(*location);
-        // A large value may be the one that the waiting client is reading.
-        let is_large = item.used_bytes() > LARGE_VALUE_BYTES;
-        (is_large, if by_deadline { item.record.expires_at } else { item.record.modified_revision })
-    })?;
-    let lock = |location: Location| LockLike::of(&state.keyspace.item(location));
-    let Some(oldest_lock) = lock(oldest).filter(|_| state.settings().protects_locks_and_queues())
-    else {
-        return Some(oldest);
-    };
-    let weights =
-        samples.into_iter().filter_map(|location| Some((lock(location)?.weight(), location)));
-    let heaviest = weights.filter(|(weight, _)| *weight >= oldest_lock.heavier_weight()).max();
-    Some(heaviest.map_or(oldest, |(_, location)| location))
-}
-
-/// Returns the location of a key that the leader has chosen, unless it has since changed or
-/// become protected.
+/// Returns the location of a key that was chosen for eviction at `revision`, unless it has since
+/// changed or become protected.
 pub(crate) fn confirm_victim(
     state: &Replicated,
     db: usize,
     key: &[u8],
     revision: u64,
-    now: u64,
 ) -> Option<Location> {
-    let (location, item) = state.keyspace.live(db, key, now)?;
+    let (location, item) = state.keyspace.find_item(db, key)?;
+    let is_protected = state.keyspace.eviction_data(location).class() != EvictionClass::Ordinary
+        && ProtectionLimits::of(state).of_key(state, location) == Protection::Protected;
     let has_changed =
         item.record.modified_revision != revision && !is_injected(Canary::ModifiedKeyEvicted);
-    if has_changed || protection(state, location) == Protection::Protected {
+    if has_changed || is_protected || !state.evicts() {
         coverage::reached(Mark::VictimSpared);
         return None;
     }

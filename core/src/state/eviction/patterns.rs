@@ -6,8 +6,7 @@ use alloc::vec::Vec;
 use crate::base::glob;
 use crate::state::settings::InvalidSettingValue;
 
-/// The maximum total size of the patterns, in bytes. Every eviction candidate is matched against
-/// them.
+/// The maximum total size of the patterns, in bytes. Every written key is matched against them.
 const PATTERNS_BYTES_MAX: usize = 4096;
 
 /// Patterns, separated by single spaces.
@@ -33,14 +32,8 @@ impl KeyPatterns {
         }
     }
 
-    /// Whether any pattern matches `key`.
-    pub(crate) fn matches(&self, key: &[u8]) -> bool {
-        self.0.split_ascii_whitespace().any(|pattern| glob::matches(pattern.as_bytes(), key))
-    }
-
-    /// The number of patterns.
-    pub(crate) fn count(&self) -> usize {
-        self.0.split_ascii_whitespace().count()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.split_ascii_whitespace().map(str::as_bytes)
     }
 
     /// The patterns as `CONFIG GET` shows them.

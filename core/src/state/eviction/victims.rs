@@ -1,279 +1,208 @@
-//! The leader's read-only search for keys to evict. It may use node-local data
-//! (`state/local/lru.rs`), because the result is replicated through the log.
+//! The read-only search for keys to evict. It samples the classes that may be evicted, and takes
+//! the keys that the policy ranks first.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
-use super::{EvictionOrder, LockLike, Protection, Victim, eviction_gain, location_at, protection};
-use crate::base::key_hash::SLOTS;
+use super::protection::{Protection, ProtectionLimits};
+use super::{EvictionOrder, Victim, eviction_gain};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::rng::Rng;
 use crate::keyspace::Location;
+use crate::keyspace::classes::{ClassSet, EvictionClass};
 use crate::state::State;
-use crate::state::local::lru::lru_word;
 
-/// The number of keys in one sample.
-const SAMPLE_KEYS: u64 = 24;
-/// A slot with this many more keys than twice the average holds keys that share a hash tag.
-const TAGGED_KEYS_MIN: usize = 8;
-/// The minimum number of evictable keys compared per victim, as in Redis. More samples are taken if
-/// too many keys are protected.
-const COMPARED_MIN: usize = 5;
-/// The maximum number of samples per victim.
-const SAMPLES_MAX: usize = 16;
-/// The maximum number of samples searched for a heavier lock-like key.
-const HEAVIER_SAMPLES_MAX: usize = 4;
-/// The number of keys that each fallback scan examines when sampling finds no victim.
-const SCANNED_MAX: usize = 16_384;
-/// The maximum number of scans before a write is refused. Writes wait for all of them.
-const SCANS_MAX: u64 = 64;
+/// The number of keys that are sampled for each expected victim.
+const SAMPLES_PER_VICTIM: usize = 10;
+/// If the victims are smaller than expected, a search still takes at most one key in this many.
+const SAMPLES_PER_VICTIM_MIN: usize = 4;
+const SAMPLE_KEYS_MIN: usize = 64;
+/// A search ends when the names of its victims reach this size, so that they fit in one proposal.
+const NAME_BYTES_MAX: usize = 128 << 10;
+
+/// Who searches for victims, which decides what the search may know.
+#[derive(Clone, Copy)]
+pub(crate) enum Chooser<'a> {
+    /// The leader logs its choice, so it may use its own record of reads.
+    Leader,
+    /// All replicas search while they apply an entry, so they cannot consider reads. They keep the
+    /// keys with the names in `spared`.
+    AllReplicas { spared: &'a BTreeSet<&'a [u8]> },
+}
+
+/// A sampled key. The greatest one is evicted first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    score: u64,
+    tie_breaker: u64,
+    location: Location,
+}
+
+/// Sampled keys, of which only the best part may be taken.
+struct Sample {
+    candidates: BinaryHeap<Candidate>,
+    /// Set if the sample has all keys of its classes.
+    is_complete: bool,
+    taken: usize,
+}
 
 /// The state of one search for eviction victims.
 pub(crate) struct VictimSearch<'a> {
     state: &'a State,
+    chooser: Chooser<'a>,
     rng: Rng,
-    /// Keys in all databases.
-    keys: u64,
+    /// The limits as they will be once the victims are gone.
+    limits: ProtectionLimits,
     victims: Vec<Victim>,
-    chosen: BTreeSet<Location>,
-    /// A reusable buffer for the scores of one sample.
-    sample: Vec<(Reverse<u64>, Location)>,
-    missing_bytes: u64,
     victims_max: usize,
-    /// The lowest weight for which a search failed to find an unread lock-like key. Searches for
-    /// this or a higher weight are skipped.
-    absent_weight: usize,
+    missing_bytes: u64,
+    name_bytes: usize,
 }
 
 impl<'a> VictimSearch<'a> {
-    /// Creates a search for up to `victims_max` keys with a total size of about `bytes`.
-    pub(crate) fn new(state: &'a State, bytes: u64, victims_max: usize, seed: u64) -> Self {
-        Self {
-            state,
-            rng: Rng::seeded(seed),
-            keys: state.keyspace.key_count() as u64,
-            victims: Vec::new(),
-            chosen: BTreeSet::new(),
-            sample: Vec::new(),
-            missing_bytes: bytes,
-            victims_max,
-            absent_weight: usize::MAX,
-        }
-    }
-
-    /// Returns the victims, or an empty list if no evictable key was found.
-    pub(crate) fn run(mut self) -> Vec<Victim> {
-        if self.keys == 0 {
+    /// Returns up to `victims_max` keys with a total size of about `bytes`. Returns fewer if the
+    /// sample has too few good ones.
+    pub(crate) fn run(
+        state: &'a State,
+        chooser: Chooser<'a>,
+        bytes: u64,
+        victims_max: usize,
+        seed: u64,
+    ) -> Vec<Victim> {
+        if !state.evicts() {
             return Vec::new();
         }
-        if self.order() == EvictionOrder::SoonestDeadline {
-            let soonest = self.soonest();
-            self.choose_from(soonest);
-        } else {
-            while !self.is_done()
-                && let Some(location) = self.best_of_samples()
-            {
-                self.choose(location);
+        let mut search = Self {
+            state,
+            chooser,
+            rng: Rng::seeded(seed),
+            limits: ProtectionLimits::of(state),
+            victims: Vec::new(),
+            victims_max,
+            missing_bytes: bytes,
+            name_bytes: 0,
+        };
+        let protections = EvictionClass::ALL.map(|class| search.limits.of_class(class));
+        search
+            .choose_from(protections.map(|it| it == Protection::Evictable), Protection::Evictable);
+        // Protected locks can fill a sample, so each class also gets a sample of its own.
+        for protection_max in [Protection::Evictable, Protection::LastResort] {
+            for (class, protection) in EvictionClass::ALL.into_iter().zip(protections) {
+                if search.victims.is_empty() && protection <= protection_max {
+                    search.choose_from(only(class), protection_max);
+                }
             }
         }
-        if self.victims.is_empty() {
-            let first = self.rng.below(self.keys);
-            let scanned = self.scan(first);
-            self.choose_from(scanned);
-        }
-        self.victims
+        search.victims
     }
 
-    /// Searches one part of the keys that [`Self::run`] may have missed. Returns `None` if there is no
-    /// part with this number.
-    pub(crate) fn run_part(mut self, part: u64) -> Option<Vec<Victim>> {
-        let parts = self.keys.div_ceil(SCANNED_MAX as u64).min(SCANS_MAX);
-        // A volatile policy finds its keys in the expiry index.
-        (parts > 1 && part < parts && !self.state.settings().policy().is_volatile()).then(|| {
-            let scanned = self.scan(part);
-            self.choose_from(scanned);
-            self.victims
-        })
-    }
-
-    fn order(&self) -> EvictionOrder {
-        self.state.settings().policy().order
-    }
-
-    fn is_done(&self) -> bool {
-        self.missing_bytes == 0 || self.victims.len() >= self.victims_max
-    }
-
-    fn is_candidate(&self, location: Location) -> bool {
-        !self.chosen.contains(&location)
-            && protection(self.state, location) == Protection::Evictable
-    }
-
-    /// The key with the highest score is evicted first.
-    fn eviction_score(&self, location: Location) -> u64 {
-        self.score_of_word(self.order(), lru_word(self.state, location))
-    }
-
-    fn score_of_word(&self, order: EvictionOrder, lru_word: u32) -> u64 {
-        match order {
-            EvictionOrder::Random | EvictionOrder::SoonestDeadline => 0,
-            _ => self.state.local.lru.eviction_score(lru_word),
-        }
-    }
-
-    /// Adds the key picked by the policy to the victims, or a heavier lock-like key in its place.
-    fn choose(&mut self, picked: Location) {
-        let location = self.heavier_than(picked).unwrap_or(picked);
-        let item = self.state.keyspace.item(location);
-        let (key, revision) = (item.key.to_vec(), item.record.modified_revision.to_le_bytes());
-        let bytes = eviction_gain(self.state, location);
-        self.chosen.insert(location);
-        self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
-        self.victims.push(Victim { db: location.db as u16, key, revision, bytes });
-    }
-
-    fn choose_from(&mut self, locations: Vec<Location>) {
-        for location in locations {
-            while !self.is_done() && !self.chosen.contains(&location) {
-                self.choose(location);
-            }
-        }
-    }
-
-    /// Returns up to `count` keys at equal distances, starting at the rank `first`.
-    fn spaced(&self, first: u64, count: u64) -> impl Iterator<Item = Location> + use<'a> {
-        let (state, keys) = (self.state, self.keys);
-        let count = count.min(keys);
-        (0..count).filter_map(move |step| location_at(state, (first + step * keys / count) % keys))
-    }
-
-    /// Appends the scores of `SAMPLE_KEYS` keys. They are usually adjacent, so that only one key per
-    /// slot is looked up by its rank. Keys that share a hash tag are often all hot or all protected, so
-    /// the sample takes one of them, and continues at a random key.
-    fn take_sample(&mut self, sample: &mut Vec<(Reverse<u64>, Location)>) {
-        let (mut rank, count) = (self.rng.below(self.keys), SAMPLE_KEYS.min(self.keys) as usize);
-        let (order, usual_max) = (self.order(), 2 * self.keys as usize / SLOTS + TAGGED_KEYS_MIN);
-        while sample.len() < count
-            && let Some(start) = location_at(self.state, rank % self.keys)
+    fn choose_from(&mut self, classes: ClassSet, protection_max: Protection) {
+        let (mut sample, mut collections) = (self.sample_by_policy(classes), BTreeMap::new());
+        while self.missing_bytes > 0
+            && self.victims.len() < self.victims_max
+            && self.name_bytes < NAME_BYTES_MAX
+            && let Some(mut location) = self.take_best(&mut sample, protection_max)
         {
-            let slot_keys = self.state.keyspace.items(start.db, start.slot).len();
-            let is_tagged = slot_keys > usual_max && self.keys > SAMPLE_KEYS;
-            let taken =
-                if is_tagged { 1 } else { (slot_keys - start.position).min(count - sample.len()) };
-            let words = self.state.keyspace.lru_words_from(start).zip(start.position..);
-            sample.extend(words.take(taken).map(|(word, position)| {
-                (Reverse(self.score_of_word(order, word)), Location { position, ..start })
-            }));
-            rank = if is_tagged { self.rng.below(self.keys) } else { rank + taken as u64 };
+            // Under every policy, a queue that is in use must outlast the idle collections.
+            let class = self.state.keyspace.eviction_data(location).class();
+            if class.is_collection() {
+                let by_use = collections.entry(class).or_insert_with(|| self.sample_by_use(class));
+                let Some(oldest) = self.take_best(by_use, protection_max) else { return };
+                location = oldest;
+            }
+            let (item, bytes) =
+                (self.state.keyspace.item(location), eviction_gain(self.state, location));
+            self.limits.remove(class, item.used_bytes());
+            self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
+            self.name_bytes += item.key.len();
+            let (key, revision) = (item.key.to_vec(), item.record.modified_revision.to_le_bytes());
+            self.victims.push(Victim { db: location.db as u16, key, revision, bytes });
         }
     }
 
-    fn best_of_samples(&mut self) -> Option<Location> {
-        let (mut compared, mut sample) = (Vec::new(), core::mem::take(&mut self.sample));
-        for _ in 0..SAMPLES_MAX {
-            sample.clear();
-            self.take_sample(&mut sample);
-            // Checking a key means a cache miss. If the best one may be evicted, the others are
-            // irrelevant.
-            let best = sample.iter().min_by_key(|(eviction_score, _)| *eviction_score);
-            if let Some((_, best)) =
-                best.filter(|(_, it)| compared.is_empty() && self.is_candidate(*it))
+    /// Takes the best key of a sample that has at most the protection `protection_max`.
+    fn take_best(&self, sample: &mut Sample, protection_max: Protection) -> Option<Location> {
+        let Sample { candidates, is_complete, taken } = sample;
+        while *is_complete || *taken * SAMPLES_PER_VICTIM_MIN < *taken + candidates.len() {
+            let best = candidates.pop()?;
+            let is_spared = matches!(self.chooser, Chooser::AllReplicas { spared }
+                if spared.contains(self.state.keyspace.item(best.location).key));
+            let is_repeated = candidates.peek() == Some(&best);
+            if !is_spared
+                && !is_repeated
+                && self.limits.of_key(self.state, best.location) <= protection_max
             {
-                let best = *best;
-                self.sample = sample;
-                return Some(best);
-            }
-            sample.sort_by_key(|(eviction_score, _)| *eviction_score);
-            let candidates = sample.iter().filter(|(_, location)| self.is_candidate(*location));
-            compared.extend(candidates.take(COMPARED_MIN).copied());
-            if compared.len() >= COMPARED_MIN {
-                break;
+                *taken += 1;
+                return Some(best.location);
             }
         }
-        compared
-            .into_iter()
-            .min_by_key(|(eviction_score, _)| *eviction_score)
-            .map(|(_, location)| location)
-    }
-
-    /// If `picked` is lock-like, looks for a significantly larger or longer-lived lock-like key to
-    /// evict instead. A held lock is never read, so the policy alone would evict it first. Keys
-    /// that have been used since their creation are excluded from this search. Otherwise, large
-    /// entries could never stay in the cache, no matter how hot they were.
-    fn heavier_than(&mut self, picked: Location) -> Option<Location> {
-        let state = self.state;
-        let weight_min = LockLike::of(&state.keyspace.item(picked))?.heavier_weight();
-        let may_exist =
-            weight_min < self.absent_weight && state.keyspace.locks().has_weight(weight_min);
-        if !(may_exist && state.settings().protects_locks_and_queues()) {
-            return None;
-        }
-        for _ in 0..HEAVIER_SAMPLES_MAX {
-            let first = self.rng.below(self.keys);
-            let sample = self.spaced(first, SAMPLE_KEYS);
-            let heaviest = sample
-                .filter(|location| !state.local.lru.was_reused(lru_word(state, *location)))
-                .filter_map(|candidate| {
-                    Some((LockLike::of(&state.keyspace.item(candidate))?.weight(), candidate))
-                })
-                .filter(|(weight, location)| *weight >= weight_min && self.is_candidate(*location))
-                .max_by_key(|(weight, candidate)| (*weight, self.eviction_score(*candidate)));
-            if let Some((_, location)) = heaviest {
-                return Some(location);
-            }
-        }
-        self.absent_weight = weight_min;
         None
     }
 
-    /// Returns the evictable keys that expire soonest.
-    fn soonest(&self) -> Vec<Location> {
-        let mut found = Vec::new();
-        for (db, database) in self.state.keyspace.databases().numbered() {
-            let due =
-                database.deadlines().iter().map(|due| self.state.keyspace.find_deadline(db, due));
-            found
-                .extend(due.filter(|location| self.is_candidate(*location)).take(self.victims_max));
+    /// Samples keys in the order of `maxmemory-policy`.
+    fn sample_by_policy(&mut self, classes: ClassSet) -> Sample {
+        let (state, seed) = (self.state, self.rng.next());
+        let record = |location| state.keyspace.item(location).record;
+        let random = |Location { db, slot, position }| {
+            Rng::seeded(seed ^ (db << 48 | usize::from(slot) << 32 | position) as u64).next()
+        };
+        match (state.settings().policy().order, self.chooser) {
+            (EvictionOrder::SoonestDeadline, _) => {
+                self.sample(classes, |location, _| (!record(location).expires_at, random(location)))
+            }
+            (EvictionOrder::Random, _) => self.sample(classes, |location, _| (0, random(location))),
+            (_, Chooser::Leader) if !is_injected(Canary::EvictionIgnoresReads) => {
+                let lru = &state.local.lru;
+                self.sample(classes, |location, word| (lru.eviction_score(word), random(location)))
+            }
+            // The oldest keys of a full cache have survived because they are read, so the order of
+            // writes is worse than chance. It only serves to keep the newer half.
+            _ => {
+                let sample = self.sample(classes, |location, _| {
+                    (record(location).modified_revision, random(location))
+                });
+                let mut candidates = sample.candidates.into_sorted_vec();
+                let median =
+                    candidates.get(candidates.len().saturating_sub(1) / 2).map(|it| it.score);
+                candidates.iter_mut().for_each(|it| it.score = (Some(it.score) <= median).into());
+                Sample { candidates: candidates.into(), ..sample }
+            }
         }
-        found.sort_by_key(|location| self.state.keyspace.item(*location).record.expires_at);
-        found
     }
 
-    /// Finds evictable keys when almost all keys are protected, and returns them best first. It
-    /// examines both ends of the expiry index first, so that keys without a TTL cannot crowd out
-    /// keys with one. It then examines keys from all slots, starting at the rank `first`.
-    /// Last-resort keys are returned only if there are no others.
-    fn scan(&self, first: u64) -> Vec<Location> {
-        let spaced = self.spaced(first, SCANNED_MAX as u64);
-        let expiring = self.state.keyspace.databases().numbered().flat_map(|(db, database)| {
-            let deadlines = database.deadlines();
-            let rest = (deadlines.count() as usize).saturating_sub(SCANNED_MAX);
-            let latest = deadlines.iter().rev().take(SCANNED_MAX);
-            latest.chain(deadlines.iter().take(rest.min(SCANNED_MAX))).map(move |due| (db, due))
-        });
-        let expiring = expiring.map(|(db, due)| self.state.keyspace.find_deadline(db, due));
-        let mut last_resort = Vec::new();
-        let mut is_evictable = |location: &Location| {
-            let protection = protection(self.state, *location);
-            if protection == Protection::LastResort {
-                last_resort.push(*location);
-            }
-            protection == Protection::Evictable
-        };
-        let limit = self.victims_max.max(SAMPLE_KEYS as usize);
-        let mut found: Vec<Location> = expiring.filter(&mut is_evictable).take(limit).collect();
-        if found.is_empty() {
-            found.extend(spaced.filter(&mut is_evictable).take(limit));
-        }
-        if found.is_empty() {
-            let weight =
-                |location| LockLike::of(&self.state.keyspace.item(location)).map(LockLike::weight);
-            last_resort.sort_by_cached_key(|location| {
-                Reverse((weight(*location), self.eviction_score(*location)))
-            });
-            return last_resort;
-        }
-        found.sort_by_key(|location| Reverse(self.eviction_score(*location)));
-        found
+    /// Samples the keys of a class, least recently used first. The last write decides between equal
+    /// idle times, which all keys have after a restart.
+    fn sample_by_use(&mut self, class: EvictionClass) -> Sample {
+        let (state, knows_reads) = (self.state, matches!(self.chooser, Chooser::Leader));
+        self.sample(only(class), |location, word| {
+            let idle_ms = if knows_reads { state.local.lru.idle_ms(word) } else { 0 };
+            (idle_ms, !state.keyspace.item(location).record.modified_revision)
+        })
     }
+
+    /// Samples enough keys for the missing bytes. `rank` maps a key and its LRU word to the score and
+    /// the tie breaker.
+    fn sample(&mut self, classes: ClassSet, rank: impl Fn(Location, u32) -> (u64, u64)) -> Sample {
+        let selected = EvictionClass::ALL.into_iter().filter(|class| classes[*class as usize]);
+        let usage = selected.map(|class| self.limits.usage(class));
+        let (keys, bytes) = usage.fold((0, 0), |sum, it| (sum.0 + it.keys, sum.1 + it.bytes));
+        let expected = self.missing_bytes.div_ceil((bytes / keys.max(1)).max(1));
+        let count = SAMPLES_PER_VICTIM * expected.min(self.victims_max as u64) as usize;
+        let count = count.max(SAMPLE_KEYS_MIN).min(keys as usize);
+        let mut candidates = Vec::with_capacity(count);
+        let skipped =
+            self.state.keyspace.sample(classes, count, &mut self.rng, |location, data| {
+                let (score, tie_breaker) = rank(location, data.lru_word());
+                candidates.push(Candidate { score, tie_breaker, location });
+            });
+        if matches!(self.chooser, Chooser::AllReplicas { .. }) {
+            self.state.work().search(count);
+            self.state.work().scan_slots(skipped);
+        }
+        Sample { candidates: candidates.into(), is_complete: count as u64 == keys, taken: 0 }
+    }
+}
+
+fn only(class: EvictionClass) -> ClassSet {
+    EvictionClass::ALL.map(|other| other == class)
 }

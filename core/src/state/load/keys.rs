@@ -17,7 +17,7 @@ use crate::spec::Categories;
 use crate::state::State;
 use crate::state::notify::notify_loaded;
 use crate::state::tables::load::{Load, put_load};
-use crate::types::value::{ItemRef, Record, STRING_BYTES_MAX, TtlClass, TypeName, Value};
+use crate::types::value::{ItemRef, KeyRole, Record, STRING_BYTES_MAX, TypeName, Value};
 
 /// The keys of [`STAGING_DB`]: the decoded parts of a value, and the chunks of its next part.
 const VALUE: &[u8] = b"{}v";
@@ -180,12 +180,7 @@ impl<'a> KeyLoader<'a> {
             return Err(LoadOutcome::NoRoom);
         }
         let keys = self.state.key_count(self.db);
-        match (TtlClass::from_byte(header.lock_class), record.value.as_string()) {
-            (class @ Some(_), Some(text)) => {
-                self.state.set_string(self.db, key, text, (record.expires_at, class));
-            }
-            _ => self.state.set(self.db, key, record.value, record.expires_at),
-        }
+        self.state.set(self.db, key, record.value, record.expires_at);
         self.finish_key(header, keys, later.is_some())
     }
 
@@ -206,6 +201,10 @@ impl<'a> KeyLoader<'a> {
         {
             self.state.remove(self.locate(self.db, header.key));
             return Err(LoadOutcome::NoRoom);
+        }
+        let role = KeyRole::from_byte(header.role);
+        if let Some(role) = role.or_else(|| header.has_consumers.then_some(KeyRole::POPPED)) {
+            self.state.add_role(self.locate(self.db, header.key), role);
         }
         if let Some(usage) = header.usage.filter(|_| !merged) {
             self.state.set_restored_usage(self.db, header.key, usage);

@@ -27,7 +27,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use self::deadlines::PostponedDeadlines;
-use super::eviction::{Protection, evict_key, sample_for_request};
+use super::eviction::{Chooser, VictimSearch, evict_key};
 use super::pubsub::Subscriber;
 use super::tables::feeds::{feed_load_marker, has_feeds};
 use super::tables::load::{Load, current_load, put_load};
@@ -39,8 +39,6 @@ use crate::keyspace::locks::TOKEN_BYTES_MAX;
 
 /// The maximum number of keys that one call of [`evict`] removes.
 const EVICTED_KEYS_MAX: usize = 2048;
-/// [`evict`] gives up after this many samples without an evictable key.
-const SAMPLES_MAX: usize = 256;
 /// The number of keys among which one is evicted.
 const CANDIDATES: usize = 8;
 
@@ -103,15 +101,15 @@ pub(crate) fn evict(state: &mut State, needed: u64, seed: u64) -> Vec<(usize, Ve
 }
 
 fn choose_victim(state: &State, rng: &mut Rng) -> Option<Location> {
-    let spared = BTreeSet::new();
-    let sample = |_| sample_for_request(state, rng, &spared, Protection::LastResort, state.work());
+    let chooser = Chooser::AllReplicas { spared: &BTreeSet::new() };
+    let victims = VictimSearch::run(state, chooser, u64::MAX, CANDIDATES, rng.next());
     // A key whose true deadline has passed is needed only if a later command extends it.
     let postponed = PostponedDeadlines::of(state);
     let is_live = |location: Location| {
         let at = state.keyspace.item(location).record.expires_at;
         postponed.now_for(at).wall_offset.to_wall(UnixMillis(at)) > state.stamp.wall_ms()
     };
-    let candidates = (0..SAMPLES_MAX).filter_map(sample).take(CANDIDATES);
+    let candidates = victims.iter().filter_map(|victim| victim.confirm(state));
     candidates.min_by_key(|location| (may_be_lock(state, *location), is_live(*location)))
 }
 

@@ -90,8 +90,8 @@ pub struct KeyHeader<'a> {
     pub expires_at: Option<u64>,
     /// When or how often the key was used. Without this, it counts as just written.
     pub usage: Option<KeyUsage>,
-    /// The class of the original TTL if the key is lock-like, and 0 otherwise.
-    pub lock_class: u8,
+    /// The byte that marks a lock-like key or a queue, or 0 for any other key.
+    pub role: u8,
     /// For [`LoadMode::Merge`], whether new elements are pushed to the right end of this list.
     pub grows_right: bool,
     /// For [`LoadMode::Merge`], whether clients take jobs from this key.
@@ -112,7 +112,7 @@ impl RecordBatch {
             Some(KeyUsage::Unused(seconds)) => (3, seconds),
         };
         let (grows_right, has_consumers) = (header.grows_right.into(), header.has_consumers.into());
-        let flags = [usage_kind, header.lock_class, grows_right, has_consumers, 0, 0, 0, 0];
+        let flags = [usage_kind, header.role, grows_right, has_consumers, 0, 0, 0, 0];
         self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
         self.0.number(u64::from_le_bytes(flags)).number(usage).bytes(value);
     }
@@ -131,7 +131,7 @@ impl RecordBatch {
 
 fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a [u8])> {
     let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
-    let [usage_kind, lock_class, grows_right, has_consumers, ..] = fields.number()?.to_le_bytes();
+    let [usage_kind, role, grows_right, has_consumers, ..] = fields.number()?.to_le_bytes();
     let usage = match (usage_kind, fields.number()?) {
         (0, _) => None,
         (1, seconds) => Some(KeyUsage::Idle(seconds)),
@@ -140,7 +140,7 @@ fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a
         _ => return None,
     };
     let (grows_right, has_consumers) = (grows_right > 0, has_consumers > 0);
-    let header = KeyHeader { key, expires_at, usage, lock_class, grows_right, has_consumers };
+    let header = KeyHeader { key, expires_at, usage, role, grows_right, has_consumers };
     Some((header, fields.bytes()?))
 }
 

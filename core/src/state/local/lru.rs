@@ -14,16 +14,18 @@ use crate::state::Replicated;
 
 /// The resolution of the LRU clock in milliseconds. The clock wraps around after about a year.
 const TICK_MS: u64 = 16;
-const MINUTE_MS: u64 = 60_000;
+/// Under LFU, a word has this many distinct times, in seconds. They wrap around after 194 days.
+const LFU_SECONDS: u32 = 1 << 24;
 /// The initial LFU counter of a new key, as in Redis. It ranks a new key below actively used keys,
 /// but above keys that have been idle for a long time.
 const INITIAL_FREQUENCY: u32 = 5;
 
-/// The maximum number of reads that are queued for reporting to the leader.
-const UNREPORTED_MAX: usize = 512;
-/// The base-2 logarithm of the initial reporting period: 2^9 half ticks, or about 4 s. A follower
+/// The maximum size of the reads that are queued for the leader, and the overhead of each.
+const UNREPORTED_BYTES_MAX: usize = 512 << 10;
+const REPORT_BYTES: usize = 48;
+/// The base-2 logarithm of the initial reporting period: 2^7 half ticks, or about 1 s. A follower
 /// reports each key at most once per period. This value applies until the first eviction.
-const FIRST_REPORT_PERIOD_LOG2: u32 = 9;
+const FIRST_REPORT_PERIOD_LOG2: u32 = 7;
 
 /// What the LRU word of a key records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -73,6 +75,7 @@ pub(crate) struct Lru {
     last_evicted: Cell<Option<u64>>,
     /// The database and key of each read that is waiting to be reported.
     unreported: RefCell<Vec<(u16, Box<[u8]>)>>,
+    unreported_bytes: Cell<usize>,
 }
 
 impl Lru {
@@ -126,18 +129,12 @@ impl Lru {
         self.last_counted.replace(None);
     }
 
-    /// Returns the word for a key that the running command has created at `location`.
-    fn word_after_create(&self, location: Location) -> u32 {
-        self.last_counted.set(Some(location));
-        self.initial_word()
-    }
-
     /// Returns the word of a new key.
     #[inline]
     pub(crate) fn initial_word(&self) -> u32 {
         match self.mode {
             LruMode::Time => ((self.now_ms.get() / TICK_MS) as u32) << 1,
-            LruMode::Frequency { .. } => self.minutes() << 8 | INITIAL_FREQUENCY,
+            LruMode::Frequency { .. } => self.lfu_seconds() << 8 | INITIAL_FREQUENCY,
         }
     }
 
@@ -154,9 +151,9 @@ impl Lru {
                 )
             }
             (LruMode::Frequency { .. }, KeyUsage::Frequency(frequency)) => {
-                Some(self.minutes() << 8 | u32::from(frequency))
+                Some(self.lfu_seconds() << 8 | u32::from(frequency))
             }
-            (LruMode::Frequency { .. }, KeyUsage::Unused(_)) => Some(self.minutes() << 8),
+            (LruMode::Frequency { .. }, KeyUsage::Unused(_)) => Some(self.lfu_seconds() << 8),
             _ => None,
         }
     }
@@ -176,15 +173,6 @@ impl Lru {
         }
     }
 
-    /// Returns whether a key has been used since its creation. Under LFU, returns false once that
-    /// use has decayed.
-    pub(crate) fn was_reused(&self, word: u32) -> bool {
-        match self.mode {
-            LruMode::Time => word & 1 == 1,
-            LruMode::Frequency { .. } => self.frequency(word) > INITIAL_FREQUENCY,
-        }
-    }
-
     #[inline(never)]
     fn increment_frequency(&self, word: u32, log_factor: u64) -> u32 {
         let frequency = self.frequency(word);
@@ -192,7 +180,7 @@ impl Lru {
         let mut rng = Rng::seeded(self.rng.get());
         self.rng.set(rng.next());
         let grows = frequency < 255 && rng.below(above * log_factor + 1) == 0;
-        self.minutes() << 8 | (frequency + u32::from(grows))
+        self.lfu_seconds() << 8 | (frequency + u32::from(grows))
     }
 
     /// Records that a key with this word was evicted.
@@ -200,29 +188,22 @@ impl Lru {
         self.last_evicted.set(Some(self.eviction_score(word)));
     }
 
-    /// Handles a follower read that changed a key's word from `old` to `new`. Under LRU, the key is
-    /// queued for the leader on its first read in each reporting period. Under LFU, it is queued
-    /// whenever its frequency changes. The first read of a lock-like key is always queued, because
-    /// that key could otherwise be evicted early.
+    /// Handles a follower read that changes a key's word from `old` to `new`. Under LRU, the key is
+    /// queued for the leader on its first read, and then once in each reporting period. Under LFU, it
+    /// is queued whenever its frequency changes. Returns false if the queue is full. The word must
+    /// then stay unchanged, so that the next read is reported.
     #[inline(never)]
-    fn report_read(
-        &self,
-        (old, new): (u32, u32),
-        db: usize,
-        key: &[u8],
-        is_lock_like: impl FnOnce() -> bool,
-    ) {
+    fn report_read(&self, old: u32, new: u32, db: usize, key: &[u8]) -> bool {
         let should_report = match self.mode {
             LruMode::Frequency { .. } => old & 255 != new & 255,
-            LruMode::Time => {
-                (old ^ new) >> self.report_period_log2() != 0
-                    || !self.was_reused(old) && is_lock_like()
-            }
+            LruMode::Time => (old ^ new) >> self.report_period_log2() != 0 || old & 1 == 0,
         };
-        let mut unreported = self.unreported.borrow_mut();
-        if should_report && unreported.len() < UNREPORTED_MAX {
-            unreported.push((db as u16, key.into()));
+        let bytes = self.unreported_bytes.get() + REPORT_BYTES + key.len();
+        if should_report && bytes <= UNREPORTED_BYTES_MAX {
+            self.unreported_bytes.set(bytes);
+            self.unreported.borrow_mut().push((db as u16, key.into()));
         }
+        !should_report || bytes <= UNREPORTED_BYTES_MAX
     }
 
     /// Returns the base-2 logarithm of the reporting period in half ticks. The period is at most a
@@ -234,6 +215,7 @@ impl Lru {
 
     /// Takes the reads that are waiting to be reported.
     pub(crate) fn take_unreported(&self) -> Vec<(u16, Box<[u8]>)> {
+        self.unreported_bytes.set(0);
         self.unreported.take()
     }
 
@@ -244,12 +226,21 @@ impl Lru {
     }
 
     /// Returns the eviction score of a word. The key with the highest score is evicted first.
+    #[inline]
     pub(crate) fn eviction_score(&self, word: u32) -> u64 {
         match self.mode {
             LruMode::Time => u64::from(self.idle_half_ticks(word)),
             LruMode::Frequency { .. } => {
-                u64::from(255 - self.frequency(word)) << 24 | u64::from(self.idle_minutes(word))
+                u64::from(255 - self.frequency(word)) << 24 | u64::from(self.lfu_idle_seconds(word))
             }
+        }
+    }
+
+    /// Returns about how long a key has not been used, in milliseconds.
+    pub(crate) fn idle_ms(&self, word: u32) -> u64 {
+        match self.mode {
+            LruMode::Time => u64::from(self.idle_half_ticks(word) >> 1) * TICK_MS,
+            LruMode::Frequency { .. } => u64::from(self.lfu_idle_seconds(word)) * 1000,
         }
     }
 
@@ -257,7 +248,7 @@ impl Lru {
     /// the result is never too low.
     pub(crate) fn idle_seconds(&self, word: u32) -> Option<u64> {
         let is_tracked = self.mode == LruMode::Time;
-        is_tracked.then(|| (u64::from(self.idle_half_ticks(word) >> 1) + 1) * TICK_MS / 1000)
+        is_tracked.then(|| (self.idle_ms(word) + TICK_MS) / 1000)
     }
 
     /// Returns a key's LFU counter, or `None` if the mode is not LFU.
@@ -270,64 +261,73 @@ impl Lru {
         if idle > u32::MAX / 2 { 0 } else { idle } // a word may be slightly ahead of log time
     }
 
-    fn minutes(&self) -> u32 {
-        (self.now_ms.get() / MINUTE_MS) as u32 & 0xFF_FFFF
+    fn lfu_seconds(&self) -> u32 {
+        (self.now_ms.get() / 1000) as u32 % LFU_SECONDS
     }
 
-    fn idle_minutes(&self, word: u32) -> u32 {
-        let idle = self.minutes().wrapping_sub(word >> 8) & 0xFF_FFFF;
-        if idle > 0x7F_FFFF { 0 } else { idle }
+    fn lfu_idle_seconds(&self, word: u32) -> u32 {
+        let idle = self.lfu_seconds().wrapping_sub(word >> 8) % LFU_SECONDS;
+        if idle >= LFU_SECONDS / 2 { 0 } else { idle }
+    }
+
+    /// As in Redis, this counts how often a new minute has begun.
+    fn idle_minutes(&self, word: u32) -> u64 {
+        let now = self.now_ms.get() / 1000;
+        now / 60 - now.saturating_sub(self.lfu_idle_seconds(word).into()) / 60
     }
 
     /// Returns the LFU counter after decay.
     fn frequency(&self, word: u32) -> u32 {
         let LruMode::Frequency { decay_minutes, .. } = self.mode else { return 0 };
-        let lost = u64::from(self.idle_minutes(word)).checked_div(decay_minutes).unwrap_or(0);
+        let lost = self.idle_minutes(word).checked_div(decay_minutes).unwrap_or(0);
         (word & 255).saturating_sub(u32::try_from(lost).unwrap_or(u32::MAX))
+    }
+
+    /// Gives a key that the running command has created its first word.
+    #[inline]
+    pub(in crate::state) fn record_creation(&self, keyspace: &Keyspace, location: Location) {
+        self.last_counted.set(Some(location));
+        keyspace.eviction_data(location).set_lru_word(self.initial_word());
     }
 
     /// Counts a change of a key as a use.
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write
-    pub(in crate::state) fn record_write(&self, keyspace: &mut Keyspace, location: Location) {
-        match keyspace.lru_word(location) {
-            Some(word) => word.set(self.word_after_use(location, word.get())),
-            None => keyspace.set_lru_word(location, self.word_after_create(location)),
-        }
+    pub(in crate::state) fn record_write(&self, keyspace: &Keyspace, location: Location) {
+        let data = keyspace.eviction_data(location);
+        data.set_lru_word(self.word_after_use(location, data.lru_word()));
     }
 
     /// Counts a read of a key's value as a use.
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every read
     pub(crate) fn record_read(&self, keyspace: &Keyspace, location: Location, key: &[u8]) {
-        let Some(word) = keyspace.lru_word(location) else { return };
-        if self.reports_reads {
-            let old = word.replace(self.word_after_use(location, word.get()));
-            let is_lock_like = || keyspace.item(location).record.lock_ttl.is_some();
-            self.report_read((old, word.get()), location.db, key, is_lock_like);
-        } else {
-            word.set(self.word_after_use(location, word.get()));
+        let data = keyspace.eviction_data(location);
+        let word = self.word_after_use(location, data.lru_word());
+        if !self.reports_reads || self.report_read(data.lru_word(), word, location.db, key) {
+            data.set_lru_word(word);
         }
     }
 
     /// Merges a word that another node reported for a key into the local word.
     pub(crate) fn merge_reported(&self, keyspace: &Keyspace, db: usize, key: &[u8], remote: u32) {
-        if let Some(word) = keyspace.find(db, key).and_then(|location| keyspace.lru_word(location))
+        if let Some(data) = keyspace.find(db, key).map(|location| keyspace.eviction_data(location))
         {
-            word.set(self.merge(word.get(), remote));
+            data.set_lru_word(self.merge(data.lru_word(), remote));
         }
     }
 }
 
-/// Returns the LRU word of a key, or 0 if it was never set.
+/// Returns the LRU word of a key.
 pub(crate) fn lru_word(state: &Replicated, location: Location) -> u32 {
-    state.keyspace.lru_word(location).map_or(0, Cell::get)
+    state.keyspace.eviction_data(location).lru_word()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const MINUTE_MS: u64 = 60_000;
     const LOCATION: Location = Location { db: 0, slot: 0, position: 0 };
 
     fn lru_with_mode(mode: LruMode) -> Lru {
@@ -342,7 +342,6 @@ mod tests {
         lru.set_time(1_000_005_000);
         let late = lru.word_after_use(LOCATION, early);
         assert_eq!(lru.idle_seconds(early), Some(5));
-        assert!(lru.was_reused(late) && !lru.was_reused(early));
         assert!(lru.eviction_score(early) > lru.eviction_score(late));
         lru.set_time(1_000_004_000);
         assert_eq!((lru.eviction_score(late), lru.frequency_of(late)), (0, None));

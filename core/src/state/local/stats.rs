@@ -48,6 +48,10 @@ pub struct Statistics {
     /// The number of lock-like keys that were evicted because `evict-protect` could no longer
     /// protect them.
     pub evicted_lock_like_keys: u64,
+    /// The same for lists, sorted sets and streams without a TTL.
+    pub evicted_collections: u64,
+    /// The number of keys that were evicted while a request was applied, without regard to reads.
+    pub evicted_keys_fallback: u64,
     /// Requests rejected because memory was full.
     pub rejected_oom: u64,
     /// The requests in `rejected_oom` that were rejected because only protected keys were left to

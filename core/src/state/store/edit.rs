@@ -106,7 +106,7 @@ impl State {
         is_visible: bool,
         edit: &mut dyn FnMut(&mut Value) -> bool,
     ) {
-        let RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl } =
+        let RecordRef { value, expires_at, modified_revision, fencing_token, role } =
             self.keyspace.item(location).record;
         let revisions = |revision| {
             if is_visible { (revision, revision) } else { (modified_revision, fencing_token) }
@@ -125,7 +125,7 @@ impl State {
                     expires_at,
                     modified_revision,
                     fencing_token,
-                    lock_ttl,
+                    role,
                 };
                 let revisions = revisions(state.touch());
                 state.replicated.keyspace.finish_edit(
@@ -152,7 +152,7 @@ impl State {
                 let (modified_revision, fencing_token) = revisions(state.touch());
                 let old = state.replace(
                     location,
-                    Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
+                    Record { value, expires_at, modified_revision, fencing_token, role },
                 );
                 state.record_change(
                     location,

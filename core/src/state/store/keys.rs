@@ -16,9 +16,10 @@ use crate::state::Replicated;
 use crate::state::local::lazy_free;
 use crate::state::local::lru::KeyUsage;
 use crate::state::ready::{signal, signal_all, signal_deleted};
+use crate::state::tables::queue_names::is_queue_name;
 use crate::state::undo::{OldValueKind, Undo};
 use crate::types::value::{
-    INLINE_STRING_MAX, InlineValue, Item, Record, RecordRef, TtlClass, Value, ValueRef,
+    INLINE_STRING_MAX, InlineValue, Item, KeyRole, Record, RecordRef, Value, ValueRef,
 };
 
 impl State {
@@ -35,9 +36,11 @@ impl State {
     /// Like [`Self::set`], but for a copy of another key's value. The copy shares the original's
     /// trees, so the cost does not depend on its size.
     pub(crate) fn put(&mut self, db: usize, key: &[u8], value: Value, expires_at: u64) {
+        let is_queue = value.type_name().is_queue() && is_queue_name(self, key);
         self.mutate(|state| {
-            let found = state.prepare_put(db, key);
-            state.put_at(db, key, found, Record::new(value, expires_at, state.revision));
+            let (found, role) = (state.prepare_put(db, key), is_queue.then_some(KeyRole::QUEUE));
+            let record = Record { role, ..Record::new(value, expires_at, state.revision) };
+            state.put_at(db, key, found, record);
         });
     }
 
@@ -51,30 +54,30 @@ impl State {
         });
     }
 
-    /// Like [`Self::set`], but for a string. `lock_ttl` makes the key lock-like.
+    /// Like [`Self::set`], but for a string. `role` makes the key lock-like.
     pub(crate) fn set_string(
         &mut self,
         db: usize,
         key: &[u8],
         bytes: &[u8],
-        (expires_at, lock_ttl): (u64, Option<TtlClass>),
+        (expires_at, role): (u64, Option<KeyRole>),
     ) {
         self.work().insert(1);
         self.mutate(|state| {
             let found = state.prepare_put(db, key);
             let modified_revision = state.revision;
             let extended = match found {
-                Ok(location) if expires_at != NEVER && lock_ttl.is_none() => {
+                Ok(location) if expires_at != NEVER && role.is_none() => {
                     extended_lock(state, location, bytes)
                 }
                 _ => None,
             };
-            let (fencing_token, lock_ttl) = extended.unwrap_or((modified_revision, lock_ttl));
+            let (fencing_token, role) = extended.unwrap_or((modified_revision, role));
             match found {
                 Ok(location) if bytes.len() <= INLINE_STRING_MAX => {
                     let value = ValueRef::Inline(InlineValue::String(bytes));
                     let record =
-                        RecordRef { value, expires_at, modified_revision, fencing_token, lock_ttl };
+                        RecordRef { value, expires_at, modified_revision, fencing_token, role };
                     let old = state.replicated.keyspace.replace_with_string(
                         location,
                         record,
@@ -86,7 +89,7 @@ impl State {
                 _ => {
                     let value = Value::string(bytes);
                     let record =
-                        Record { value, expires_at, modified_revision, fencing_token, lock_ttl };
+                        Record { value, expires_at, modified_revision, fencing_token, role };
                     state.put_at(db, key, found, record);
                 }
             }
@@ -117,7 +120,7 @@ impl State {
                 self.local.lazy_free.record_allocation(1, 0);
                 let location =
                     self.replicated.keyspace.insert(db, slot, key, record, &self.pending.work);
-                self.record_write(location);
+                self.local.lru.record_creation(&self.keyspace, location);
                 self.pending.undo.push(Undo::Pushed(location));
             }
         }
@@ -218,6 +221,17 @@ impl State {
         });
     }
 
+    /// Gives a role to a key, unless it is already a queue or has the wrong type.
+    pub(crate) fn add_role(&mut self, location: Location, role: KeyRole) {
+        let RecordRef { value, role: old, .. } = self.keyspace.item(location).record;
+        if old != Some(role) && old != Some(KeyRole::QUEUE) && role.suits(value.type_name()) {
+            self.mutate(|Self { replicated, pending, .. }| {
+                replicated.keyspace.set_role(location, Some(role), &pending.work);
+                pending.undo.push(Undo::RoleChanged { location, old });
+            });
+        }
+    }
+
     /// Writes `bytes` into a string at `offset`, padding with zeros if necessary. Returns the new
     /// length.
     pub(crate) fn overwrite(&mut self, location: Location, offset: usize, bytes: &[u8]) -> usize {
@@ -282,6 +296,7 @@ impl State {
             state.local.tracking.change_all(state.pending.undo.len());
             let swapped_at = state.replicated.keyspace.swap(one, other, (revision, revision));
             state.pending.moved.swap(one, other);
+            state.pending.may_change_classes = true;
             state.pending.undo.push(Undo::Swapped { one, other, swapped_at });
         });
     }
@@ -318,14 +333,14 @@ impl State {
         if let (Some(word), Some(location)) =
             (self.local.lru.word_from_restore(usage), self.keyspace.find(db, key))
         {
-            self.replicated.keyspace.set_lru_word(location, word);
+            self.keyspace.eviction_data(location).set_lru_word(word);
         }
     }
 
     /// Counts a change of a key as a use.
     #[inline]
     pub(super) fn record_write(&mut self, location: Location) {
-        self.local.lru.record_write(&mut self.replicated.keyspace, location);
+        self.local.lru.record_write(&self.keyspace, location);
     }
 
     /// Records for client-side caching that the key at `location` has changed.
@@ -338,17 +353,17 @@ impl State {
     }
 }
 
-/// Returns the fencing token and the TTL class of the key at `location`, if setting `value` with
+/// Returns the fencing token and the role of the key at `location`, if setting `value` with
 /// a TTL extends a lock. A lock from SETNX is not lock-like, so any short string counts too.
 #[inline]
 fn extended_lock(
     state: &Replicated,
     location: Location,
     value: &[u8],
-) -> Option<(u64, Option<TtlClass>)> {
+) -> Option<(u64, Option<KeyRole>)> {
     let record = state.keyspace.item(location).record;
-    let is_extended = (record.lock_ttl.is_some() || value.len() <= TOKEN_BYTES_MAX)
+    let is_extended = (record.role.is_some() || value.len() <= TOKEN_BYTES_MAX)
         && record.value.as_string() == Some(value)
         && record.is_live(state.stamp.time.0);
-    is_extended.then_some((record.fencing_token, record.lock_ttl))
+    is_extended.then_some((record.fencing_token, record.role))
 }

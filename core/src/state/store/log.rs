@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
-use crate::state::eviction::RECOVERY_DIVISOR;
 use crate::state::gateways::Gateways;
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiters;
@@ -25,11 +24,6 @@ impl State {
         self.replicated.stamp = Stamp { time, ..stamp };
         self.local.lru.set_time(time.0);
         self.local.stats.begin_entry();
-        // Once memory is available again, newly written keys may be evictable.
-        let is_free = |limit: u64| self.used_bytes() <= limit - limit / RECOVERY_DIVISOR;
-        if self.exhausted_at != u64::MAX && self.memory_limit().is_none_or(is_free) {
-            self.replicated.exhausted_at = u64::MAX;
-        }
     }
 
     /// Records that the entry at `index` is applied.
@@ -96,16 +90,6 @@ impl State {
     pub(crate) fn waiters_mut(&mut self) -> &mut Waiters {
         self.assert_committed();
         &mut self.replicated.waiters
-    }
-
-    /// Records the result of an EVICT. If the leader proposed no key, writes are rejected until the
-    /// data shrinks.
-    pub(crate) const fn finish_eviction(&mut self, proposed: usize, evicted: usize) {
-        if proposed == 0 {
-            self.replicated.exhausted_at = self.replicated.used_bytes();
-        } else if evicted > 0 {
-            self.replicated.exhausted_at = u64::MAX;
-        }
     }
 
     /// Ends all subscriptions of a node between requests, and returns the clients that had any.

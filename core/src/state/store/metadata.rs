@@ -25,6 +25,7 @@ impl State {
         row: Option<Row>,
     ) -> Option<Row> {
         self.work().insert(1);
+        self.pending.may_change_classes |= matches!(table, TableId::QueueRules | TableId::Feeds);
         self.mutate(|Self { replicated, pending, .. }| {
             let key: Arc<[u8]> = key.into();
             let hashed = |row: Option<&Row>| row.map_or(0, |row| key.len() + row.value.len());
@@ -123,24 +124,18 @@ impl State {
         let highest = others.chain(self.keyspace.databases().in_use().last()).max();
         settings.raise_databases(highest.map_or(0, |db| db + 1));
         self.mutate(|state| {
-            // The new settings may allow the eviction of keys that were protected.
-            let (old, exhausted_at) = state.replace_settings(settings, u64::MAX);
-            state.pending.undo.push(Undo::Configured(Box::new(old), exhausted_at));
+            let old = state.replace_settings(settings);
+            state.pending.undo.push(Undo::Configured(Box::new(old)));
         });
     }
 
-    /// Replaces the settings and `exhausted_at`, which depends on them. Returns the previous
-    /// values.
-    pub(super) fn replace_settings(
-        &mut self,
-        settings: Settings,
-        exhausted_at: u64,
-    ) -> (Settings, u64) {
-        let Self { replicated, local, .. } = self;
+    /// Replaces the settings, and returns the previous ones.
+    pub(super) fn replace_settings(&mut self, settings: Settings) -> Settings {
+        let Self { replicated, local, pending, .. } = self;
         if local.lru.set_mode(settings.lru_mode()) {
             replicated.keyspace.reset_lru_words(local.lru.initial_word());
         }
-        let old = core::mem::replace(&mut replicated.settings, settings);
-        (old, core::mem::replace(&mut replicated.exhausted_at, exhausted_at))
+        pending.may_change_classes = true;
+        core::mem::replace(&mut replicated.settings, settings)
     }
 }

@@ -30,6 +30,7 @@ use core::ops::Deref;
 use rename::RenamedKeys;
 
 use super::Replicated;
+use super::eviction::class_rules;
 use super::local::LocalState;
 use super::local::stats::{KeyspaceStats, Statistics};
 use super::request::RequestState;
@@ -72,6 +73,8 @@ struct PendingChanges {
     committed_revision: u64,
     /// The collection that a command is changing in place.
     edit_in_progress: Option<Location>,
+    /// Set if the commit must update the rules for the eviction classes.
+    may_change_classes: bool,
     /// Set if a panic interrupted a change, so that the undo list no longer matches the state.
     is_torn: bool,
 
@@ -94,7 +97,8 @@ impl Default for State {
 }
 
 impl From<Replicated> for State {
-    fn from(replicated: Replicated) -> Self {
+    fn from(mut replicated: Replicated) -> Self {
+        replicated.keyspace.set_class_rules(class_rules(&replicated), &Work::default());
         replicated.keyspace.assert_totals();
         let committed_revision = replicated.revision;
         Self {
@@ -193,6 +197,9 @@ impl State {
             "a committed revision is never reused"
         );
         replicated.indexes.remove_unused_words(true);
+        if core::mem::take(&mut pending.may_change_classes) {
+            replicated.keyspace.set_class_rules(class_rules(replicated), &pending.work);
+        }
         let (keyspace, lazy_free) = (&mut replicated.keyspace, &mut local.lazy_free);
         let (mut has_removals, mut swapped) = (false, Vec::new());
         lazy_free.add_unfreed_bytes(pending.undo.bytes());

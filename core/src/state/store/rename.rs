@@ -60,7 +60,7 @@ impl State {
             state.touch(); // so that the values of earlier commands do not count as intermediate
             state.track_change_at(from); // the source comes first, as in Redis
             let item = state.keyspace.item(from);
-            let expires_at = item.record.expires_at;
+            let RecordRef { expires_at, role, .. } = item.record;
             let is_intermediate =
                 state.is_intermediate(from.db, item.record.fencing_token, || item.key);
             state.put(db, to, Value::default(), expires_at);
@@ -70,6 +70,7 @@ impl State {
             let to = state.keyspace.find(db, to).expect("the destination was just created");
             state.move_value(from, to);
             state.pending.undo.push(Undo::Moved { from, to });
+            role.into_iter().filter(|it| !it.is_lock()).for_each(|it| state.add_role(to, it));
             state.remove(from);
         });
     }
@@ -83,12 +84,9 @@ impl State {
 
     fn replace_value(&mut self, location: Location, value: Value) -> Value {
         let record = self.keyspace.item(location).record;
-        let RecordRef { expires_at, modified_revision, fencing_token, lock_ttl, .. } = record;
-        self.replace(
-            location,
-            Record { value, expires_at, modified_revision, fencing_token, lock_ttl },
-        )
-        .value
+        let RecordRef { expires_at, modified_revision, fencing_token, role, .. } = record;
+        self.replace(location, Record { value, expires_at, modified_revision, fencing_token, role })
+            .value
     }
 }
 

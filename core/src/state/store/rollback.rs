@@ -136,9 +136,10 @@ impl State {
                 keyspace.set_deadline(location, expires_at, modified_revision, &pending.work);
                 self.record_write(location);
             }
+            Undo::RoleChanged { location, old } => keyspace.set_role(location, old, &pending.work),
             Undo::Removed(_) => {
                 let location = keyspace.undo_remove(pending.undo.pop_removal(), &pending.work);
-                self.record_write(location);
+                local.lru.record_creation(keyspace, location);
             }
             Undo::Overwritten { location, revisions, length, offset, bytes, is_first } => {
                 if is_first {
@@ -161,7 +162,7 @@ impl State {
             Undo::Script(change) => replicated.scripts.undo(change),
             Undo::ScriptsFlushed(scripts) => replicated.scripts = *scripts,
             Undo::Library(change) => replicated.libraries.undo(change),
-            Undo::Configured(old, exhausted_at) => drop(self.replace_settings(*old, exhausted_at)),
+            Undo::Configured(old) => drop(self.replace_settings(*old)),
             Undo::Subscription(change) => replicated.subscriptions.undo(change),
             Undo::Message(queued) => request.messages.undo(queued),
             Undo::Row(change) => replicated.tables.undo(change),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! batch = revision · users digest · functions digest · sessions · delivery counts · feeds · key*
-//! key   = db · name · expiry time · fencing token · TTL class · value in RDB format
+//! key   = db · name · expiry time · fencing token · role · value in RDB format
 //! ```
 //!
 //! All times are log times of the source. While the batch is on its way, both shards store it as
@@ -28,7 +28,7 @@ use crate::rdb::{self, RdbDecoder};
 use crate::spec::Categories;
 use crate::state::notify::{EventClass, notify};
 use crate::state::{Replicated, State};
-use crate::types::value::{Record, TtlClass};
+use crate::types::value::{KeyRole, Record};
 
 /// The memory for the slot entry and the undo record of a key, in bytes.
 const KEY_BYTES: usize = 352;
@@ -163,7 +163,7 @@ fn take_key(state: &mut State, location: Location, fields: &mut FieldWriter) -> 
     let Location { db, .. } = location;
     fields.number(db as u64).bytes(item.key).number(item.record.expires_at.wrapping_add(1));
     fields.number(item.record.fencing_token);
-    fields.number(item.record.lock_ttl.map_or(0, TtlClass::byte).into()).bytes(&value);
+    fields.number(item.record.role.map_or(0, KeyRole::byte).into()).bytes(&value);
     if is_injected(Canary::MoveEmitsEvents) {
         let key = item.key.to_vec();
         notify(state, db, EventClass::Generic, "del", &key);
@@ -239,11 +239,11 @@ fn load_key(
     let mut parse = || {
         let (db, key) = (usize::from(u16::try_from(fields.number()?).ok()?), fields.bytes()?);
         let (expires_at, token) = (fields.number()?.wrapping_sub(1), fields.number()?);
-        let (lock_ttl, value) = (TtlClass::from_byte(fields.number()? as u8), fields.bytes()?);
+        let (role, value) = (KeyRole::from_byte(fields.number()? as u8), fields.bytes()?);
         let is_valid = db != STAGING_DB && slots.contains(&slot_of(key));
-        is_valid.then_some((db, key, expires_at, token, lock_ttl, value))
+        is_valid.then_some((db, key, expires_at, token, role, value))
     };
-    let (db, key, at, fencing_token, lock_ttl, value) = parse().ok_or(INVALID_BATCH)?;
+    let (db, key, at, fencing_token, role, value) = parse().ok_or(INVALID_BATCH)?;
     // The source's log time takes the place of wall time.
     let offset = WallOffset(shift.saturating_neg());
     let value_offset =
@@ -251,12 +251,12 @@ fn load_key(
     state.budget().reserve(KEY_BYTES + key.len())?;
     let value = RdbDecoder::new(value, state.budget(), state.work()).value(value_offset);
     let value = value.ok_or(INVALID_BATCH)?;
-    let lock_ttl = lock_ttl.filter(|_| value.as_string().is_some());
+    let role = role.filter(|role| role.suits(value.type_name()));
     let expires_at = if at == NEVER { NEVER } else { offset.to_log(at).0 };
     state.put_moved(
         db,
         key,
-        Record { value, expires_at, modified_revision: 0, fencing_token, lock_ttl },
+        Record { value, expires_at, modified_revision: 0, fencing_token, role },
     );
     state.update_indexes_for_command(Categories::empty(), &[]);
     if db >= state.settings.databases() {

@@ -242,7 +242,8 @@ pub(crate) fn holds_data(state: &Replicated, db: usize) -> bool {
 fn feed_bytes_max(state: &Replicated, current: u64) -> u64 {
     let Some(limit) = state.memory_limit() else { return u64::MAX };
     let share = limit / SHARE_DIVISOR / state.tables.get(TableId::Feeds).len() as u64;
-    if state.is_full() { share.min(current) } else { share }.max(FEED_BYTES_MIN)
+    if state.is_full() || state.exceeds_slack() { share.min(current) } else { share }
+        .max(FEED_BYTES_MIN)
 }
 
 /// Defines a feed and creates its stream, so that consumer groups can be added at once. The key

@@ -18,7 +18,6 @@ use crate::base::cost::Work;
 use crate::base::key_hash::SLOTS;
 use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
-use crate::keyspace::Location;
 use crate::search::index::Index;
 use crate::search::index::backfill::{Backfill, MemoryConditions};
 use crate::search::limits::UpdateLimits;
@@ -55,7 +54,7 @@ impl<'a> IndexRow<'a> {
             key_bytes => Some(MemoryConditions {
                 key_bytes,
                 free_bytes: fields.number()?,
-                eviction_scope: fields.number()?,
+                needed_bytes: fields.number()?,
             }),
         };
         let backfill = Some(Backfill { slot: slot as u16, keys_left, unfinished, shortage });
@@ -77,7 +76,7 @@ impl<'a> IndexRow<'a> {
             };
             match shortage {
                 Some(it) => {
-                    fields.number(it.key_bytes).number(it.free_bytes).number(it.eviction_scope)
+                    fields.number(it.key_bytes).number(it.free_bytes).number(it.needed_bytes)
                 }
                 None => fields.number(0),
             };
@@ -152,26 +151,39 @@ fn reset_index(state: &mut State, name: &[u8], schema: Option<Rc<Schema>>) {
     state.replace_index(name, schema.map(|schema| Index::new(schema, Backfill::at_slot(0))));
 }
 
-/// Returns the current conditions for indexing the key at `location`.
-fn memory_conditions(state: &Replicated, location: Location) -> MemoryConditions {
-    let (limits, policy) = (state.limits(), state.settings().policy());
-    MemoryConditions {
-        free_bytes: limits.total_max - limits.stored,
-        key_bytes: state.keyspace.item(location).used_bytes(),
-        eviction_scope: match (policy.evicts(), policy.is_volatile()) {
-            (false, _) => 0,
-            (true, true) => 1,
-            (true, false) => 2,
-        },
-    }
+/// Returns the memory that a step of a backfill may use.
+fn step_bytes_max(state: &Replicated) -> u64 {
+    let limits = state.limits();
+    limits.total_max - limits.stored
+}
+
+/// Returns the size of the key that a backfill indexes next.
+fn backfill_key_bytes(state: &Replicated, index: &Index) -> Option<u64> {
+    index.backfill_key(&state.keyspace).map(|location| state.keyspace.item(location).used_bytes())
+}
+
+/// Returns the free memory with which a backfill should repeat a step that did not fit, if eviction
+/// can provide it. The full need of the step is unknown, so the memory grows by half each time.
+fn room_for_backfill(state: &Replicated, index: &Index) -> Option<u64> {
+    let (shortage, key_bytes) = (index.backfill()?.shortage?, backfill_key_bytes(state, index)?);
+    let room =
+        shortage.needed_bytes.max(shortage.free_bytes.saturating_add(shortage.free_bytes / 2));
+    let room = room.min(state.free_bytes().saturating_add(state.evictable_bytes()));
+    let helps = shortage.persist(0, key_bytes) && !shortage.persist(room, key_bytes);
+    (helps && room >= shortage.needed_bytes && state.total_bytes_max().is_some()).then_some(room)
+}
+
+/// Returns the memory that the leader must keep free for the backfills, in bytes.
+pub(in crate::state) fn room_for_backfills(state: &Replicated) -> u64 {
+    state.indexes.iter().filter_map(|(_, it)| room_for_backfill(state, it)).max().unwrap_or(0)
 }
 
 /// Returns whether the backfill of an index has paused because memory is full.
 pub(crate) fn is_backfill_paused(state: &Replicated, index: &Index) -> bool {
-    index.backfill_key(&state.keyspace).is_some_and(|location| {
+    backfill_key_bytes(state, index).is_some_and(|key_bytes| {
         let shortage = index.backfill().and_then(|it| it.shortage);
-        shortage.is_some_and(|it| it.persist(memory_conditions(state, location)))
-            || state.is_full() && !is_eviction_behind(state)
+        let lacks_memory = shortage.is_some_and(|it| it.persist(step_bytes_max(state), key_bytes));
+        lacks_memory && room_for_backfill(state, index).is_none() || state.is_full()
     })
 }
 
@@ -180,13 +192,13 @@ pub(crate) fn is_backfill_paused(state: &Replicated, index: &Index) -> bool {
 fn is_eviction_behind(state: &Replicated) -> bool {
     let (used, limit) = (state.used_bytes(), state.memory_limit());
     state.settings().policy().evicts()
-        && used < state.exhausted_at
         && limit.is_some_and(|limit| used.saturating_sub(limit) > state.slack(limit) / 2)
 }
 
 pub(in crate::state) fn can_continue_backfill(state: &Replicated, index: &Index) -> bool {
     index.backfill().is_some()
         && !is_backfill_paused(state, index)
+        && room_for_backfill(state, index).is_none_or(|room| room <= step_bytes_max(state))
         && !(is_eviction_behind(state) && index.backfill_key(&state.keyspace).is_some())
 }
 
@@ -285,7 +297,11 @@ pub(in crate::state) fn restart_indexes(state: &mut State) {
 /// Returns the progress to set if a backfill must pause until the current conditions have improved.
 pub(crate) fn paused_backfill(state: &State, name: &[u8]) -> Option<Backfill> {
     let index = state.indexes.get(name)?;
-    let shortage = Some(memory_conditions(state, index.backfill_key(&state.keyspace)?));
+    let shortage = Some(MemoryConditions {
+        free_bytes: step_bytes_max(state),
+        key_bytes: backfill_key_bytes(state, index)?,
+        needed_bytes: state.budget().needed().unwrap_or(0).saturating_sub(state.stored_bytes()),
+    });
     Some(Backfill { shortage, ..index.backfill()?.clone() })
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod feeds;
 pub(crate) mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod load;
+pub(crate) mod queue_names;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
 pub(crate) mod shards;
@@ -62,10 +63,12 @@ pub(crate) enum TableId {
     Shards,
     /// The keys of the slots that are moving to or from this shard.
     Batches,
+    /// The names of the keys from which workers take jobs.
+    QueueNames,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -79,6 +82,7 @@ impl TableId {
         Self::IndexCenters,
         Self::Shards,
         Self::Batches,
+        Self::QueueNames,
     ];
 }
 

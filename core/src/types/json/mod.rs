@@ -14,7 +14,7 @@ use alloc::rc::Rc;
 use alloc::vec::Vec;
 
 pub(crate) use edit::Pointer;
-pub(crate) use node::{Indentation, Node};
+pub(crate) use node::{Indentation, Node, parsed_bytes};
 pub(crate) use path::JsonPath;
 
 use super::collection::{Collection, Encoding, Layout};
@@ -45,6 +45,10 @@ fn check_size(text: &[u8], meter: &Meter<'_>) -> Result<usize> {
         return Err(TOO_LARGE);
     }
     meter.spend(2 * text.len())?;
+    Some(count_nodes(text)).filter(|nodes| *nodes <= NODES_MAX).ok_or(TOO_LARGE)
+}
+
+fn count_nodes(text: &[u8]) -> usize {
     let (mut nodes, mut is_in_string, mut bytes) = (1, false, text.iter());
     while let Some(byte) = bytes.next() {
         match byte {
@@ -55,7 +59,7 @@ fn check_size(text: &[u8], meter: &Meter<'_>) -> Result<usize> {
             _ => {}
         }
     }
-    if nodes > NODES_MAX { Err(TOO_LARGE) } else { Ok(nodes) }
+    nodes
 }
 
 /// A JSON document, as valid text. The text is compact unless a dump had it in another form.

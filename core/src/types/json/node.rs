@@ -13,12 +13,14 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Number;
 
-use super::{TOO_DEEP, check_size};
+use super::{TOO_DEEP, check_size, count_nodes};
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 
 /// The estimated memory of a node or a member name, in bytes, including spare capacity.
 const NODE_BYTES: usize = 64;
+/// The length of the longest printed number with its separator.
+const NUMBER_BYTES_MAX: usize = 25;
 /// The work of parsing or printing a byte of text.
 const WORK_PER_BYTE: usize = 8;
 /// The work of creating a node, and of the later passes that measure, print and free it.
@@ -43,6 +45,11 @@ pub(crate) struct Indentation<'a> {
     pub(crate) indent: &'a [u8],
     pub(crate) newline: &'a [u8],
     pub(crate) space: &'a [u8],
+}
+
+/// Estimates the temporary memory for parsing a JSON text and printing it again, in bytes.
+pub(crate) fn parsed_bytes(text: &[u8]) -> usize {
+    2 * text.len() + count_nodes(text) * (NODE_BYTES + NUMBER_BYTES_MAX)
 }
 
 impl Node {
@@ -111,7 +118,7 @@ impl Node {
         };
         match self {
             Self::Null | Self::Bool(_) => 6,
-            Self::Number(_) => 25,
+            Self::Number(_) => NUMBER_BYTES_MAX,
             Self::String(text) => string(text),
             Self::Array(elements) => {
                 3 + elements.iter().map(Self::printed_bytes_max).sum::<usize>()

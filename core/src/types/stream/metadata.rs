@@ -466,6 +466,11 @@ impl StreamMetadata {
         records.filter_map(|mut record| Some((read_name(&mut record)?, read_group(&mut record)?)))
     }
 
+    pub(crate) fn has_groups(&self) -> bool {
+        let (rank, _) = self.0.entries().seek(&[GROUP]);
+        self.0.entries().get(rank).is_some_and(|record| record.first() == Some(&GROUP))
+    }
+
     pub(crate) fn group_count(&self) -> usize {
         self.count_prefix(&[GROUP])
     }

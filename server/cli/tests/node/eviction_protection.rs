@@ -40,7 +40,6 @@ fn assert_cache_takes_writes(client: &mut Client) {
     assert_eq!(query(client, "LLEN queue"), "100");
 }
 
-/// One search examines only a third of these keys.
 #[test]
 fn few_large_values_are_found_among_many_protected_keys() {
     let dir = TempDir::new();
@@ -114,7 +113,8 @@ fn rejections_due_to_protected_keys_are_reported() {
     let args = ["--logfile", &log.display().to_string()];
     let node = Node::start(&dir.path().join("data"), &[&CACHE[..], &args].concat());
     let mut client = node.client();
-    assert_eq!(query(&mut client, &format!("RPUSH queue {}", "x".repeat(3 << 20))), "1");
+    let jobs = format!(" {}", "x".repeat(100_000)).repeat(30);
+    assert_eq!(query(&mut client, &format!("RPUSH queue{jobs}")), "30");
     wait_for("writes are rejected", || {
         (metric(&node, "evict_protection_refusing") == 1).then_some(())
     });
@@ -125,4 +125,23 @@ fn rejections_due_to_protected_keys_are_reported() {
     assert_eq!(query(&mut client, "EXPIRE queue 3600"), "1");
     wait_for("the key is evicted", || (query(&mut client, "SET key 1") == "OK").then_some(()));
     assert_eq!(metric(&node, "evict_protection_refusing"), 0);
+}
+
+/// The role of a queue must survive a backup, or the histories would displace it after a restore.
+#[test]
+fn evicted_histories_are_logged_and_a_backlog_from_a_dump_stays() {
+    let (dir, copy) = (TempDir::new(), TempDir::new());
+    let node = Node::start(dir.path(), &["--save", "3600", "1"]);
+    for line in ["LPUSH backlog a b", "BRPOP backlog 1", "SAVE"] {
+        assert!(!query(&mut node.client(), line).starts_with('-'), "{line}");
+    }
+    std::fs::copy(dir.path().join("dump.rdb"), copy.path().join("dump.rdb"))
+        .expect("copy the dump");
+    let log = dir.path().join("copy.log");
+    let args = ["--logfile", &log.display().to_string()];
+    let node = Node::start(copy.path(), &[&CACHE[..], &args].concat());
+    flood(&mut node.client(), 10_000, &format!("RPUSH chat:# {:01000}", 1));
+    assert_eq!(query(&mut node.client(), "LLEN backlog"), "1");
+    assert!(metric(&node, "evicted_collections") > 7000);
+    wait_for_log(log, "evicted collections without a TTL: \"chat:");
 }

@@ -2,7 +2,7 @@
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, next_reply, query, steadfast, wait_for};
 use crate::three_nodes::Cluster;
 
 const MIB: usize = 1 << 20;
@@ -40,6 +40,79 @@ fn a_full_cache_takes_a_large_value_in_a_transaction() {
     assert_eq!(replies, ["OK", "QUEUED", "[OK]"]);
 }
 
+/// Sends large requests of several kinds to a full cache whose oldest keys have just been read.
+fn assert_large_requests_evict_idle_keys(node: &Node) {
+    let mut client = node.client();
+    let sessions: Vec<_> = (0..600).map(|number| format!("session:{number}")).collect();
+    let read_sessions =
+        |client: &mut Client| query(client, &format!("TOUCH {}", sessions.join(" ")));
+    let transaction = (0..40_000).map(|it| format!("SET result:{it} {it:0100}\n"));
+    let transaction = transaction.collect::<Vec<_>>().concat();
+    for command in ["SET large", "HSET large field", "MULTI"] {
+        assert_eq!(query(&mut client, "FLUSHALL"), "OK");
+        assert_eq!(query(&mut client, &format!("MSET {} 1", sessions.join(" 1 "))), "OK");
+        fill(&mut client, 25);
+        assert_eq!(read_sessions(&mut client), "600");
+        query(&mut client, "BGSAVE");
+        let reply = if command == "MULTI" {
+            client.send_raw(format!("MULTI\n{transaction}").as_bytes()).expect("send request");
+            (0..=40_000).for_each(|_| assert!(!next_reply(&mut client).starts_with('-')));
+            query(&mut client, "EXEC")
+        } else {
+            query(&mut client, &format!("{command} {}", "v".repeat(6 * MIB)))
+        };
+        assert!(!reply.starts_with('-'), "{reply}");
+        assert_eq!(read_sessions(&mut client), "600", "{command}");
+    }
+    assert_eq!(node.info("evicted_keys_fallback").as_deref(), Some("0"));
+}
+
+#[test]
+fn large_requests_evict_idle_keys_on_a_single_node() {
+    let dir = TempDir::new();
+    assert_large_requests_evict_idle_keys(&Node::start(dir.path(), &[&SMALL[..], &LRU].concat()));
+}
+
+#[test]
+fn large_requests_evict_idle_keys_through_a_follower() {
+    let cluster = Cluster::start(&[&SMALL[..], &LRU].concat());
+    assert_large_requests_evict_idle_keys(&cluster.nodes[(cluster.leader() + 1) % 3]);
+}
+
+#[test]
+#[cfg(target_os = "linux")] // other nodes cannot spill
+fn workers_get_jobs_that_exceed_the_client_budget_of_a_full_node() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[&SMALL[..], &LRU].concat());
+    let (mut client, job) = (node.client(), "j".repeat(5 * MIB));
+    (1..=2)
+        .for_each(|it| assert_eq!(query(&mut client, &format!("RPUSH q {job}")), it.to_string()));
+    fill(&mut client, 20);
+    let mut workers = [node.client(), node.client()];
+    workers.iter_mut().for_each(|it| it.send_raw(b"LPOP q\n").expect("send request"));
+    std::thread::scope(|scope| {
+        for worker in &mut workers {
+            scope.spawn(|| assert!(next_reply(worker).contains(&job)));
+        }
+    });
+}
+
+#[test]
+fn clients_that_do_not_read_are_disconnected_and_evict_no_key() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[&SMALL[..], &LRU].concat());
+    let mut client = node.client();
+    fill(&mut client, 24);
+    let mut stuck: Vec<_> = (0..40).map(|_| node.client()).collect();
+    let reads = "MGET 0:1 0:2 0:3 0:4 0:5 0:6 0:7 0:8\n".repeat(200);
+    stuck.iter_mut().for_each(|it| it.send_raw(reads.as_bytes()).expect("send request"));
+    wait_for("a client is disconnected", || {
+        assert_eq!(query(&mut client, &format!("SET other {}", "v".repeat(50_000))), "OK");
+        node.info("evicted_clients").filter(|it| it != "0")
+    });
+    assert_eq!(node.info("evicted_keys").as_deref(), Some("0"));
+}
+
 #[test]
 fn a_request_that_cannot_fit_evicts_nothing() {
     let dir = TempDir::new();
@@ -52,13 +125,13 @@ fn a_request_that_cannot_fit_evicts_nothing() {
         assert_eq!(query(client, "DBSIZE"), keys, "{command} of {mebibytes} MiB");
     };
     fill(&mut client, 24);
-    assert_refused(&mut client, "SET", 14);
-    assert_refused(&mut client, "RPUSH", 9);
+    assert_refused(&mut client, "SET", 19);
+    assert_refused(&mut client, "RPUSH", 11);
     // A queue cannot be evicted, so it leaves less room.
     assert_eq!(query(&mut client, "FLUSHALL"), "OK");
     (0..15).for_each(|_| drop(client.call(&["RPUSH", "queue", &"j".repeat(MIB)])));
     fill(&mut client, 9);
-    assert_refused(&mut client, "SET", 9);
+    assert_refused(&mut client, "SET", 12);
 }
 
 #[test]

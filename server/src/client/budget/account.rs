@@ -16,23 +16,18 @@ pub(crate) enum MemoryRequest {
     Input { total: usize, extra: usize, class: InputClass },
     /// The reply to a read needs this many more bytes.
     Output(usize),
+    /// The next command of the open transaction needs this many bytes.
+    Queue(usize),
 }
 
 impl MemoryRequest {
-    /// Returns the size of the whole input or reply.
-    pub(super) const fn total(self) -> usize {
-        match self {
-            Self::Input { total, .. } | Self::Output(total) => total,
-        }
-    }
-
     pub(super) const fn is_deletion(self) -> bool {
         matches!(self, Self::Input { class: InputClass::Deletion { .. }, .. })
     }
 
     pub(super) const fn extra(self) -> usize {
         match self {
-            Self::Input { extra, .. } | Self::Output(extra) => extra,
+            Self::Input { extra, .. } | Self::Output(extra) | Self::Queue(extra) => extra,
         }
     }
 }
@@ -79,7 +74,10 @@ pub(crate) struct Account {
     decision: Cell<Option<MemoryDecision>>,
     /// Whether the client is in the budget's wait queue.
     is_queued: Cell<bool>,
-    has_sent: Cell<bool>,
+    /// How long the socket has accepted none of the unsent output.
+    output_stall: Cell<Duration>,
+    /// When the client last sent anything.
+    received_at: Cell<Duration>,
     /// Whether the client has fallen behind on push messages.
     has_backlog: Cell<bool>,
 }
@@ -112,7 +110,8 @@ impl Account {
             need: Cell::new(None),
             decision: Cell::new(None),
             is_queued: Cell::new(false),
-            has_sent: Cell::new(false),
+            output_stall: Cell::default(),
+            received_at: Cell::default(),
             has_backlog: Cell::new(false),
         };
         account.recharge(&account.connection, connection_bytes);
@@ -153,7 +152,14 @@ impl Account {
     /// Records that `input` was read from the socket.
     #[inline]
     pub(crate) fn record_read(&self, input: &[u8]) {
-        if self.is_unauthenticated() && !input.is_empty() {
+        if input.is_empty() {
+            return;
+        }
+        self.received_at.set(self.budget.clock.get());
+        if input.len() >= READ_BYTES / 4 {
+            self.output_stall.take(); // a client reads its replies only after it has sent its pipeline
+        }
+        if self.is_unauthenticated() {
             self.budget.unauthenticated.record_read(self.id, input);
         }
     }
@@ -203,7 +209,7 @@ impl Account {
     }
 
     /// Returns when the open transaction, or else the partially received request, began.
-    pub(super) fn upload_started_at(&self) -> Duration {
+    fn upload_started_at(&self) -> Duration {
         if self.queued.get() > 0 {
             self.queued_at.get()
         } else {
@@ -320,6 +326,17 @@ impl Account {
         self.try_reclaim(extra, self.output() + extra)
     }
 
+    /// Like [`Self::claim`], for the reply to a write. That reply may be the only copy of a job, so it
+    /// can exceed the budget as far as a large deletion can, unless the client is behind in reading.
+    pub(crate) fn claim_reply(&self, extra: usize) -> bool {
+        let budget = &self.budget;
+        let may_exceed = !self.is_unauthenticated()
+            && self.output() < budget.guaranteed / 8
+            && self.output_stall().is_zero();
+        may_exceed && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max()
+            || self.claim(extra)
+    }
+
     /// Returns true if a client with a backlog of push messages may allocate `extra` more bytes of
     /// output.
     pub(crate) fn claim_backlog(&self, extra: usize) -> bool {
@@ -339,6 +356,21 @@ impl Account {
         fits
     }
 
+    /// Like [`Self::set_session`], for a dump. Dumps may exceed the budget by half of the guaranteed
+    /// share, so that a backup does not fail because other clients are busy. Those then wait.
+    pub(crate) fn set_dump(&self, bytes: usize) -> bool {
+        let (budget, extra) = (&self.budget, bytes.saturating_sub(self.session.get()));
+        let dumps = || {
+            budget.sum_of(|account| account.session.get().saturating_sub(account.queued.get()))
+                + extra
+        };
+        let fits = extra <= budget.available() || dumps() <= budget.guaranteed / 2;
+        if fits {
+            self.recharge(&self.session, bytes);
+        }
+        fits || self.set_session(bytes)
+    }
+
     /// Returns true if the session charge can be set to `bytes`. To make space, this may disconnect
     /// clients with large output buffers.
     pub(crate) fn fits_session(&self, bytes: usize) -> bool {
@@ -353,7 +385,6 @@ impl Account {
         }
         self.need.set(Some(need));
         if !self.is_queued.replace(true) {
-            self.has_sent.set(false);
             let mut waiters = self.budget.waiters.borrow_mut();
             // The other waiters cannot proceed until the uploader finishes, and may need the
             // buffers of other partially received requests.
@@ -393,11 +424,60 @@ impl Account {
     /// Records that some output was sent to the client.
     #[inline]
     pub(crate) fn record_sent(&self) {
-        self.has_sent.set(true);
+        self.output_stall.take();
     }
 
-    pub(super) fn take_has_sent(&self) -> bool {
-        self.has_sent.replace(false)
+    /// Adds `elapsed` to the time for which the client has not read, or resets it for `None`.
+    pub(super) fn sample_output(&self, elapsed: Option<Duration>) {
+        self.output_stall.update(|stall| elapsed.map_or(Duration::ZERO, |elapsed| stall + elapsed));
+    }
+
+    pub(super) fn output_stall(&self) -> Duration {
+        self.output_stall.get()
+    }
+
+    /// Returns the memory of the client's request, its copy and its replies, if they make progress.
+    pub(super) fn active_bytes(&self) -> Option<usize> {
+        let stall = self.stall().unwrap_or_default().max(self.output_stall());
+        let is_active = stall < self.budget.stall_timeout.get() && !self.has_backlog.get();
+        is_active.then(|| 2 * self.input() + self.queued.get() + self.output() + self.granted.get())
+    }
+
+    /// Returns whether a command of the open transaction must wait for `extra` bytes. If it need not,
+    /// queueing it can still fail.
+    #[inline]
+    pub(crate) fn wait_to_queue(&self, extra: usize) -> bool {
+        let budget = &self.budget;
+        !budget.allows(self.id, MemoryRequest::Queue(extra), true)
+            && budget.sum_of(Self::transaction_bytes) + extra <= budget.transaction_bytes_max()
+            && self.wait(MemoryRequest::Queue(extra)) == MemoryDecision::Wait
+    }
+
+    /// Returns whether the client waits in [`Self::wait_to_queue`].
+    pub(crate) fn awaits_queue(&self) -> bool {
+        matches!(self.need(), Some(MemoryRequest::Queue(_)))
+    }
+
+    /// Returns the memory that stays charged until the open transactions end.
+    fn transaction_bytes(&self) -> usize {
+        if self.queued.get() > 0 {
+            self.charged()
+        } else {
+            self.connection.get() + self.session.get()
+        }
+    }
+
+    /// Returns the bytes charged for the open transaction.
+    pub(crate) fn queued(&self) -> usize {
+        self.queued.get()
+    }
+
+    /// Returns when the request began for which the client is waiting.
+    pub(super) fn request_started_at(&self) -> Duration {
+        match self.need() {
+            Some(MemoryRequest::Output(_)) => self.received_at.get(),
+            _ => self.upload_started_at(),
+        }
     }
 
     pub(super) fn output(&self) -> usize {

@@ -4,10 +4,12 @@
 //! use. Memory is charged to a client's [`Account`] before it is allocated.
 //!
 //! When memory is short, a connection waits if it can: it stops reading from its socket, or delays
-//! a read command. Replies to writes and push messages cannot wait, so the connection with the most
-//! output is closed instead. The budget never changes the outcome of a logged write.
+//! a read command. Replies to writes and push messages cannot wait. The former may briefly exceed the
+//! budget. Otherwise the connection with the most output is closed.
+//! The budget never changes the outcome of a logged write.
 
 mod account;
+mod demand;
 mod unauthenticated;
 mod uploads;
 
@@ -20,6 +22,7 @@ use std::time::Duration;
 use steadfast_core::state::memory::deletion_bytes_max;
 
 pub(crate) use account::{Account, MemoryDecision, MemoryRequest};
+pub(crate) use demand::Demand;
 pub(crate) use uploads::InputClass;
 
 use unauthenticated::UnauthenticatedClients;
@@ -50,8 +53,13 @@ pub(crate) struct Budget {
     data_capacity: usize,
     /// Peak size of the data set since the allocator last returned free memory to the system.
     data_peak: Cell<usize>,
-    /// How many bytes of data may be evicted to make space for one large reply.
-    evictable: Cell<usize>,
+    /// The size to which eviction can reduce the data, if the policy evicts.
+    data_min: Cell<Option<usize>>,
+    demand: Cell<Demand>,
+    /// Set while a request in the proposal queue needs the memory that was evicted for it.
+    is_room_reserved: Cell<bool>,
+    /// Whether the node can place memory in a file.
+    can_spill: Cell<bool>,
     /// The part of `limit` that was added for a large deletion.
     deletion_bytes: Cell<usize>,
     limit: Cell<usize>,
@@ -81,8 +89,6 @@ pub(crate) struct Budget {
     stall_timeout: Cell<Duration>,
     /// How often the stall timeout has been halved, and when a stalled request last expired.
     last_expiry: Cell<(u32, Duration)>,
-    /// If `usable` is below this size, partially received requests are waiting for each other.
-    deadlock_bytes: Cell<usize>,
 }
 
 impl Budget {
@@ -100,22 +106,12 @@ impl Budget {
         self.limit.get()
     }
 
-    /// Returns the maximum size of a read reply, assuming that keys are evicted to make space for
-    /// it.
-    #[inline]
-    pub(crate) fn usable_with_eviction(&self) -> usize {
-        self.usable() + self.evictable.get()
-    }
-
     /// Returns a size that no request can exceed, even with evictions or as a large deletion.
     #[inline]
     pub(crate) fn request_bytes_max(&self) -> usize {
-        self.usable_with_eviction() + deletion_bytes_max(self.data_capacity as u64) as usize
-    }
-
-    /// Sets how many bytes of data may be evicted to make space for one large reply.
-    pub(crate) fn set_evictable(&self, bytes: u64) {
-        self.evictable.set(bytes as usize);
+        self.guaranteed
+            + self.data_capacity
+            + deletion_bytes_max(self.data_capacity as u64) as usize
     }
 
     /// Like [`Self::usable`], but without the part that only a large deletion may use.
@@ -156,21 +152,6 @@ impl Budget {
         self.set_data_peak(self.data_peak.get());
     }
 
-    /// Finds the first request or reply that needs more than the whole budget, and returns how many
-    /// bytes of data must be evicted for it. Returns `None` if there is none.
-    pub(crate) fn bytes_to_evict(&self) -> Option<u64> {
-        let waiters = self.waiters.borrow();
-        let needs = waiters.iter().take(SKIPPED_MAX).filter_map(|id| self.waiter(*id));
-        let totals = needs.filter(|(_, need)| !need.is_deletion()).map(|(_, need)| need.total());
-        let uploading = self.uploader.get().map_or(0, |(_, bytes)| bytes);
-        let total = totals
-            .chain([self.deadlock_bytes.get(), uploading])
-            .find(|total| *total > self.usable())?;
-        // The margin ensures that `shrink_data` takes effect, and absorbs writes that arrive in the
-        // meantime.
-        Some((total - self.usable() + self.guaranteed / 2) as u64)
-    }
-
     /// Returns the bytes that clients have borrowed from the data set's share. Excludes in-flight
     /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
@@ -195,6 +176,13 @@ impl Budget {
     #[inline]
     pub(crate) fn read_bytes(&self) -> u64 {
         (self.available() + self.guaranteed) as u64
+    }
+
+    /// Returns how many bytes one more search may hold between its steps. All searches together leave
+    /// a quarter of the guaranteed share to other commands.
+    pub(crate) fn search_bytes_max(&self) -> u64 {
+        let kept = (self.available() / 4).max(self.guaranteed / 4);
+        self.available().saturating_sub(kept) as u64
     }
 
     /// Returns how many bytes the reads in one logged request may allocate. These reads cannot wait
@@ -245,6 +233,25 @@ impl Budget {
         self.recharge(Pool::Budget, &self.queue_bytes, bytes);
     }
 
+    /// Sets whether a request in the proposal queue needs the memory that was evicted for it.
+    pub(crate) fn set_room_reserved(&self, is_reserved: bool) {
+        self.is_room_reserved.set(is_reserved);
+    }
+
+    /// Sets whether the node can place memory in a file, so that replies may exceed the budget.
+    pub(crate) fn set_can_spill(&self, can_spill: bool) {
+        self.can_spill.set(can_spill);
+    }
+
+    /// Returns how far clients that make progress may exceed the budget instead of being disconnected.
+    fn spill_bytes_max(&self) -> usize {
+        if self.can_spill.get() {
+            deletion_bytes_max(self.data_capacity as u64) as usize
+        } else {
+            0
+        }
+    }
+
     /// Sets the charge for the tracking table.
     pub(crate) fn set_tracking_bytes(&self, bytes: usize) {
         self.recharge(Pool::Budget, &self.tracking_bytes, bytes);
@@ -266,21 +273,30 @@ impl Budget {
     pub(crate) fn grow_data(&self, bytes: u64) {
         if bytes as usize > self.data_peak.get() {
             self.set_data_peak(bytes as usize);
-            // If the data has refilled the space for a large request, keys are evicted again.
-            let awaits_eviction = self.evictable.get() > 0 && self.uploader.get().is_some();
-            let limit = self.limit() + if awaits_eviction { self.guaranteed } else { 0 };
-            let excess = (self.used() - self.queue_bytes.get()).saturating_sub(limit);
+            let mut excess = (self.used() - self.queue_bytes.get()).saturating_sub(self.limit());
+            // The leader needs some time to react when the data refills the room of a large request.
+            if excess > 0 && self.data_min.get().is_some() && self.held_bytes() > 0 {
+                excess = excess.saturating_sub(self.guaranteed.max(self.spill_bytes_max()));
+            }
             if excess > 0 {
                 evict(self.largest(|client| client.account.total()), excess);
             }
         }
     }
 
-    /// Raises the clients' limit if the data set has shrunk substantially. If this returns true,
+    /// Raises the clients' limit if the data set has shrunk substantially, or enough for a waiting client. If this returns true,
     /// the caller must make the allocator return free memory to the system, because large buffers
     /// cannot reuse the gaps between small values.
     pub(crate) fn shrink_data(&self, bytes: u64) -> bool {
-        let has_shrunk = bytes as usize + self.guaranteed / 2 < self.data_peak.get();
+        let wanted = self.demand().wanted;
+        let is_awaited = wanted > 0 && bytes <= self.data_max(wanted);
+        let step = match (is_awaited, wanted > self.usable()) {
+            (true, true) => 0,
+            (true, false) => self.guaranteed / 32,
+            (false, _) if self.used() > self.limit() => self.guaranteed / 32,
+            (false, _) => self.guaranteed / 2,
+        };
+        let has_shrunk = bytes as usize + step < self.data_peak.get();
         if has_shrunk {
             self.set_data_peak(bytes as usize);
         }
@@ -333,16 +349,21 @@ impl Budget {
         }
         let waiters = self.waiting_clients();
         let (backlogged, waiters): (Vec<_>, Vec<_>) =
-            waiters.into_iter().partition(|(client, _)| client.replies.borrow().unsent() > 0);
-        for (client, _) in backlogged.iter().filter(|(client, _)| !client.account.take_has_sent()) {
+            waiters.into_iter().partition(|(client, _)| {
+                client.replies.borrow().unsent() > 0 && !client.account.awaits_queue()
+            });
+        for (client, _) in
+            backlogged.iter().filter(|(client, _)| client.account.output_stall() >= timeout / 2)
+        {
             // the client is not reading its replies, and no more input can be buffered
             client.replies.borrow_mut().evict();
             is_draining = true;
         }
         let is_stalled =
             |client: &Client| client.account.is_stalled() || client.replies.borrow().is_parked();
-        let largest_users =
-            self.largest(|client| if is_stalled(client) { 0 } else { client.account.total() });
+        let largest_users = self.largest(|client| {
+            if is_stalled(client) || client.is_dumping() { 0 } else { client.account.total() }
+        });
         let evictable: usize = largest_users.iter().map(|(bytes, _)| bytes).sum();
         let mut missing = 0;
         for (client, need) in waiters {
@@ -383,9 +404,19 @@ impl Budget {
         if used > self.usable() {
             return false;
         }
-        let MemoryRequest::Input { total, class, .. } = need else { return true };
+        let (total, class) = match need {
+            MemoryRequest::Input { total, class, .. } => (total, class),
+            MemoryRequest::Output(_) => return true,
+            MemoryRequest::Queue(_) => {
+                return !self.is_room_reserved.get()
+                    || used - self.queue_bytes.get() <= self.guaranteed / 2;
+            }
+        };
+        let uploader = || self.client(self.uploader.get()?.0);
         let shared = match class {
-            InputClass::Small => self.own_limit() / 4 * 3,
+            InputClass::Small => {
+                self.own_limit() / 4 * 3 + uploader().map_or(0, |it| it.account.queued())
+            }
             InputClass::Ordinary => self.own_limit() / 2,
             InputClass::Oversized | InputClass::Deletion { .. } => 0,
             InputClass::Optional => return used <= self.own_limit() / 2,

@@ -97,7 +97,10 @@ fn data_growth_evicts_largest_client() {
     assert!(!is_evicted(&large));
     budget.grow_data(90 << 20);
     assert!(is_evicted(&large) && !is_evicted(&small));
-    assert!(!budget.shrink_data(89 << 20) && budget.shrink_data(0));
+    // A small decrease counts only while the budget is exceeded.
+    assert!(budget.shrink_data(89 << 20));
+    large.account.close();
+    assert!(!budget.shrink_data(88 << 20) && budget.shrink_data(0));
     assert_eq!(budget.limit(), 116 * MIB);
 }
 
@@ -148,7 +151,6 @@ fn address_with_most_unauthenticated_connections_loses_its_oldest() {
     assert_eq!(clients.map(|client| client.account.is_displaced()), [false, true, false]);
 }
 
-/// A queued command cannot wait for memory.
 #[test]
 fn transaction_gets_the_memory_of_a_stalled_upload() {
     let (budget, [uploader, other]) = budget(0);
@@ -158,6 +160,18 @@ fn transaction_gets_the_memory_of_a_stalled_upload() {
         assert_eq!(other.account.set_session(10 * MIB), is_stalled);
     }
     assert!(!uploader.account.pause_upload(7 * MIB, 7 * MIB));
+}
+
+#[test]
+fn open_transaction_leaves_memory_to_other_requests() {
+    let (budget, [large, small]) = budget(100 << 20);
+    assert!(large.account.set_session(100 * MIB));
+    large.account.set_queued(100 * MIB);
+    assert_eq!(reserve(&large, MIB), MemoryDecision::Granted);
+    assert!(small.account.try_reserve_input(6000, InputClass::Small));
+    assert!(!large.account.wait_to_queue(MIB));
+    budget.set_room_reserved(true);
+    assert!(large.account.wait_to_queue(MIB));
 }
 
 #[test]
@@ -172,4 +186,30 @@ fn unauthenticated_input_is_throttled_except_for_logins() {
     assert_eq!([reads(sender), reads(new)], [81, 1]);
     budget.resume_unauthenticated(Duration::from_millis(500));
     assert_eq!([reads(sender), reads(new)], [40, 0]);
+}
+
+#[test]
+fn clients_that_do_not_read_are_disconnected_only_for_another_client() {
+    let (budget, [waiter, readers @ ..]) = budget::<300>(0);
+    let reply = Reply::bulk_owned(vec![0; 50_000]);
+    readers.iter().for_each(|it| it.replies.borrow_mut().reply(Protocol::Resp2, &reply));
+    budget.check_uploads(2 * TIMEOUT, TIMEOUT);
+    assert!(!readers.iter().any(|it| is_evicted(it)));
+    assert_eq!(reserve(&waiter, MIB), MemoryDecision::Wait);
+    readers[0].replies.borrow_mut().mark_sent(1);
+    budget.check_uploads(TIMEOUT / 100, TIMEOUT);
+    budget.serve_waiters();
+    assert_eq!((reserve(&waiter, MIB), is_evicted(&readers[0])), (MemoryDecision::Granted, false));
+}
+
+#[test]
+fn searches_leave_memory_for_writes_and_cannot_stop_a_backup() {
+    let (budget, [writer, backup]) = budget(0);
+    (0..8).fold(0, |held, _| {
+        let held = held + budget.search_bytes_max() as usize;
+        budget.set_search_bytes(held);
+        held
+    });
+    assert_eq!(reserve(&writer, 3 * MIB), MemoryDecision::Granted);
+    assert!(backup.account.set_dump(6 * MIB) && !writer.account.set_dump(6 * MIB));
 }

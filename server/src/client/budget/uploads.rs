@@ -1,9 +1,10 @@
-//! Keeps partially received requests from delaying other clients.
+//! Keeps partially received requests and unread replies from delaying other clients.
 //!
 //! An input buffer grows only while the whole request would fit, so one of the requests can always
 //! finish. Between reads, only the buffer is charged, so data that is merely announced takes no
 //! memory. If other clients need the buffer of a stalled request, that request is rejected. An
-//! open transaction is treated like a partially received request.
+//! open transaction is treated like a partially received request. A client that does not read its
+//! replies is disconnected under the same conditions.
 
 use std::cmp::Reverse;
 use std::rc::{Rc, Weak};
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use steadfast_core::entry::INTERNAL_CLIENT;
 
-use super::{Budget, MemoryRequest};
+use super::Budget;
 use crate::client::Client;
 
 /// A request makes progress when the received part grows by its size divided by this value.
@@ -93,10 +94,20 @@ impl UploadProgress {
     }
 }
 
+/// A client that holds `bytes` of memory, and has made no progress for the time `stall`.
+struct StalledClient {
+    client: Rc<Client>,
+    bytes: usize,
+    stall: Duration,
+    /// A request can be rejected, but a reply cannot be taken back.
+    has_unread_replies: bool,
+}
+
 impl Budget {
     /// Returns true if a request that needs `bytes` should get its memory from evictions.
     pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
-        bytes > self.own_usable() || self.evictable.get() > 0 && bytes > self.guaranteed
+        bytes > self.own_usable()
+            || self.write_bytes_max() > self.usable() && bytes > self.guaranteed
     }
 
     /// Advances the time by `elapsed`. If clients are waiting for the memory of requests that have
@@ -110,11 +121,10 @@ impl Budget {
                 .borrow()
                 .values()
                 .filter_map(Weak::upgrade)
-                .for_each(|it| sample_transaction(&it));
+                .for_each(|it| sample_progress(&it, elapsed));
         }
         // The only request that can finish may be anywhere in the queue.
         self.serve_waiters_skipping(usize::MAX);
-        self.deadlock_bytes.set(self.bytes_for_progress().unwrap_or(0));
         // The waiters that get the memory may stall too. With a constant timeout, each group of
         // them would add that timeout to the delay of the clients behind it.
         let (halvings, expired_at) = self.last_expiry.get();
@@ -123,16 +133,16 @@ impl Budget {
             self.last_expiry.set(((halvings + 1).min(HALVINGS_MAX), now));
             // The newest request is the least likely to have stalled as well.
             let started_at =
-                |id: &u64| Reverse(self.client(*id).map(|it| it.account.upload_started_at()));
+                |id: &u64| Reverse(self.client(*id).map(|it| it.account.request_started_at()));
             self.waiters.borrow_mut().make_contiguous().sort_by_cached_key(started_at);
         }
     }
 
-    /// Rejects stalled requests if that frees `missing` bytes by the time their tasks have run.
+    /// Takes the memory of stalled clients if that frees `missing` bytes by the time their tasks have run.
     /// Returns whether it does.
     pub(super) fn reclaim_stalled(&self, missing: usize) -> bool {
         let stalled = self.stalled_clients(self.stall_timeout.get());
-        let is_enough = stalled.iter().map(|(bytes, _)| bytes).sum::<usize>() >= missing;
+        let is_enough = stalled.iter().map(|it| it.bytes).sum::<usize>() >= missing;
         if is_enough {
             expire(stalled, missing);
         }
@@ -140,35 +150,44 @@ impl Budget {
     }
 
     /// Returns the clients that have made no progress for `timeout`, with the memory of their
-    /// requests, in the order in which they should lose it.
-    fn stalled_clients(&self, timeout: Duration) -> Vec<(usize, Rc<Client>)> {
+    /// requests or unread replies, in the order in which they should lose it.
+    fn stalled_clients(&self, timeout: Duration) -> Vec<StalledClient> {
         let clients = self.clients.borrow();
         let mut stalled: Vec<_> = clients
             .values()
             .filter_map(Weak::upgrade)
-            .filter(|it| it.id != INTERNAL_CLIENT && it.account.stall() >= Some(timeout))
+            .filter(|it| it.id != INTERNAL_CLIENT && !it.account.is_unauthenticated())
             .filter_map(|client| {
                 // The client whose command is running has not stalled.
                 drop(client.replies.try_borrow_mut().ok()?);
                 drop(client.session.try_borrow_mut().ok()?);
-                Some((client.account.upload_bytes(), client))
+                let account = &client.account;
+                if account.output_stall() > timeout && client.is_evictable() {
+                    let (bytes, stall) = (account.total(), account.output_stall());
+                    return Some(StalledClient { client, bytes, stall, has_unread_replies: true });
+                }
+                let (bytes, stall) = (account.upload_bytes(), account.stall()?);
+                Some(StalledClient { client, bytes, stall, has_unread_replies: false })
             })
-            .filter(|(bytes, _)| *bytes >= RECLAIMED_BYTES_MIN)
+            .filter(|it| it.bytes >= RECLAIMED_BYTES_MIN && it.stall >= timeout)
             .collect();
-        stalled.sort_by_key(|(_, it)| Reverse((it.account.is_uploader(), it.account.stall())));
+        stalled.sort_by_key(|it| Reverse((it.client.account.is_uploader(), it.stall)));
         stalled
     }
 
-    /// Rejects as many stalled requests as the waiters need. Returns whether there were any.
+    /// Takes as much memory from stalled clients as the other waiters need. Returns whether there were any.
     fn reclaim_for_waiters(&self, timeout: Duration) -> bool {
         let stalled = self.stalled_clients(timeout);
-        let held: usize = stalled.iter().map(|(bytes, _)| bytes).sum();
+        let held: usize = stalled.iter().map(|it| it.bytes).sum();
         let waiters = self.waiting_clients();
-        let needs = waiters.iter().map(|(_, need)| need);
+        let needs = waiters
+            .iter()
+            .filter(|(it, _)| it.account.output_stall().is_zero())
+            .map(|(_, need)| need);
         // Waiters may instead be delayed by the proposals in flight, for example on a slow disk.
         let free = self.usable().saturating_sub(self.used() - self.queue_bytes.get());
         let is_cause = held >= self.limit() / 8
-            || stalled.first().is_some_and(|(_, it)| it.account.is_uploader())
+            || stalled.first().is_some_and(|it| it.client.account.is_uploader())
             || needs.clone().any(|need| (free + 1..=free + held).contains(&need.extra()));
         let missing: usize = needs.map(|need| need.extra()).sum();
         if !is_cause || missing == 0 {
@@ -177,24 +196,10 @@ impl Budget {
         expire(stalled, missing);
         true
     }
-
-    /// Returns the size that the budget needs for the largest waiting request to continue while
-    /// the others keep their buffers. Ignores a request whose data has mostly not arrived.
-    fn bytes_for_progress(&self) -> Option<usize> {
-        let waiters = self.waiting_clients();
-        let (client, need) =
-            waiters.iter().max_by_key(|(client, _)| client.account.upload_bytes())?;
-        let buffers: usize = waiters.iter().map(|(client, _)| client.account.upload_bytes()).sum();
-        let connections = self.connection_bytes.get().saturating_sub(self.unauthenticated_bytes());
-        let has_arrived = matches!(need, MemoryRequest::Input { total, .. } if *total <= 3 * client.account.upload_bytes());
-        (has_arrived && !need.is_deletion()).then(|| {
-            buffers + connections + self.tracking_bytes.get() + self.link_bytes.get() + need.extra()
-        })
-    }
 }
 
-/// Measures the progress of a client's open transaction, unless the client waits for the node.
-fn sample_transaction(client: &Client) {
+/// Measures the progress of a client's open transaction and output, unless the client waits for the node.
+fn sample_progress(client: &Client, elapsed: Duration) {
     let (queued, replies) =
         (client.session.borrow().transaction.queue_memory_bytes(), client.replies.borrow());
     let is_delayed = client.account.is_stalled()
@@ -203,11 +208,17 @@ fn sample_transaction(client: &Client) {
         || client.block_state.is_paused();
     let is_open = queued >= RECLAIMED_BYTES_MIN && !is_delayed;
     client.account.sample_transaction(is_open.then(|| queued + 2 * client.unread_bytes()));
+    // A dump has its own timeout, and a fixed amount of memory.
+    let is_exempt = replies.is_parked() || client.account.awaits_queue() || client.is_dumping();
+    client.account.sample_output((replies.unsent() > 0 && !is_exempt).then_some(elapsed));
 }
 
-/// Rejects the requests of clients, in the given order, until their sizes add up to `bytes`.
-fn expire(clients: Vec<(usize, Rc<Client>)>, mut bytes: usize) {
-    for (size, client) in clients {
+/// Rejects the requests of clients or disconnects them, in the given order, until their sizes add up to `bytes`.
+fn expire(clients: Vec<StalledClient>, mut bytes: usize) {
+    for StalledClient { client, bytes: size, has_unread_replies, .. } in clients {
+        if has_unread_replies {
+            client.replies.borrow_mut().evict();
+        }
         let mut session = client.session.borrow_mut();
         if session.transaction.queue_memory_bytes() >= RECLAIMED_BYTES_MIN {
             session.transaction.fail();

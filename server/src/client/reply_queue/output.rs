@@ -205,7 +205,7 @@ impl ReplyQueue {
     /// the node cannot provide that much.
     #[cold]
     fn wait_for_output(&mut self, bytes: usize) -> bool {
-        let waits = bytes <= self.account.budget().usable_with_eviction()
+        let waits = bytes <= self.account.budget().read_bytes_max()
             && self.account.wait(MemoryRequest::Output(self.missing_capacity(bytes)))
                 == MemoryDecision::Wait;
         self.oversized_reply = waits.then_some((self.first, bytes));
@@ -216,7 +216,8 @@ impl ReplyQueue {
     #[inline]
     pub(super) fn append(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
-        let fits = self.missing_capacity(bytes) == 0 || self.grow(bytes, is_small(reply, bytes));
+        let fits =
+            self.missing_capacity(bytes) == 0 || self.grow_for_write(bytes, is_small(reply, bytes));
         if fits {
             encode(reply, protocol, &mut self.output);
         }
@@ -230,8 +231,11 @@ impl ReplyQueue {
             (self.missing_capacity(bytes), self.unsent() >= BACKLOG_BYTES_MIN);
         let fits = missing_capacity == 0
             || (!is_behind || self.account.claim_backlog(missing_capacity))
-                && self.grow(bytes, false);
+                && self.account.claim(missing_capacity);
         if fits {
+            if missing_capacity > 0 {
+                self.grow(bytes);
+            }
             encode(message, protocol, &mut self.output);
         }
         fits
@@ -241,7 +245,7 @@ impl ReplyQueue {
     pub(super) fn hold(&mut self, protocol: Protocol, reply: &Reply<'_>) -> Option<Vec<u8>> {
         let size = encoded_bytes_max(reply, protocol);
         if self.has_flag(QueueFlags::ABANDONED)
-            || !is_small(reply, size) && !self.account.claim(size)
+            || !is_small(reply, size) && !self.account.claim_reply(size)
         {
             return None;
         }
@@ -263,7 +267,7 @@ impl ReplyQueue {
         if self.missing_capacity(bytes.len()) > 0 && self.output.is_empty() {
             self.output = bytes;
         } else if self.missing_capacity(bytes.len()) == 0
-            || self.grow(bytes.len(), bytes.len() <= SMALL_ERROR_BYTES)
+            || self.grow_for_write(bytes.len(), bytes.len() <= SMALL_ERROR_BYTES)
         {
             self.output.extend_from_slice(&bytes);
         } else {
@@ -290,17 +294,26 @@ impl ReplyQueue {
     #[cold]
     fn grow_for_read(&mut self, reply: &Reply<'_>, bytes: usize) -> bool {
         let is_free = is_small(reply, bytes) || self.output.len() + bytes <= FREE_OUTPUT_BYTES;
-        (is_free || self.account.fits_read(self.missing_capacity(bytes))) && self.grow(bytes, true)
+        let fits = is_free || self.account.fits_read(self.missing_capacity(bytes));
+        if fits {
+            self.grow(bytes);
+        }
+        fits
     }
 
-    /// Grows the buffer to make space for `bytes` additional bytes, if `is_granted` is set or the
-    /// budget allows it. Returns true on success.
     #[cold]
-    fn grow(&mut self, bytes: usize, is_granted: bool) -> bool {
-        let (missing_capacity, capacity) = (self.missing_capacity(bytes), self.output.capacity());
-        if !is_granted && !self.account.claim(missing_capacity) {
-            return false;
+    fn grow_for_write(&mut self, bytes: usize, is_free: bool) -> bool {
+        let fits = is_free || self.account.claim_reply(self.missing_capacity(bytes));
+        if fits {
+            self.grow(bytes);
         }
+        fits
+    }
+
+    /// Grows the buffer to make space for `bytes` additional bytes, which the budget has granted.
+    #[cold]
+    fn grow(&mut self, bytes: usize) {
+        let (missing_capacity, capacity) = (self.missing_capacity(bytes), self.output.capacity());
         let step = capacity.min(LARGE_BUFFER_BYTES.max(capacity / 8));
         let extra = if step > missing_capacity && self.account.fits_read(step) {
             step
@@ -309,7 +322,6 @@ impl ReplyQueue {
         };
         self.output.reserve_exact(capacity + extra - self.output.len());
         self.recharge();
-        true
     }
 }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::machine::{only_deletes, request_bytes_min};
+use steadfast_core::machine::{may_fit, only_deletes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Connection;
@@ -108,11 +108,13 @@ fn classify_large(
     let known = unread.len() + missing;
     let is_regular = reader.decoder.largest_argument_bytes() < known / 3 * 2;
     let size = if is_regular { reader.decoder.expected_bytes(unread.len()) } else { known };
-    let fits = needed <= budget.own_usable()
-        || request_bytes_min(name, size, missing).map_or_else(
-            || needed <= budget.usable_with_eviction(),
-            |bytes| bytes <= event_loop.machine().request_bytes_after_eviction(),
-        );
+    let bytes_max = match may_fit(event_loop.machine(), name, size, missing) {
+        Some(false) => budget.own_usable(),
+        _ if client.session.borrow().transaction.is_open() => budget.transaction_bytes_max(),
+        Some(true) => budget.write_bytes_max(),
+        None => budget.read_bytes_max(),
+    };
+    let fits = needed + client.account.queued() <= bytes_max;
     fits.then_some(InputClass::Ordinary)
 }
 

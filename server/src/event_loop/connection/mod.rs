@@ -14,6 +14,7 @@ mod reader;
 mod script_suspension;
 
 use std::future::poll_fn;
+use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 use std::pin::Pin;
@@ -190,6 +191,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 (replies.can_run_command(), replies.output_bytes() == 0, !replies.is_empty());
             let (closing, waits_for_client) = (replies.is_closing(), replies.waits_for_client());
             drop(replies);
+            if is_stalled && self.client.account.awaits_queue() {
+                self.release_reader();
+                return Poll::Pending;
+            }
             if is_stalled && open {
                 continue; // output was sent, so buffered commands can run
             }
@@ -218,20 +223,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 // this task is woken when the socket is writable or a reply slot is filled
                 return Poll::Pending;
             }
-            match self.read(
-                context,
-                if open { ReadReason::NextRequest } else { ReadReason::RestOfPipeline },
-            ) {
-                Poll::Ready(Ok(true)) => {}
-                Poll::Ready(Ok(false)) => self.client.end_input(),
-                Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
-                Poll::Pending => {
-                    self.client.block_state.record_idle(open);
-                    self.release_reader();
-                    return Poll::Pending;
-                }
+            match ready!(self.read_commands(context, open)) {
+                Ok(true) => {}
+                Ok(false) => self.client.end_input(),
+                Err(_) => return Poll::Ready(Break(())),
             }
         }
+    }
+
+    /// Reads from the socket once, and releases the reader if it has to wait. Returns `false` at the end
+    /// of the stream.
+    #[inline]
+    fn read_commands(
+        &mut self,
+        context: &mut Context<'_>,
+        can_run: bool,
+    ) -> Poll<io::Result<bool>> {
+        let reason = if can_run { ReadReason::NextRequest } else { ReadReason::RestOfPipeline };
+        let read = self.read(context, reason);
+        if read.is_pending() {
+            self.client.block_state.record_idle(can_run);
+            self.release_reader();
+        }
+        read
     }
 
     /// Whether the connection must close instead of sending its output. As in Redis, the hard limit
@@ -489,7 +503,9 @@ fn run_unless_held(
         client.replies.borrow_mut().stall();
         return false;
     }
-    if event_loop.park_if_full(client, argv, once.is_some()) {
+    if event_loop.park_if_full(client, argv, once.is_some())
+        || client.wait_to_queue(argv, input_bytes)
+    {
         return false;
     }
     if let Some(bytes) = input_bytes {

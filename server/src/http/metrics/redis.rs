@@ -118,6 +118,8 @@ const FIELDS: &[MetricMapping] = &[
     ("evicted_keys", "redis_evicted_keys_total", Counter, 1.0),
     ("refused_out_of_memory", "steadfast_requests_rejected_oom_total", Counter, 1.0),
     ("evicted_lock_like_keys", "steadfast_evicted_lock_like_keys_total", Counter, 1.0),
+    ("evicted_collections", "steadfast_evicted_collections_total", Counter, 1.0),
+    ("evicted_keys_fallback", "steadfast_evicted_keys_fallback_total", Counter, 1.0),
     (
         "refused_by_evict_protection",
         "steadfast_requests_rejected_evict_protection_total",

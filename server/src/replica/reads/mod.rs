@@ -225,4 +225,25 @@ impl Replica {
             self.request_tick(env);
         }
     }
+
+    /// Reports this follower's reads to the leader, which needs them to choose the keys to evict.
+    /// Reporting starts when memory use reaches 3/4 of the limit.
+    pub(crate) fn report_reads(&mut self, front: &Frontend) {
+        let is_leader = self.status().role() == Role::Leader;
+        // On a full disk, the remaining space is reserved for deletes.
+        let may_report = front.lifecycle.has_started()
+            && !is_leader
+            && !front.lifecycle.is_closing()
+            && !self.status().disk_full();
+        let is_nearly_full = |limit: u64| self.machine.used_bytes() >= limit - limit / 4;
+        let should_report = may_report
+            && self.machine.evicts()
+            && self.machine.memory_limit().is_some_and(is_nearly_full);
+        self.machine.set_read_reporting(should_report);
+        if should_report {
+            for (db, argv) in self.machine.take_read_reports() {
+                self.propose_internal(&front.env, db, &argv);
+            }
+        }
+    }
 }

@@ -117,7 +117,7 @@ impl Replica {
         chunks: mpsc::Receiver<Bytes>,
         compatibility: RdbCompatibility,
     ) {
-        if to.client.is_closed() || !to.client.account.set_session(DUMP_BYTES) {
+        if to.client.is_closed() || !to.client.account.set_dump(DUMP_BYTES) {
             return to.send(&front.clients, &Reply::Error(errors::NO_MEMORY_FOR_REPLY));
         }
         let random = || self.read_seed();

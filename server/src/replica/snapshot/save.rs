@@ -82,7 +82,10 @@ impl Replica {
     /// Records that the snapshot waited for a slow receiver. A client is dropped if it holds up
     /// writes or a shutdown for too long.
     pub(crate) fn record_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
-        if self.snapshot_pressure(front.env.config()) >= 1.0 || front.lifecycle.is_closing() {
+        if self.snapshot_pressure(front.env.config()) >= 1.0
+            || front.lifecycle.is_closing()
+            || self.clients_await_room(front)
+        {
             self.snapshots.copies.record_write_delay(delay);
         }
     }

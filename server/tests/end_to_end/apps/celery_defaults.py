@@ -4,15 +4,18 @@ import os
 
 from celery import Celery
 
+from apps.journal import record
+
 
 def double(number):
     return 2 * number
 
 
 def create_app(url):
-    """Returns an application that has the task "double" and uses the server at `url` as its broker and result backend."""
+    """Returns an application that has the tasks "double" and "record", and uses the server at `url` as its broker and result backend."""
     app = Celery("celery_defaults", broker=url, backend=url, set_as_current=False)
     app.task(double, name="double", shared=False)
+    app.task(record, name="record", shared=False, ignore_result=True)
     return app
 
 

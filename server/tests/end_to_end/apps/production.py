@@ -56,7 +56,7 @@ def web():
     def request(request_id):
         client.set(f"page:{request_id}", "p" * 1000, ex=3600)
         client.get(f"page:{request_id}")
-        client.rpush(f"order:{request_id}", request_id)  # a list is never evicted, so a missing one is a lost write
+        client.rpush(f"order:{request_id}", request_id)  # the lists fit into their protected share, so a missing one is a lost write
 
     repeat(request, 0.05)
 

@@ -1,9 +1,12 @@
 """The data of a full cache, and the checks that the data is still there. Every value is derived from its key."""
 
+import contextlib
 import hashlib
 import itertools
 import json
 import time
+
+import redis
 
 MB = 1 << 20
 COLLECTION, ELEMENTS, ELEMENT_BYTES = "events", 21_000, 2000  # 40 MB
@@ -13,9 +16,9 @@ QUEUE, JOBS, PENDING_JOBS = "jobs:render", [f"job-{number}" for number in range(
 LOCKS = [f"lock:plain:{number}" for number in range(10)]
 FAIR_LOCKS = [f"lock:fair:{number}" for number in range(10)]
 DOCUMENTS = [f"product:{number}" for number in range(2000)]
+SESSIONS = [f"session:{number}" for number in range(100)]
 TTL_SECONDS = 3600
-# The number of values of each size in one batch of cache entries, which has about 1 MB. Much larger values meet the known problem
-# `large-requests`.
+# The number of values of each size in one batch of cache entries, which has about 1 MB.
 BATCH = {200: 1000, 6_000: 50, 400_000: 1}
 # Returns the next cursor of SCAN, and the expiry time and a hash of each key. Two clusters order a large hash or set differently.
 HASH_KEYS = """
@@ -128,8 +131,28 @@ def _write_collection(client):
         client.rpush(COLLECTION, *(_text(number, ELEMENT_BYTES) for number in numbers))
 
 
+def _send_large_requests(client):
+    """Sends a large value and a large transaction to a full cache during a snapshot. The sessions are its oldest keys, but in use."""
+    with contextlib.suppress(redis.ResponseError):  # a snapshot may be in progress already
+        client.bgsave()
+    client.set("upload", "u" * 20 * MB)
+    results, transaction = [f"result:{number}" for number in range(50_000)], client.pipeline()
+    for key in results:
+        transaction.set(key, "r" * 100)
+    transaction.execute()
+    assert client.delete(*SESSIONS) == len(SESSIONS), "sessions were evicted although they are in use"
+    assert client.delete("upload", *results) == 1 + len(results), "new keys were evicted"
+
+
 def _fill(client):
     _write_collection(client)
+    client.mset(dict.fromkeys(SESSIONS, "s" * 300))
+    for batch in itertools.count():
+        write_batch(client, f"first-{batch}")
+        client.touch(*SESSIONS)
+        if client.info("stats")["evicted_keys"] > 0:
+            break
+    _send_large_requests(client)
     return _turn_over_twice(client)
 
 
