@@ -17,11 +17,12 @@ TIMEOUT_SECONDS = 120
 
 @pytest.fixture
 def cluster(start_cluster):
-    """Three nodes that do not time out a request, however much other tests slow it down.
+    """Three nodes that neither time out a request nor answer BUSY, however much other tests slow it down.
 
     The instruction budget is raised because a fast machine would exhaust the default one before the transaction has run long enough.
     """
-    return start_cluster("--request-timeout", f"{TIMEOUT_SECONDS}s", "--script-instructions-max", 10**10)
+    timeouts = ["--request-timeout", f"{TIMEOUT_SECONDS}s", "--busy-reply-threshold", 1000 * TIMEOUT_SECONDS]
+    return start_cluster(*timeouts, "--script-instructions-max", 10**10)
 
 
 @pytest.fixture
