@@ -2,7 +2,7 @@
 """Runs random application mixes on a full cache, against Steadfast and Redis, and compares the refused writes and the hit ratios.
 
 Each seed chooses the types of the keys, the share with a TTL, the sizes and the skew of the requests. A client reads keys, and writes the
-missing ones in a pipeline, a transaction or a script. It also writes keys that nobody reads again, large values and large transactions.
+missing ones in a pipeline, a transaction or a script. It also writes keys that are never read, large values and large transactions.
 Steadfast has 256 MB, and Redis gets its data limit as maxmemory. Odd seeds use all three nodes of a cluster in turn.
 
 The exit status is 1 if Steadfast refuses a write that Redis accepts, loses a lock or a job, or has a hit ratio more than two points below

@@ -26,7 +26,7 @@ pub(crate) enum EvictionClass {
     Lock,
     /// Any other lock-like key.
     LargeLock,
-    /// A collection that nobody has popped from.
+    /// A collection that has never been popped from.
     Unpopped,
     /// A collection with [`KeyRole::POPPED`].
     Popped,

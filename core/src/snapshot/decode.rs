@@ -632,8 +632,8 @@ fn slot_section(
             expires_at = NEVER;
         }
         let kind = body.number(1)? as u8;
-        let class = if kind & tag::HAS_ROLE == 0 { 0 } else { body.number(1)? as u8 };
-        let (role, kind) = (KeyRole::from_byte(class), kind & !tag::HAS_ROLE);
+        let role = if kind & tag::HAS_ROLE == 0 { 0 } else { body.number(1)? as u8 };
+        let (role, kind) = (KeyRole::from_byte(role), kind & !tag::HAS_ROLE);
         let (key, length) = (body.number(4)? as usize, body.number(4)? as usize);
         let (type_name, encoding) =
             TypeName::from_tag(kind).ok_or(SnapshotError::Damaged("unknown value type"))?;

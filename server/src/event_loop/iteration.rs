@@ -209,7 +209,6 @@ impl EventLoop {
         let is_room_reserved = self.replica.has_large_request();
         let budget = self.budget();
         budget.set_room_reserved(is_room_reserved);
-        budget.set_can_spill(self.front.env.process().can_spill());
         // The size of a state that is being restored is not known yet.
         let data = if self.replica.is_restoring() {
             self.config().data_limit_bytes()
@@ -223,10 +222,7 @@ impl EventLoop {
             self.front.env.process().release_memory();
         }
         budget.set_tracking_bytes(self.front.tracking.memory_bytes());
-        let machine = self.machine();
-        budget.set_data_min(
-            machine.evicts().then(|| machine.stored_bytes() - machine.candidate_bytes()),
-        );
+        budget.set_data_min(self.machine().evicts().then(|| self.machine().stored_bytes_min()));
         budget.serve_waiters();
         // The timer notices a new demand. An old one must end as soon as its request has run.
         if budget.demand() != Demand::default() {

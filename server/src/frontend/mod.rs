@@ -42,7 +42,8 @@ pub(crate) struct Frontend {
 impl Frontend {
     pub(crate) fn new(env: Env, node: u64) -> Self {
         let client_bytes = env.config().memory_plan().map(MemoryPlan::client_bytes);
-        let budget = Budget::new(client_bytes, env.config().data_limit_bytes());
+        let budget =
+            Budget::new(client_bytes, env.config().data_limit_bytes(), env.process().can_spill());
         let (clients, stats) = (Clients::new(node, budget), Stats::new(&env));
         Self {
             env,

@@ -172,9 +172,9 @@ impl<'a> EncodedItem<'a> {
             Ok(InlineValue::Ints(_)) => IS_INTS,
             Err(_) => IS_EXTERNAL,
         };
-        let lock = if self.role.is_some() { HAS_ROLE } else { 0 };
+        let role = if self.role.is_some() { HAS_ROLE } else { 0 };
         let length = self.value.map_or_else(|number| number as usize, |value| value.bytes().len());
-        (fencing_token | deadline | encoding | lock, length)
+        (fencing_token | deadline | encoding | role, length)
     }
 
     /// Returns the layout. Valid only for an item returned by [`Self::read`].

@@ -303,9 +303,14 @@ impl Replicated {
         self.evictable_for(0)
     }
 
+    /// Returns what [`Self::stored_bytes`] would be if all keys that can be evicted were gone.
+    pub fn stored_bytes_min(&self) -> u64 {
+        self.stored_bytes() - self.candidate_bytes()
+    }
+
     /// Returns what [`Self::free_bytes`] would be if all keys that can be evicted were gone.
     pub fn free_bytes_max(&self) -> u64 {
-        let kept = self.stored_bytes() - self.candidate_bytes();
+        let kept = self.stored_bytes_min();
         self.total_bytes_max().map_or(u64::MAX, |total| total.saturating_sub(kept))
     }
 

@@ -12,7 +12,7 @@ use crate::state::tables::queue_rules::all_queue_rules;
 /// A class of collections is protected while it has at most this many keys. Applications have few
 /// queues, but any number of histories.
 const PROTECTED_COLLECTIONS: u64 = 64;
-/// Collections that nobody has popped from are protected up to this fraction of the memory limit.
+/// Collections that were never popped from are protected up to this fraction of the memory limit.
 const UNPOPPED_DIVISOR: u64 = 4;
 /// Popped collections compete with other keys above this fraction of the memory limit. Histories
 /// that are capped with LPOP would otherwise leave no room for any other key.

@@ -85,7 +85,7 @@ pub(crate) struct Account {
 impl Default for Account {
     /// Creates an account with its own unlimited budget.
     fn default() -> Self {
-        Self::new(&Budget::new(None, 0), 0, 0)
+        Self::new(&Budget::new(None, 0, false), 0, 0)
     }
 }
 
@@ -333,7 +333,7 @@ impl Account {
         let may_exceed = !self.is_unauthenticated()
             && self.output() < budget.guaranteed / 8
             && self.output_stall().is_zero();
-        may_exceed && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max()
+        may_exceed && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max
             || self.claim(extra)
     }
 

@@ -58,8 +58,8 @@ pub(crate) struct Budget {
     demand: Cell<Demand>,
     /// Set while a request in the proposal queue needs the memory that was evicted for it.
     is_room_reserved: Cell<bool>,
-    /// Whether the node can place memory in a file.
-    can_spill: Cell<bool>,
+    /// How far clients that make progress may exceed the budget instead of being disconnected.
+    spill_bytes_max: usize,
     /// The part of `limit` that was added for a large deletion.
     deletion_bytes: Cell<usize>,
     limit: Cell<usize>,
@@ -93,10 +93,13 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Creates a budget of `guaranteed` bytes (unlimited if `None`), plus the unused part of
-    /// `data_capacity`.
-    pub(crate) fn new(guaranteed: Option<u64>, data_capacity: u64) -> Rc<Self> {
+    /// `data_capacity`. If the node can place memory in a file, replies may exceed the budget.
+    pub(crate) fn new(guaranteed: Option<u64>, data_capacity: u64, can_spill: bool) -> Rc<Self> {
         let guaranteed = guaranteed.map_or(UNLIMITED_BYTES, |bytes| bytes as usize);
-        let budget = Self { guaranteed, data_capacity: data_capacity as usize, ..Self::default() };
+        let spill_bytes_max =
+            if can_spill { deletion_bytes_max(data_capacity) as usize } else { 0 };
+        let data_capacity = data_capacity as usize;
+        let budget = Self { guaranteed, data_capacity, spill_bytes_max, ..Self::default() };
         budget.set_data_peak(0);
         Rc::new(budget)
     }
@@ -238,20 +241,6 @@ impl Budget {
         self.is_room_reserved.set(is_reserved);
     }
 
-    /// Sets whether the node can place memory in a file, so that replies may exceed the budget.
-    pub(crate) fn set_can_spill(&self, can_spill: bool) {
-        self.can_spill.set(can_spill);
-    }
-
-    /// Returns how far clients that make progress may exceed the budget instead of being disconnected.
-    fn spill_bytes_max(&self) -> usize {
-        if self.can_spill.get() {
-            deletion_bytes_max(self.data_capacity as u64) as usize
-        } else {
-            0
-        }
-    }
-
     /// Sets the charge for the tracking table.
     pub(crate) fn set_tracking_bytes(&self, bytes: usize) {
         self.recharge(Pool::Budget, &self.tracking_bytes, bytes);
@@ -276,7 +265,7 @@ impl Budget {
             let mut excess = (self.used() - self.queue_bytes.get()).saturating_sub(self.limit());
             // The leader needs some time to react when the data refills the room of a large request.
             if excess > 0 && self.data_min.get().is_some() && self.held_bytes() > 0 {
-                excess = excess.saturating_sub(self.guaranteed.max(self.spill_bytes_max()));
+                excess = excess.saturating_sub(self.guaranteed.max(self.spill_bytes_max));
             }
             if excess > 0 {
                 evict(self.largest(|client| client.account.total()), excess);

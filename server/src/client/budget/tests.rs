@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a budget of 16 MiB plus `data_capacity`, and `N` clients.
 fn budget<const N: usize>(data_capacity: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
-    let budget = Budget::new(Some(16 << 20), data_capacity);
+    let budget = Budget::new(Some(16 << 20), data_capacity, false);
     let clients = std::array::from_fn(|index| {
         let (id, client) = (index as u64 + 1, SocketAddr::from(([127, 0, 0, 1], 1)).into());
         let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };

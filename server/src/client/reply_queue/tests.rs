@@ -298,7 +298,7 @@ fn hard_limit_counts_invalidations_but_not_replies() {
 
 #[test]
 fn read_waiting_for_memory_is_retried_only_when_reply_fits() {
-    let budget = Budget::new(Some(16 << 20), 0);
+    let budget = Budget::new(Some(16 << 20), 0, false);
     let other = Account::new(&budget, 2, 0);
     let mut queue =
         ReplyQueue { account: Rc::new(Account::new(&budget, 1, 0)), ..ReplyQueue::default() };

@@ -1,6 +1,5 @@
 """The data of a full cache, and the checks that the data is still there. Every value is derived from its key."""
 
-import contextlib
 import hashlib
 import itertools
 import json
@@ -133,8 +132,10 @@ def _write_collection(client):
 
 def _send_large_requests(client):
     """Sends a large value and a large transaction to a full cache during a snapshot. The sessions are its oldest keys, but in use."""
-    with contextlib.suppress(redis.ResponseError):  # a snapshot may be in progress already
+    try:
         client.bgsave()
+    except redis.ResponseError as error:
+        assert "already in progress" in str(error)
     client.set("upload", "u" * 20 * MB)
     results, transaction = [f"result:{number}" for number in range(50_000)], client.pipeline()
     for key in results:
