@@ -31,6 +31,7 @@ COPY server/Cargo.toml server/
 COPY server/bench/Cargo.toml server/bench/
 COPY server/cli/Cargo.toml server/cli/
 COPY server/console/Cargo.toml server/console/
+COPY server/status/Cargo.toml server/status/
 COPY server/tools/Cargo.toml server/tools/
 COPY sim/Cargo.toml sim/
 COPY fuzz/Cargo.toml fuzz/
@@ -55,16 +56,19 @@ COPY sim sim
 RUN if [ -f .cargo/release.profdata ]; then export CARGO_BUILD_RUSTFLAGS=-Cprofile-use=/src/.cargo/release.profdata; fi \
  && cargo static -p steadfast --target $(cat /cpu)-unknown-linux-gnu
 
-# The image contains the executable under three names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
+# The image contains the executable under five names, BusyBox (for `sh -c` in commands, `grep` in health checks and `docker exec`), the CA
 # certificates for `redis-cli --tls`, and the users of the official image. For backtraces, the executable keeps the names of the node's
 # own functions. The other symbols would take 4 MB.
-RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin data \
- && chmod 1777 image/tmp \
+RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin volume/data \
+ && chmod 1777 image/tmp && chmod 777 volume/data \
  && $(cat /cpu)-linux-gnu-strip --wildcard --keep-symbol '*steadfast*' --keep-symbol '*raft*' --keep-symbol '!*drop_in_place*' \
       --keep-symbol '!*core..fmt*' --keep-symbol '!*steadfast_console*' --keep-symbol '!*steadfast_tools*' \
-      --keep-symbol '!*__CALLSITE*' -o image/usr/local/bin/steadfast target/*/dist/steadfast \
- && ln -s steadfast image/usr/local/bin/redis-server \
- && ln -s steadfast image/usr/local/bin/redis-cli \
+      --keep-symbol '!*steadfast_status*' --keep-symbol '!*__CALLSITE*' --keep-symbol '!*steadfast_server*redis_format*' \
+      --keep-symbol '!*steadfast_server*import*' --keep-symbol '!*steadfast_server*config*' --keep-symbol '!*steadfast_server*info*' \
+      -o image/usr/local/bin/steadfast target/*/dist/steadfast \
+ && for name in redis-server redis-cli valkey-server valkey-cli; do ln -s steadfast image/usr/local/bin/$name; done \
+ && printf '%s\n' '#!/bin/sh' 'exec steadfast container "$@"' > image/usr/local/bin/docker-entrypoint.sh \
+ && chmod 755 image/usr/local/bin/docker-entrypoint.sh \
  && cp /bin/busybox image/bin/ \
  && for tool in $(cat /applets); do [ $tool = busybox ] || ln -s busybox image/bin/$tool; done \
  && cp LICENSE image/ \
@@ -74,11 +78,13 @@ RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin data \
 
 FROM scratch AS image
 COPY --from=build /src/image /
-COPY --from=build --chown=999:1000 /src/data /data
+# Any `user:` can write to a new volume. The node's files are private, and so is the directory if it belongs to the node.
+COPY --from=build --chown=999:1000 /src/volume /
 ENV PATH=/usr/local/bin:/bin
 # Like the official image, listen on all addresses and rely on the container network instead of protected mode.
 ENV STEADFAST_SETTINGS="--bind * -::* --protected-mode no --dir /data"
-USER 999:1000
+# A server that starts as root takes over its data directory, and continues as user 999:1000.
+ENV STEADFAST_DROP_ROOT=yes
 WORKDIR /data
 VOLUME /data
 EXPOSE 6379

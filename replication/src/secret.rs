@@ -61,6 +61,11 @@ impl ClusterSecret {
         self.keys.is_empty()
     }
 
+    /// Whether a node with these keys and a node with the keys of `other` accept each other.
+    pub fn shares_key_with(&self, other: &Self) -> bool {
+        self.keys.iter().any(|key| other.keys.contains(key))
+    }
+
     /// Returns the keys in hexadecimal, one per line, in the format that `parse` reads.
     pub fn to_hex(&self) -> String {
         let mut text = String::new();

@@ -15,6 +15,7 @@ use crate::ports::Process;
 /// The environment of the event loop.
 pub(crate) struct Env {
     config: Config,
+    configured: ConfiguredValues,
     clock: Arc<dyn Clock>,
     process: Rc<dyn Process>,
     flush: Rc<Notify>,
@@ -22,7 +23,7 @@ pub(crate) struct Env {
 
 impl Env {
     pub(crate) fn new(config: Config, clock: Arc<dyn Clock>, process: Rc<dyn Process>) -> Self {
-        Self { config, clock, process, flush: Rc::default() }
+        Self { configured: config.configured(), config, clock, process, flush: Rc::default() }
     }
 
     pub(crate) const fn config(&self) -> &Config {
@@ -34,10 +35,15 @@ impl Env {
         std::mem::replace(&mut self.config, config)
     }
 
-    /// Reads the config file and the ACL file again, and returns the values that a restart would
-    /// load.
-    pub(crate) fn reread_config_files(&mut self) -> Result<ConfiguredValues, ConfigError> {
-        self.config.reload_configured_values()
+    /// Returns the replicated values of the node's flags and files.
+    pub(crate) const fn configured(&self) -> &ConfiguredValues {
+        &self.configured
+    }
+
+    /// Reads the config file and the ACL file again, and updates [`Self::configured`].
+    pub(crate) fn reread_config_files(&mut self) -> Result<(), ConfigError> {
+        self.configured = self.config.reload_configured_values()?;
+        Ok(())
     }
 
     pub(crate) fn clock(&self) -> &dyn Clock {

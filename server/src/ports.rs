@@ -14,6 +14,7 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 use steadfast_replication::ports::Stream;
 use steadfast_replication::types::{EarlierRuns, LogTimeReading};
+use steadfast_status::PeerTrust;
 
 use crate::config::{Config, LogSettings, TlsError, TlsSettings};
 
@@ -79,11 +80,24 @@ pub trait Process {
         None
     }
 
-    /// If a TLS certificate in use has expired or will soon, returns the name of the setting for
-    /// its file, and its expiry time as text.
-    fn expiring_certificate(&self) -> Option<(&'static str, String)> {
+    /// Returns the result of the latest checks of the node's files. Does not read the disk.
+    fn file_report(&self) -> FileReport {
+        FileReport::default()
+    }
+
+    /// Returns the issuers of this node's certificates and its trusted CAs, if peers use TLS.
+    fn peer_trust(&self) -> Option<PeerTrust> {
         None
     }
+}
+
+/// What the checks of a node's configuration, certificates and data directory have found.
+#[derive(Debug, Clone, Default)]
+pub struct FileReport {
+    /// The name and the message of each health problem. None of them makes the node unready.
+    pub warnings: Vec<(&'static str, String)>,
+    /// Whether `steadfast archive` is running on the data directory, and its last update succeeded.
+    pub is_archived: bool,
 }
 
 /// A request to stop the process that does not come through the event loop.

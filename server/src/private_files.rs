@@ -2,7 +2,9 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
+};
 use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
@@ -20,6 +22,28 @@ const STICKY: u32 = 0o1000;
 /// directory has other uses, for example as a home directory.
 const EXPECTED_SUBDIRECTORIES: [&str; 2] = ["appendonlydir", "lost+found"];
 
+/// Returns whether this process runs as root in the container image, which sets `STEADFAST_DROP_ROOT`.
+pub(crate) fn is_root_in_image() -> bool {
+    geteuid().is_root() && std::env::var_os("STEADFAST_DROP_ROOT").is_some_and(|it| it == "yes")
+}
+
+/// Gives a new file or directory to the user of the node in its parent, or else to the parent's owner. Does
+/// this only as root in the container image, so that a node can use what a tool creates under `docker exec`.
+pub(crate) fn inherit_owner(path: &Path) {
+    let dir = parent_of(path);
+    if is_root_in_image()
+        && let Ok(owner) = fs::symlink_metadata(dir.join("meta")).or_else(|_| fs::metadata(dir))
+    {
+        // Without the right to change owners, the file is still useful as a backup.
+        let _ = lchown(path, Some(owner.uid()), Some(owner.gid()));
+    }
+}
+
+/// Returns the directory that contains `path`.
+pub(crate) fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+}
+
 /// Returns options that open a file for writing. A newly created file is readable only by its
 /// owner.
 pub(crate) fn private_file() -> OpenOptions {
@@ -36,7 +60,7 @@ pub(crate) fn private_file() -> OpenOptions {
 pub fn create_private_file(path: &Path) -> io::Result<File> {
     // usually the file does not exist; any other failure also makes `open` fail
     let _ = fs::remove_file(path);
-    private_file().create_new(true).open(path)
+    private_file().create_new(true).open(path).inspect(|_| inherit_owner(path))
 }
 
 /// Renames a file that is already synced, and syncs its directory so that the new name survives a
@@ -46,8 +70,7 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
 /// The rename or the sync fails. In the second case, a power failure may undo the rename.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
+    File::open(parent_of(to))?.sync_all()
 }
 
 /// Returns `path` with `suffix` appended to the name of the file.

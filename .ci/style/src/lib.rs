@@ -63,17 +63,18 @@ fn rust_files() -> Vec<(PathBuf, String)> {
 /// all of them, and nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 12] = [
+    let allowed: [(&str, &[&str]); 13] = [
         ("core/base", &[]),
         ("core", &["base"]),
         ("core/generate", &["core"]),
         ("core/lua", &["core"]),
         ("replication", &["base"]),
-        ("server/console", &[]),
-        ("server", &["console", "core", "lua", "replication"]),
-        ("server/tools", &["console", "core", "replication", "server"]),
+        ("server/status", &[]),
+        ("server/console", &["status"]),
+        ("server", &["console", "core", "lua", "replication", "status"]),
+        ("server/tools", &["console", "core", "replication", "server", "status"]),
         ("server/cli", &["base", "server", "tools"]),
-        ("sim", &["core", "generate", "lua", "replication", "server"]),
+        ("sim", &["core", "generate", "lua", "replication", "server", "status"]),
         ("fuzz", &["core", "lua", "replication", "server"]),
         ("fuzz/cost", &["core", "generate", "lua"]),
     ];

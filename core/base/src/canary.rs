@@ -65,6 +65,10 @@ pub enum Canary {
     SettingNotReplicated,
     /// The settings that a node applies at startup take effect only on that node.
     StartupSettingsNotReplicated,
+    /// A member that restarts without a flag resets that setting on all nodes.
+    MissingFlagResets,
+    /// A member that restarts without a flag forgets its value, and applies it again when it returns.
+    MissingFlagForgotten,
     /// Locks are evicted like any other key.
     LocksEvicted,
     /// Keys that match `evict-protect-keys` are evicted like any other key.

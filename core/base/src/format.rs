@@ -4,7 +4,7 @@
 //! backups do not. `.ci/record-formats` edits the two constants in this file.
 
 /// The format that this version reads and writes.
-pub const FORMAT: u8 = 12;
+pub const FORMAT: u8 = 13;
 
 /// Each earlier format, with the last version that reads it. Version 0.1.0 had a number for each
 /// kind of file, and its row covers them all.
@@ -12,6 +12,7 @@ pub const FORMAT: u8 = 12;
 const EARLIER_FORMATS: &[(u8, &str)] = &[
     (10, "0.1.0 (commit 1f610ae7)"),
     (11, "0.2.0-dev (commit c1bde244)"),
+    (12, "0.2.0-dev (commit 00fd87b3)"),
 ];
 
 /// Returns the last version that reads an earlier format, such as `0.1.0 (commit 1f610ae7)`.

@@ -31,7 +31,7 @@ clusterDomain: cluster.local
 config: {}
 
 auth:
-  # Whether clients need a password.
+  # Whether the nodes get a password. Turning this off does not remove an existing one (docs/kubernetes.md).
   enabled: true
   # The Secret that holds the password. If the name is empty, the chart generates a password.
   existingSecret: ""

@@ -154,7 +154,7 @@ impl Status {
         lock(&self.summary).take()
     }
 
-    /// Returns the last description that each peer has sent, by node id. The peer may be down.
+    /// Returns the last description that each peer has sent since it connected, by node id.
     pub fn peer_summaries(&self) -> BTreeMap<u64, String> {
         lock(&self.peer_summaries).clone()
     }
@@ -368,6 +368,7 @@ impl Status {
             lock(&self.connected).insert(peer);
         } else {
             lock(&self.connected).remove(&peer);
+            lock(&self.peer_summaries).remove(&peer);
         }
     }
 

@@ -3,72 +3,31 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use steadfast_status::{
+    AssessedNode, Assessment, Condition, Contact, Health, Probe, Role, ShardsReply, StatusReply,
+    assess,
+};
+
 use crate::charts::{Charts, Period};
 use crate::failure::{Failure, Result};
-use crate::info::{HealthProblem, Info, attribute};
+use crate::info::Info;
 use crate::page_request::PageRequest;
 use crate::ports::{NodeState, Supervisor};
 use crate::resp::Value;
+use crate::text::capitalized;
+
+const UNEXPECTED_REPLY: Failure =
+    Failure::Rejected("The node's reply to INSPECT has an unknown form.");
 
 /// The replies of one node.
 struct Report {
     info: Info,
+    status: StatusReply,
     lag: Result<Value>,
     events: Result<Value>,
     samples: Result<Value>,
-    /// The reply to `INSPECT NODES`, or nil.
-    peers: Value,
-    /// The reply to `RAFT NODES`, or nil.
-    addresses: Value,
-    /// The reply to `INSPECT SHARDS`, or `None` without shards.
-    shards: Option<Result<Value>>,
-}
-
-impl Report {
-    fn peer_info(&self, id: u64) -> Option<Info> {
-        let [_, text] = self.peers.pairs().iter().find(|[peer, _]| peer.number() == Some(id))?;
-        Some(Info::parse(&text.text()))
-    }
-
-    /// Each line begins with `NAME HOST:PORT@PEER_PORT`, and the name ends with the node's ID.
-    fn client_address(&self, id: u64) -> Option<String> {
-        let (text, name_end) = (self.addresses.text(), format!("{id:08x}"));
-        let mut lines = text.lines().filter_map(|line| line.split_once('@')?.0.split_once(' '));
-        lines.find(|(name, _)| name.ends_with(&name_end)).map(|(_, address)| address.to_owned())
-    }
-}
-
-/// The condition of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
-    Healthy,
-    Loading,
-    Diverged,
-    NotReady,
-    Paused,
-    Stopped,
-    Unreachable,
-}
-
-impl Health {
-    pub(crate) const fn is_up(self) -> bool {
-        matches!(self, Self::Healthy | Self::Loading | Self::Diverged | Self::NotReady)
-    }
-}
-
-/// One node of the cluster.
-pub(crate) struct Member {
-    pub(crate) id: u64,
-    pub(crate) health: Health,
-    pub(crate) is_voter: bool,
-    /// The node's Raft role, unless it is down.
-    pub(crate) role: Option<&'static str>,
-    /// The address for clients.
-    pub(crate) address: Option<String>,
-    /// The node's own reply to `INFO`, or else the fields that it last sent to its peers.
-    pub(crate) info: Option<Info>,
-    /// How many committed entries the node lacks.
-    pub(crate) lag: Option<u64>,
+    /// `None` without shards.
+    shards: Option<Result<ShardsReply>>,
 }
 
 /// An event that a node has reported.
@@ -79,33 +38,72 @@ pub(crate) struct Event {
 
 /// The cluster, as far as the reachable nodes know it.
 pub(crate) struct ClusterStatus {
+    /// The first report is from the node that knows the most.
     reports: Vec<Report>,
-    pub(crate) members: Vec<Member>,
-    /// The ID and the term of the leader, if it is up.
-    pub(crate) leader: Option<(u64, u64)>,
+    /// The processes of a development cluster, by node ID.
+    processes: BTreeMap<u64, NodeState>,
+    /// Includes the problems with other shards.
+    pub(crate) group: Assessment,
+}
+
+/// Returns the label of a level of health, and the style class for it.
+pub(crate) fn describe_health(health: Health) -> (String, &'static str) {
+    let tone = match health {
+        Health::Healthy => "good",
+        Health::Degraded => "warn",
+        Health::Critical | Health::Unknown => "bad",
+    };
+    (capitalized(health.name()), tone)
 }
 
 impl ClusterStatus {
     /// Describes the cluster's health with a CSS class, a label and a sentence.
-    pub(crate) fn summary(&self) -> (&'static str, &'static str, String) {
-        let is_healthy = self.members.iter().all(|member| member.health == Health::Healthy)
-            && self.problems().next().is_none();
-        match self.leader {
-            _ if !self.has_quorum() => {
-                ("bad", "No quorum", "Reads and writes fail until a majority is back.".to_owned())
+    pub(crate) fn summary(&self) -> (&'static str, String, String) {
+        let (label, tone) = describe_health(self.group.health);
+        let detail = match self.group.leader.zip(self.reports.first()) {
+            None => "Reads and writes wait until a majority has elected a leader.".to_owned(),
+            Some(_) if self.is_single_node() => {
+                "A single node, which tolerates no failure.".to_owned()
             }
-            None => ("warn", "Electing a leader", "Commands wait for the election.".to_owned()),
-            Some((id, term)) => {
-                let (tone, status) =
-                    if is_healthy { ("good", "Healthy") } else { ("warn", "Degraded") };
-                let detail = if self.is_single_node() {
-                    "A single node, which tolerates no failure.".to_owned()
-                } else {
-                    format!("Node {id} is the leader in term {term}.")
-                };
-                (tone, status, detail)
+            Some((id, best)) => {
+                format!("Node {id} is the leader in term {}.", best.status.node.term)
             }
-        }
+        };
+        (tone, label, detail)
+    }
+
+    /// Returns the label of a node's condition, and the style class for it.
+    pub(crate) fn describe(&self, node: &AssessedNode) -> (String, &'static str) {
+        let (name, tone) = match (self.process(node.id), node.condition) {
+            (Some(NodeState::Stopped), _) => ("stopped", "bad"),
+            (Some(NodeState::Paused), _) => ("paused", "warn"),
+            (_, Condition::Ok | Condition::Unchecked) => ("healthy", "good"),
+            (_, Condition::Down) => ("down", "bad"),
+            (_, other) => (other.name(), "warn"),
+        };
+        (capitalized(&name.replace('-', " ")), tone)
+    }
+
+    /// Returns the label of a node's role, unless the node has not reported its status.
+    pub(crate) fn role(&self, node: &AssessedNode) -> Option<String> {
+        let role = match node.status.as_ref()?.role {
+            _ if self.group.leader == Some(node.id) => Role::Leader,
+            Role::Leader => Role::Follower, // the status dates from before the election
+            role => role,
+        };
+        Some(capitalized(role.name()))
+    }
+
+    /// Returns the state of a node's process, in a development cluster.
+    pub(crate) fn process(&self, id: u64) -> Option<NodeState> {
+        self.processes.get(&id).copied()
+    }
+
+    /// Returns how many committed entries a node lacks.
+    pub(crate) fn lag(&self, id: u64) -> Option<u64> {
+        let lags =
+            self.reports.first()?.lag.as_ref().ok().filter(|_| self.group.leader.is_some())?;
+        lags.pairs().iter().find(|[node, _]| node.number() == Some(id))?[1].number()
     }
 
     /// Fails if the node does not reply. In a development cluster, the supervisor still knows the
@@ -121,68 +119,44 @@ impl ClusterStatus {
             }
         }
         let processes = request.access.supervisor().map(Supervisor::nodes);
-        Ok(Self::combine(reports, &processes.unwrap_or_default().into_iter().collect()))
+        Ok(Self::combine(reports, processes.unwrap_or_default().into_iter().collect()))
     }
 
-    fn combine(mut reports: Vec<Report>, processes: &BTreeMap<u64, NodeState>) -> Self {
-        // The first report is from the node that knows the most.
-        reports.sort_by_key(|Report { info, .. }| {
-            Reverse((info.number("raft_term"), info.text("raft_role") == "leader"))
-        });
-        let unknown = Info::default();
-        let best = reports.first().map_or(&unknown, |report| &report.info);
-        let listed = best.numbered("raft_member_");
-        let reporters = reports.iter().map(|report| report.info.node_id());
+    fn combine(mut reports: Vec<Report>, processes: BTreeMap<u64, NodeState>) -> Self {
+        reports
+            .sort_by_key(|it| Reverse((it.status.node.term, it.status.node.role == Role::Leader)));
+        let replies = || reports.iter().map(|report| &report.status);
+        let listed = replies().take(1).flat_map(|best| &best.members).map(|member| member.id);
         let ids: BTreeSet<u64> =
-            listed.keys().chain(processes.keys()).copied().chain(reporters).collect();
-        let lags = reports.first().and_then(|it| it.lag.as_ref().ok()).map(Value::pairs);
-        let (leader_id, term) = (best.number("raft_leader_id"), best.number("raft_term"));
-        let member = |id: u64| {
-            let listing = listed.get(&id).copied().unwrap_or_default();
-            let own = reports.iter().map(|report| &report.info).find(|info| info.node_id() == id);
-            let info = own.cloned().or_else(|| reports.first()?.peer_info(id));
-            let is_linked = processes.is_empty() && attribute(listing, ',', "link") == "up";
-            let health =
-                health(own.is_some() || is_linked, info.as_ref(), processes.get(&id).copied());
-            let is_voter = attribute(listing, ',', "votes") != "no";
-            let role = match own.map(|info| info.text("raft_role")) {
-                _ if id == leader_id => "Leader",
-                Some("candidate") => "Candidate",
-                _ if is_voter => "Follower",
-                _ => "Learner",
+            listed.chain(processes.keys().copied()).chain(replies().map(|it| it.node.id)).collect();
+        let probe = |id: u64| {
+            let contact = match (replies().find(|it| it.node.id == id), processes.get(&id)) {
+                (_, Some(NodeState::Stopped | NodeState::Paused)) => {
+                    Contact::Failed("the process is not running".to_owned())
+                }
+                (Some(reply), _) => Contact::Replied(reply.clone().into()),
+                (None, _) => Contact::Unreachable("the link is down".to_owned()),
             };
-            let lag = lags.into_iter().flatten().find(|[node, _]| node.number() == Some(id));
-            Member {
-                id,
-                health,
-                is_voter,
-                role: health.is_up().then_some(role),
-                address: reports.iter().find_map(|report| report.client_address(id)),
-                info,
-                lag: lag.and_then(|[_, lag]| lag.number()),
-            }
+            let address = replies().find_map(|reply| Some(reply.member(id)?.address.clone()));
+            Probe { id, address: address.unwrap_or_default(), contact }
         };
-        let members: Vec<Member> = ids.into_iter().map(member).collect();
-        let is_led = members.iter().any(|it| it.id == leader_id && it.health.is_up());
-        Self { reports, members, leader: is_led.then_some((leader_id, term)) }
-    }
-
-    /// Returns the health problems of the nodes that are up, each with the ID of its node.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = (u64, HealthProblem)> {
-        self.members.iter().filter(|member| member.health.is_up()).flat_map(|member| {
-            member.info.iter().flat_map(Info::health_problems).map(|problem| (member.id, problem))
-        })
+        let mut group = assess(&ids.into_iter().map(probe).collect::<Vec<_>>());
+        group.add(group.shard_problems(false));
+        if let Some(Report { shards: Some(Ok(reply)), .. }) = reports.first() {
+            group.health = reply.shards.iter().fold(group.health, |all, it| all.worse(it.health()));
+        }
+        Self { reports, processes, group }
     }
 
     pub(crate) const fn is_single_node(&self) -> bool {
-        self.members.len() == 1
+        self.group.nodes.len() == 1
     }
 
     /// Returns how many more voters can fail before the cluster loses its quorum.
     pub(crate) fn tolerated_failures(&self) -> usize {
-        let voters = self.members.iter().filter(|member| member.is_voter);
-        let healthy = voters.clone().filter(|member| member.health == Health::Healthy).count();
-        healthy.saturating_sub(voters.count() / 2 + 1)
+        let voters = self.group.nodes.iter().filter(|node| node.is_voter);
+        let serving = voters.clone().filter(|node| node.condition.is_serving()).count();
+        serving.saturating_sub(voters.count() / 2 + 1)
     }
 
     pub(crate) fn charts(&self, period: Period) -> Result<Charts> {
@@ -193,14 +167,8 @@ impl ClusterStatus {
     }
 
     /// Returns the ID of the best informed node, and its reply to `INSPECT SHARDS`.
-    pub(crate) fn shards(&self) -> Option<(u64, &Result<Value>)> {
+    pub(crate) fn shards(&self) -> Option<(u64, &Result<ShardsReply>)> {
         self.reports.first().and_then(|it| Some((it.info.node_id(), it.shards.as_ref()?)))
-    }
-
-    /// Whether a majority of the voters is up.
-    pub(crate) fn has_quorum(&self) -> bool {
-        let voters = self.members.iter().filter(|member| member.is_voter);
-        2 * voters.clone().filter(|member| member.health.is_up()).count() > voters.count()
     }
 
     /// Returns the status of each node that replied, beginning with the best informed one.
@@ -233,30 +201,15 @@ impl ClusterStatus {
 
 async fn report(request: &PageRequest, target: Option<u64>, period: Period) -> Result<Report> {
     let mut node = request.connect(target).await?;
+    let info = node.info().await?;
+    let status = node.call(&[b"INSPECT", b"STATUS"]).await?;
+    let shards = if node.is_shard { Some(node.call(&[b"INSPECT", b"SHARDS"]).await) } else { None };
     Ok(Report {
-        info: node.info().await?,
+        info,
+        status: StatusReply::from_json(status.bytes()).ok_or(UNEXPECTED_REPLY)?,
         lag: node.call(&[b"INSPECT", b"LAG"]).await,
         events: node.call(&[b"INSPECT", b"EVENTS"]).await,
         samples: node.call(&[b"INSPECT", b"SAMPLES", period.name().as_bytes()]).await,
-        peers: node.call(&[b"INSPECT", b"NODES"]).await.unwrap_or(Value::Nil),
-        addresses: node.call(&[b"RAFT", b"NODES"]).await.unwrap_or(Value::Nil),
-        shards: if node.is_shard { Some(node.call(&[b"INSPECT", b"SHARDS"]).await) } else { None },
+        shards: shards.map(|reply| ShardsReply::from_json(reply?.bytes()).ok_or(UNEXPECTED_REPLY)),
     })
-}
-
-/// Combines a node's last report and the state of its process. Each of them may be missing.
-fn health(is_reachable: bool, info: Option<&Info>, process: Option<NodeState>) -> Health {
-    match (info, process) {
-        (_, Some(NodeState::Stopped)) => Health::Stopped,
-        (_, Some(NodeState::Paused)) => Health::Paused,
-        _ if !is_reachable => Health::Unreachable,
-        (Some(info), _) if info.number("raft_diverged") + info.number("raft_disputed") > 0 => {
-            Health::Diverged
-        }
-        (Some(info), _) if info.number("loading") + info.number("raft_rejoining") > 0 => {
-            Health::Loading
-        }
-        (Some(info), _) if info.text("health_ready") == "0" => Health::NotReady,
-        _ => Health::Healthy,
-    }
 }

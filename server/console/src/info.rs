@@ -6,17 +6,6 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default)]
 pub struct Info(BTreeMap<String, String>);
 
-/// A problem from the `health` section of `INFO`.
-#[derive(Clone, Debug)]
-pub struct HealthProblem {
-    /// The name, such as `disk-stalled`.
-    pub name: String,
-    /// Whether the node can be ready despite the problem.
-    pub is_warning: bool,
-    /// The reason and the remedy.
-    pub message: String,
-}
-
 impl Info {
     /// Parses lines of the form `name:value`, and ignores all other lines.
     pub fn parse(reply: &str) -> Self {
@@ -47,17 +36,6 @@ impl Info {
     pub fn numbered(&self, prefix: &str) -> BTreeMap<u64, &str> {
         let number = |name: &str| name.strip_prefix(prefix)?.parse().ok();
         self.0.iter().filter_map(|(name, value)| Some((number(name)?, value.as_str()))).collect()
-    }
-
-    /// Returns the node's health problems. The one that keeps it from being ready comes first.
-    pub fn health_problems(&self) -> Vec<HealthProblem> {
-        let parse = |text: &str| {
-            let (level, rest) = text.split_once(' ')?;
-            let (name, message) = rest.split_once(' ')?;
-            let is_warning = level == "warning";
-            Some(HealthProblem { name: name.to_owned(), is_warning, message: message.to_owned() })
-        };
-        self.numbered("health_problem_").into_values().filter_map(parse).collect()
     }
 
     /// Returns the number of keys in each database that has any.

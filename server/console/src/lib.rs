@@ -37,7 +37,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 
-pub use info::{HealthProblem, Info};
+pub use info::Info;
 pub use ports::{
     Browser, ConnectError, Connected, Connecting, Connector, DemoReport, NodeAction, NodeState,
     Stream, Supervisor,

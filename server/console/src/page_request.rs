@@ -191,6 +191,11 @@ impl DerefMut for NodeConnection {
 }
 
 impl NodeConnection {
+    /// Returns false if the console is read-only for this user.
+    pub(crate) const fn may_write(&self) -> bool {
+        self.may_write
+    }
+
     /// Fails if the console is read-only for this user.
     pub(crate) const fn check_may_write(&self) -> Result<()> {
         if self.may_write { Ok(()) } else { Err(Failure::ReadOnly) }

@@ -260,11 +260,6 @@ fn node_line(shard: &TopologyShard, member: &TopologyNode) -> String {
     format!("{name} {address}@{port} {myself}{role}{down} {master} 0 0 {term} {link}{slots}")
 }
 
-/// Returns the first and the last slot of each range of a shard.
-pub(super) fn bounds(shard: &TopologyShard) -> impl Iterator<Item = [u16; 2]> {
-    shard.slots.ranges().map(|slots| [slots.start, slots.end - 1])
-}
-
 /// The errors are those of Redis.
 fn replicas(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     for shard in topology::shards(node.view(), session) {
@@ -302,7 +297,7 @@ fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOu
             ]);
             map(fields)
         });
-        let slots = Reply::Array(bounds(shard).flatten().map(integer).collect());
+        let slots = Reply::Array(shard.bounds().flatten().map(integer).collect());
         map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])
     };
     Ok(Reply::Array(topology::shards(node.view(), session).iter().map(describe).collect()))
@@ -324,7 +319,7 @@ fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
         Reply::Array(range.map(integer).into_iter().chain(nodes).collect())
     };
     let shards = topology::shards(node.view(), session);
-    let ranges = shards.iter().flat_map(|shard| bounds(shard).map(move |range| (range, shard)));
+    let ranges = shards.iter().flat_map(|shard| shard.bounds().map(move |range| (range, shard)));
     let mut ranges: Vec<_> = ranges.collect();
     ranges.sort_unstable_by_key(|(range, _)| *range);
     Ok(Reply::Array(ranges.into_iter().map(describe).collect()))

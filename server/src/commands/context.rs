@@ -66,6 +66,6 @@ impl Context<'_> {
 
     /// Records that CONFIG REWRITE or ACL SAVE has written a file.
     pub(super) fn record_file_saved(&mut self) {
-        self.startup.record_files_synchronized(self.replica, self.front, true);
+        self.startup.record_files_synchronized(self.replica, self.front);
     }
 }

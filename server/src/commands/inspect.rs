@@ -7,20 +7,17 @@ use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ScannedKey;
 use steadfast_core::machine::shard::NOT_A_SHARD;
-use steadfast_core::shard::Layout;
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 
 use super::LocalHandler::{self, Plain};
-use super::cluster::bounds;
 use super::help::help;
 use super::key_groups::{GroupId, KeyGroups};
 use super::replies::{integer, map};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
-use crate::info::topology;
-use crate::shard::encode_nodes;
+use crate::info::status::{shards_reply, status_reply};
 use crate::stats::events::Event;
 use crate::stats::timeline::Period;
 
@@ -90,15 +87,6 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             ..AWAITED
         },
         CommandSpec {
-            name: "INSPECT|NODES",
-            arity: Arity::Exactly(2),
-            handler: Plain(nodes),
-            summary: "Reports the version, memory, disk and health that each peer last announced.",
-            syntax: "",
-            complexity: "O(N) for N nodes",
-            ..AWAITED
-        },
-        CommandSpec {
             name: "INSPECT|PREFIXES",
             arity: Arity::Exactly(6),
             handler: Plain(prefixes),
@@ -127,8 +115,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
         CommandSpec {
             name: "INSPECT|SHARDS",
             arity: Arity::Exactly(2),
-            handler: Plain(|session, node, _| shards(session, node)),
-            summary: "Reports this shard's name and definitions, and the slots and nodes of all shards.",
+            handler: Plain(shards),
+            summary: "Reports this shard's name and definitions, and the slots and nodes of all shards, as JSON.",
             syntax: "",
             since: "0.2.0",
             complexity: "O(N) for N nodes and users",
@@ -143,54 +131,26 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             complexity: "O(N) for N visited keys",
             ..AWAITED
         },
+        CommandSpec {
+            name: "INSPECT|STATUS",
+            arity: Arity::Exactly(2),
+            // Like INFO, it must work while the node does not serve.
+            flags: flags!(STALE | NO_MULTI),
+            categories: categories!(DANGEROUS),
+            handler: Plain(|session, node, _| {
+                Ok(Reply::bulk_owned(status_reply(node.view(), session).to_json()))
+            }),
+            summary: "Reports the state and the health problems of this node and its peers, as JSON.",
+            syntax: "",
+            since: "0.2.0",
+            complexity: "O(N) for N nodes and users",
+            ..AWAITED
+        },
     ],
 };
 
-fn shards(session: &Session, node: &Context<'_>) -> LocalOutcome {
-    // A group with data has no layout until it becomes the first shard.
-    let (machine, settings) = (node.machine(), &node.config().shard);
-    let layout = machine.shard();
-    let name = layout.map(Layout::name).or_else(|| settings.is_on().then_some(&settings.name));
-    let name = name.ok_or(NOT_A_SHARD)?;
-    let hex = |number: u128| Reply::bulk_owned(format!("{number:032x}"));
-    let all = layout.iter().flat_map(|it| it.members().map(|at| &it.shards()[at]));
-    let all = all.zip(topology::shards(node.view(), session));
-    let all = all.map(|(recorded, shard)| {
-        let nodes = shard.nodes.iter().map(|member| {
-            map([
-                ("id", integer(member.id)),
-                ("address", Reply::bulk_owned(member.address())),
-                ("leader", Reply::flag(member.is_leader)),
-                ("up", Reply::flag(member.is_up)),
-                ("linked", Reply::flag(shard.linked.contains(&member.id))),
-            ])
-        });
-        map([
-            ("name", Reply::bulk_owned(recorded.name.clone())),
-            ("cluster-id", Reply::bulk_owned(recorded.cluster_id.clone())),
-            ("slots", Reply::Array(bounds(&shard).flatten().map(integer).collect())),
-            ("available", Reply::flag(shard.is_available)),
-            ("definitions-version", shard.version.map_or(Reply::Nil, integer)),
-            ("nodes", Reply::Array(nodes.collect())),
-        ])
-    });
-    let open_move = layout.and_then(topology::open_move).map(|(target, remaining)| {
-        map([("target", Reply::bulk_owned(target)), ("remaining-slots", integer(remaining.len()))])
-    });
-    Ok(map([
-        ("name", Reply::bulk_owned(name)),
-        ("cluster-id", hex(node.machine().cluster_id())),
-        ("definitions-digest", hex(node.machine().shared_definitions().digest())),
-        ("definitions-version", integer(layout.map_or(0, Layout::version))),
-        ("nodes", Reply::bulk_owned(encode_nodes(&topology::shard_status(node.view()).nodes))),
-        ("shards", Reply::Array(all.collect())),
-        ("layout", layout.map_or(Reply::Nil, |layout| Reply::bulk_owned(layout.encode()))),
-        ("move", open_move.unwrap_or(Reply::Nil)),
-        ("feed-slots", Reply::bulk_owned(machine.feed_slots().to_string())),
-        ("used-bytes", integer(machine.used_bytes())),
-        ("limit-bytes", machine.memory_limit().map_or(Reply::Nil, integer)),
-        ("evictable-bytes", integer(machine.candidate_bytes())),
-    ]))
+fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    Ok(Reply::bulk_owned(shards_reply(node.view(), session).ok_or(NOT_A_SHARD)?.to_json()))
 }
 
 fn slot_sizes(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
@@ -255,11 +215,6 @@ fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let known = indexes.iter().filter(|(_, index)| *index > 0);
     let lags = known.map(|(id, index)| (integer(*id), integer(newest - index)));
     Ok(Reply::Map(lags.collect()))
-}
-
-fn nodes(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let summaries = node.status().peer_summaries().into_iter();
-    Ok(Reply::Map(summaries.map(|(id, text)| (integer(id), Reply::bulk_owned(text))).collect()))
 }
 
 fn samples(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {

@@ -1,11 +1,10 @@
 //! Reads the cluster secret or the shard secret from a file or the environment. Messages never
 //! include the secret.
 
-use std::fs;
-
 use steadfast_replication::secret::ClusterSecret;
 
 use super::error::ConfigError;
+use super::input_files;
 
 /// Where a secret is configured.
 pub(super) struct SecretSource {
@@ -43,7 +42,7 @@ pub(super) fn read(
         }
         (variables[0].to_owned(), Ok(values.join("\n")))
     } else {
-        (format!("{flag} {path}"), fs::read_to_string(path))
+        (format!("{flag} {path}"), input_files::read_text(path.as_ref()))
     };
     let unusable = |source| {
         let origin = origin.clone();

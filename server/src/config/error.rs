@@ -44,6 +44,17 @@ pub enum ConfigError {
          rotation, and the same on all shards. For a new deployment, {ADVICE}."
     )]
     ShardSecret { origin: String, source: Box<dyn Error + Send + Sync> },
+    #[error(
+        "cannot use the file in {variable}: {source}. Mount the file, or remove the variable and \
+         set REDIS_PASSWORD"
+    )]
+    PasswordFile { variable: &'static str, source: io::Error },
+    #[error("{0} and {1} give different passwords. Remove one of the variables")]
+    TwoPasswords(&'static str, &'static str),
+    #[error(
+        "the user `{0}` has an empty password, perhaps from a variable that is not set. Set a password, or use `nopass`"
+    )]
+    EmptyPassword(String),
     #[error("Aborting Redis startup because of ACL errors: {0}")]
     AclFile(#[from] AclFileError),
     #[error("Error in user declaration '{0}': Unmatched parenthesis")]
@@ -180,6 +191,11 @@ pub enum TlsError {
          process can read"
     )]
     File { flag: &'static str, path: String, source: Box<dyn Error + Send + Sync> },
+    #[error(
+        "{problem}: {source}. Nothing was changed. Correct the files before this node restarts. To \
+         change the CA, follow docs/tls.md"
+    )]
+    Rejected { problem: &'static str, source: Box<dyn Error + Send + Sync> },
     #[error("cannot use --tls-protocols {protocols}: {source}")]
     Protocols { protocols: String, source: tokio_rustls::rustls::Error },
     #[error("cannot generate TLS session ticket keys: {0}")]

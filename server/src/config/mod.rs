@@ -4,7 +4,7 @@
 //!
 //! The tables are in `server`, `listeners`, `persistence`, `process`, `server_mode` and `shard`.
 //! `ignored` lists the Redis settings that have no effect. `start` builds a [`Config`] from the lines that
-//! `sources` and `file` read, and `rewrite` implements CONFIG REWRITE.
+//! `sources`, `environment` and `file` read, and `rewrite` implements CONFIG REWRITE.
 //!
 //! ACL users and settings that affect replies are replicated state. `start_values` decides which of
 //! a node's configured values are applied to that state at startup.
@@ -16,10 +16,12 @@ pub(crate) mod banner;
 mod cluster_secret;
 mod console;
 mod directive;
+mod environment;
 mod error;
 mod file;
 mod fsync;
 mod ignored;
+pub(crate) mod input_files;
 pub(crate) mod limits;
 mod listeners;
 mod memory_plan;
@@ -60,6 +62,7 @@ pub use announce::AnnounceOverrides;
 pub use console::{ConsoleAccess, ConsoleSettings};
 pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, SECTIONS, Section, all as directives};
+pub use environment::{environment_password, setting_variables};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use listeners::{AuthClients, TlsSettings};
 pub(crate) use memory_plan::MemoryPlan;
@@ -426,11 +429,14 @@ impl Config {
         parse_bind_hosts(&self.bind)
     }
 
+    /// Returns this node's host in `--cluster`, or an empty string for a standalone node.
+    pub(crate) fn peer_host(&self) -> &str {
+        self.members.iter().find(|member| member.id == self.node_id).map_or("", |it| &it.host)
+    }
+
     /// Returns the host on which a cluster member listens for other nodes.
     pub(crate) fn peer_bind_host(&self) -> String {
-        let this_node = self.members.iter().find(|member| member.id == self.node_id);
-        let host = self.peer_bind.map(|ip| ip.to_string());
-        host.or_else(|| this_node.map(|it| it.host.clone())).unwrap_or_default()
+        self.peer_bind.map_or_else(|| self.peer_host().to_owned(), |ip| ip.to_string())
     }
 
     /// Returns whether this node is started as one of several nodes, or to join a cluster.

@@ -36,6 +36,7 @@ impl Config {
             reapply_config: self.reapply_config,
             import_redis: self.import_redis,
             adopt_copy: self.adopt_copy,
+            node_id: u64::from(self.members.is_empty()), // a member has no default ID
             ..Self::default()
         };
         let password = self.known_password(users).unwrap_or_default();
@@ -69,7 +70,6 @@ impl Config {
         }
         let changed = |directive: &&Directive| {
             let default_value = directive.value(&default, &Settings::default()).unwrap_or_default();
-            // A new `requirepass ""` would override `REDIS_PASSWORD` on every restart.
             let is_unknown = directive.name == "requirepass" && is_hash_only;
             let is_missing = !written.contains(&directive.name) && !is_kept(directive);
             is_missing && !is_unknown && value(directive) != default_value
@@ -121,8 +121,8 @@ mod tests {
         assert_eq!(format_line(directive, "a:* it's"), "evict-protect-keys a:* \"it's\"");
     }
 
-    /// One-time flags that bypass a safety check are not written. An empty password is not written
-    /// either, because it would override the password from the environment.
+    /// One-time flags that bypass a safety check are not written. Neither is a password that this
+    /// node does not know.
     #[test]
     fn one_time_flags_are_not_written() {
         let mut config = Config {
@@ -136,6 +136,15 @@ mod tests {
         config.sources.environment_password = config.requirepass.clone();
         let text = config.rewritten("", &Settings::default(), &Users::from_password(b"new"));
         assert!(text.contains("user default") && !text.contains("requirepass"), "{text}");
+    }
+
+    #[test]
+    fn first_member_writes_its_id() {
+        let config =
+            Config { members: super::super::parse_cluster("1=a:1").unwrap(), ..Config::default() };
+        assert!(
+            config.rewritten("", &Settings::default(), &Users::default()).contains("node-id 1")
+        );
     }
 
     /// Each setting appears once, at its original position, and new settings are appended.

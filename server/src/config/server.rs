@@ -443,7 +443,8 @@ pub(super) const STORAGE: &[Directive] = &[
          them and refuses to start if any data would be lost, `supported` skips unsupported data \
          such as module values, and `no` ignores them. If the node finds a different dump.rdb or \
          a newer append-only file after a restart, `newer` replaces the node's data with that \
-         file, `no` ignores the file, and the other values prevent startup",
+         file, `no` ignores the file, and the other values prevent startup, unless the file \
+         is a backup of this cluster",
         Effect::Startup(Custom(
             |c| name_of(IMPORTS, c.import_redis).to_owned(),
             |c, text| set_named(&mut c.import_redis, IMPORTS, text),

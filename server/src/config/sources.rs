@@ -1,7 +1,6 @@
 //! Collects directives from files, standard input and flags into one list, as `redis-server` does.
 //! It expands `include`, resolves relative paths, and drops directives that are overridden later.
 
-use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -10,6 +9,7 @@ use glob::{MatchOptions, Pattern};
 use super::directive::{Directive, Effect, find};
 use super::error::ConfigError;
 use super::file::{self, ConfigLine};
+use super::input_files;
 
 /// The maximum nesting depth of `include`.
 const INCLUDES_MAX: usize = 16;
@@ -68,7 +68,7 @@ impl DirectiveCollector {
         let has_wildcard = path.contains(['*', '?', '[']);
         for path in if has_wildcard { self.expand(path) } else { vec![self.locate(path)] } {
             let name = path.to_string_lossy();
-            let bytes = fs::read(&path).map_err(|error| unreadable(&name, error))?;
+            let bytes = input_files::read(&path).map_err(|error| unreadable(&name, error))?;
             self.add(file::parse_lines(&name, &String::from_utf8_lossy(&bytes))?, depth)?;
         }
         Ok(())
@@ -96,9 +96,18 @@ impl DirectiveCollector {
         Ok(())
     }
 
+    /// Returns all directives so far, including those that a later one overrides.
+    pub(super) fn lines(&self) -> &[ConfigLine] {
+        &self.lines
+    }
+
     /// Returns the directives that take effect, in order, and the text that was read from standard
     /// input.
-    pub(super) fn finish(self) -> (Vec<ConfigLine>, String) {
+    pub(super) fn finish(mut self) -> (Vec<ConfigLine>, String) {
+        // Compose makes an empty password from a variable that is not set.
+        if self.lines.iter().any(|line| line.name == "cluster") {
+            self.lines.retain(|line| line.name != "requirepass" || line.args != [""]);
+        }
         let (mut kept, mut seen) = (Vec::new(), Vec::new());
         for mut line in self.lines.iter().rev().cloned() {
             if let Some(directive) = find(&line.name).filter(|it| !is_repeated(it)) {
@@ -168,6 +177,7 @@ fn glob_paths(pattern: &str) -> Vec<PathBuf> {
     while pattern.contains("**") {
         pattern = pattern.replace("**", "*");
     }
+    Path::new(&pattern).parent().into_iter().for_each(input_files::watch_directory);
     let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
     glob::glob_with(&pattern, options).into_iter().flatten().flatten().collect()
 }

@@ -1,17 +1,18 @@
 //! Builds a node's settings from the command line and the config file. Later values override
 //! earlier ones.
 
+use steadfast_core::acl::Users;
+
 use super::cluster_secret::CLUSTER_SECRET;
 use super::directive::{find, is_secret};
+use super::environment::{
+    SETTINGS_VARIABLE, environment_password, flags_in, is_extra_flag, with_extra_flags,
+};
 use super::error::{ConfigError, ValidationError};
 use super::file::{self, ConfigLine};
 use super::secret::Secret;
 use super::sources::{DirectiveCollector, absolute};
 use super::{Config, ConfigSources, cluster_secret, fsync};
-
-/// The environment variable that holds default flags. The config file and the command line override
-/// these flags.
-const SETTINGS_VARIABLE: &str = "STEADFAST_SETTINGS";
 
 /// The result of loading the configuration.
 #[derive(Debug)]
@@ -26,9 +27,8 @@ pub struct LoadedConfig {
 }
 
 impl Config {
-    /// Loads the settings from the arguments of `steadfast server` or `redis-server`. The
-    /// environment provides defaults: flags in `STEADFAST_SETTINGS`, and a password in
-    /// `REDIS_PASSWORD`.
+    /// Loads the settings from the arguments of `steadfast server` or `redis-server`.
+    /// `environment` returns the value of a variable, such as `REDIS_ARGS` or `REDIS_PASSWORD`.
     ///
     /// # Errors
     /// A file cannot be read, or a setting is unknown, invalid or conflicts with another.
@@ -46,18 +46,17 @@ impl Config {
         saved_stdin: Option<String>,
     ) -> Result<LoadedConfig, ConfigError> {
         let (file, flags) = file::arguments(arguments)?;
+        let flags = with_extra_flags(flags, file.as_deref(), environment)?;
         let is_password_flag = flags.iter().any(|line| line.name == "requirepass");
-        let defaults =
-            parse_environment_flags(&environment(SETTINGS_VARIABLE).unwrap_or_default())?;
+        let defaults = flags_in(SETTINGS_VARIABLE, None, environment)?;
         let mut collector = DirectiveCollector::with_defaults(defaults, saved_stdin);
         file.iter().try_for_each(|path| collector.read(path, 0))?;
         collector.add(flags, 0)?;
+        let mut sources = ConfigSources::default();
+        collector.lines().iter().for_each(|line| sources.add_line(line));
         let (lines, stdin) = collector.finish();
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
-        let environment_password = Secret::from(environment("REDIS_PASSWORD").unwrap_or_default());
-        let has_password = has("requirepass") || !environment_password.is_empty();
-        config.requirepass = environment_password.clone();
         for line in &lines {
             let ConfigLine { location, name, args } = line;
             let directive = find(name).ok_or_else(|| unknown(location, name))?;
@@ -67,6 +66,16 @@ impl Config {
             });
             notes.extend(note?);
         }
+        let environment_password = if config.requirepass.is_empty() {
+            config.requirepass = environment_password(environment)?;
+            config.requirepass.clone()
+        } else {
+            environment_password(environment).unwrap_or_default()
+        };
+        if !lines.iter().any(|line| line.name == "requirepass" && is_extra_flag(line)) {
+            sources.add_passwords(&Users::from_password(environment_password.reveal().as_bytes()));
+        }
+        let has_password = has("requirepass") || !config.requirepass.is_empty();
         config.dir = absolute(config.dir.as_ref()); // backup scripts read it with CONFIG GET
         notes.extend(fsync::adopt(&mut config));
         // If encrypted replication was requested, peers must not use plain text.
@@ -94,7 +103,7 @@ impl Config {
             password: has_password.then(|| config.requirepass.clone()),
             is_password_flag,
             environment_password,
-            ..ConfigSources::default()
+            ..sources
         };
         config.read_users()?;
         config.validate()?;
@@ -129,20 +138,6 @@ fn args_before_secret(args: &[String]) -> &[String] {
     &args[..args.iter().position(names_secret).unwrap_or(args.len())]
 }
 
-/// Parses the flags from the environment. The container image sets its defaults there.
-fn parse_environment_flags(text: &str) -> Result<Vec<ConfigLine>, ConfigError> {
-    let args: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    let parsed = match file::arguments(&args)? {
-        (None, found) => found,
-        (Some(arg), _) => return Err(file::not_a_flag(format!("{SETTINGS_VARIABLE}: `{arg}`"))),
-    };
-    let named = |line: ConfigLine| ConfigLine {
-        location: format!("{SETTINGS_VARIABLE}: {}", line.location),
-        ..line
-    };
-    Ok(parsed.into_iter().map(named).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -152,14 +147,6 @@ mod tests {
     fn start(line: &str) -> Result<LoadedConfig, ConfigError> {
         let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
         Config::load(&args, &|name| (name == "REDIS_PASSWORD").then(|| "secret".to_owned()))
-    }
-
-    #[test]
-    fn environment_password_is_the_fallback() {
-        let password = |line: &str| start(line).expect(line).config.requirepass.reveal().to_owned();
-        assert_eq!(password("--port 1"), "secret");
-        assert_eq!(password("--requirepass other"), "other");
-        assert_eq!(password("--requirepass "), "");
     }
 
     #[test]
@@ -177,7 +164,7 @@ mod tests {
         );
         for (flags, expected) in [
             ("--port x", "STEADFAST_SETTINGS: --port x: argument couldn't be parsed"),
-            ("redis.conf", "STEADFAST_SETTINGS: `redis.conf`: a setting must begin with --"),
+            ("redis.conf", "STEADFAST_SETTINGS: a setting must begin with --"),
         ] {
             let message = start(flags, &[]).expect_err(flags).to_string();
             assert!(message.contains(expected), "{message}");

@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use steadfast_core::acl::{AclPart, Users, hash_password, hex};
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::state::settings::Settings;
 
 use super::Config;
+use super::directive::find;
 use super::error::ConfigError;
+use super::file::ConfigLine;
 use super::secret::Secret;
 
 /// Replicated values by name: every setting and every `AclPart` of the users.
@@ -31,6 +34,29 @@ pub struct ConfigSources {
     pub(super) environment_password: Secret,
     /// How the ACL file or the `user` lines define `default`.
     pub(super) default_user: DefaultDefinition,
+    /// The name and the hash of each replicated value in any source, even if another overrides it.
+    pub(super) candidates: Vec<(&'static str, Secret)>,
+}
+
+impl ConfigSources {
+    /// Records the value of a line, if it is a password or a valid replicated setting.
+    pub(super) fn add_line(&mut self, line: &ConfigLine) {
+        let Some(name) = find(&line.name).map(|directive| directive.name) else { return };
+        let (mut settings, value) = (Settings::default(), line.args.join(" "));
+        if name == AclPart::DefaultPasswords.name() {
+            self.add_passwords(&Users::from_password(value.as_bytes()));
+        } else if settings.set(name.as_bytes(), value.as_bytes()) == Some(Ok(())) {
+            let found = settings.all().find(|(other, _)| *other == name);
+            self.candidates
+                .extend(found.map(|(_, value)| (name, hash_of(value.as_bytes()).into())));
+        }
+    }
+
+    /// Records the passwords of `default` in `users`.
+    pub(super) fn add_passwords(&mut self, users: &Users) {
+        let part = AclPart::DefaultPasswords;
+        self.candidates.push((part.name(), hash_of(&value_of(part, users)).into()));
+    }
 }
 
 /// How an ACL file or `user` lines define the user `default`.
@@ -45,16 +71,15 @@ pub(super) enum DefaultDefinition {
     WithPasswords,
 }
 
-/// A hash of each value that a node's flags and files specified. The replicated state keeps one
+/// A hash of the last value that a node was given for each name. The replicated state keeps one
 /// record for each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StartRecord {
     hashes: BTreeMap<String, String>,
-    /// The ACL parts that were not configured at the last startup, but have since been written by
-    /// CONFIG REWRITE or ACL SAVE. If such a part is missing again after a restart, it is not
-    /// removed from the cluster. The node's original file may simply have been restored, as happens
-    /// in Kubernetes.
-    only_saved: BTreeSet<String>,
+    /// The name and the hash of each value that those have overridden, such as a line of the config file.
+    overridden: BTreeSet<(String, String)>,
+    /// Whether the node had `--cluster`.
+    is_member: bool,
 }
 
 #[derive(prost::Message)]
@@ -63,35 +88,41 @@ struct StartMessage {
     incarnation: u64,
     #[prost(btree_map = "string, string", tag = "2")]
     hashes: BTreeMap<String, String>,
+    /// Names and hashes in turn.
     #[prost(string, repeated, tag = "3")]
-    only_saved: Vec<String>,
+    overridden: Vec<String>,
+    #[prost(bool, tag = "4")]
+    is_member: bool,
 }
 
 impl StartRecord {
     /// Reads a stored record. Returns `None` if the node has stored none.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let message = StartMessage::decode(bytes).ok().filter(|_| !bytes.is_empty())?;
-        Some(Self { hashes: message.hashes, only_saved: message.only_saved.into_iter().collect() })
+        let overridden =
+            message.overridden.as_chunks::<2>().0.iter().map(|it| it.clone().into()).collect();
+        Some(Self { hashes: message.hashes, overridden, is_member: message.is_member })
     }
 
     /// Encodes the record. The incarnation lets a node recognize the record of its current run.
     pub(crate) fn encode(&self, incarnation: u64) -> Vec<u8> {
-        let only_saved = self.only_saved.iter().cloned().collect();
-        StartMessage { incarnation, hashes: self.hashes.clone(), only_saved }.encode_to_vec()
+        let overridden = self.overridden.iter().cloned().flat_map(<[String; 2]>::from).collect();
+        StartMessage {
+            incarnation,
+            hashes: self.hashes.clone(),
+            overridden,
+            is_member: self.is_member,
+        }
+        .encode_to_vec()
     }
 
-    /// Returns whether the node specified no values.
+    /// Returns whether the node was given no values.
     pub(crate) fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
-    /// Returns whether the node did not specify the value `name`. `requirepass ""` and `nopass`
-    /// count as no password.
-    fn lacks(&self, name: &str) -> bool {
-        self.hashes.get(name).is_none_or(|hash| {
-            let part = AclPart::DefaultPasswords;
-            name == part.name() && *hash == hash_of(&value_of(part, &Users::default()))
-        })
+    fn has(&self, name: &str) -> bool {
+        self.hashes.contains_key(name)
     }
 }
 
@@ -100,14 +131,13 @@ impl StartRecord {
 pub(crate) enum StartKind {
     /// The node was started with `--reapply-config`.
     Reapply,
-    /// The node is standalone.
+    /// The node was started without `--cluster`.
     Single,
     /// The node is a member that has served before.
     Restart,
-    /// The node is an initial member that has not served yet. Holds the start records of the other
-    /// members.
-    Initial(Vec<StartRecord>),
-    /// The node has just joined a running cluster.
+    /// The node is a member that has not served yet.
+    Initial,
+    /// The node was started with `--join`, and has not served yet.
     Join,
 }
 
@@ -116,53 +146,84 @@ pub(crate) enum StartKind {
 pub(crate) struct ConfiguredValues {
     /// Includes the default of each value that is not specified.
     values: ReplicatedValues,
-    record: StartRecord,
+    /// The values that are specified.
+    given: StartRecord,
 }
 
 impl ConfiguredValues {
-    /// The record of these values.
-    pub(crate) const fn record(&self) -> &StartRecord {
-        &self.record
-    }
-
-    /// Returns the values to apply at startup. `previous` is the node's last record, and `current`
-    /// holds the cluster's values.
+    /// Returns the values to apply at startup. `previous` is the node's last record, `others` has
+    /// those of the other members, and `current` holds the cluster's values.
     pub(crate) fn changes(
         &self,
         kind: &StartKind,
         previous: &StartRecord,
+        others: &[StartRecord],
         current: &ReplicatedValues,
     ) -> ReplicatedValues {
-        let is_configured = |name: &str| self.record.hashes.contains_key(name);
-        let is_changed = |name: &str, since: &StartRecord| {
-            let is_still_lacking = since.only_saved.contains(name) && self.record.lacks(name);
-            self.record.hashes.get(name) != since.hashes.get(name) && !is_still_lacking
-        };
         let is_due = |name: &str| {
-            let is_forced = is_configured(name) || is_changed(name, previous);
-            let part = AclPart::from_name(name.as_bytes());
+            let (is_given, part) = (self.given.has(name), AclPart::from_name(name.as_bytes()));
+            // A node that had `--cluster` may have lost that flag together with the others.
+            let may_reset = previous.has(name) && !previous.is_member;
             match kind {
                 StartKind::Reapply => {
-                    is_forced || part.is_some_and(|part| part != AclPart::OtherUsers)
+                    is_given
+                        || may_reset && !self.given.is_member
+                        || part.is_some_and(|part| part != AclPart::OtherUsers)
                 }
                 // A password is useless while `default` is disabled, so the user's rules are
                 // applied too.
                 StartKind::Single => {
-                    let has_password = is_configured(AclPart::DefaultPasswords.name());
-                    is_forced || part == Some(AclPart::DefaultRules) && has_password
+                    let has_password = self.given.has(AclPart::DefaultPasswords.name());
+                    is_given || may_reset || part == Some(AclPart::DefaultRules) && has_password
                 }
-                StartKind::Restart => is_changed(name, previous),
-                // All members may have been started with the same value. If another member started
-                // earlier, one of its clients may already have changed that value. Do not revert
-                // that change.
-                StartKind::Initial(others) => {
-                    is_configured(name) && others.iter().all(|other| is_changed(name, other))
+                // A node that gets a flag for the first time may have a copy of an outdated one.
+                StartKind::Restart if !previous.has(name) => {
+                    is_given
+                        && others
+                            .iter()
+                            .all(|it| it.hashes.get(name) != self.given.hashes.get(name))
                 }
+                StartKind::Restart => {
+                    (self.is_ordered(name, previous) || is_injected(Canary::MissingFlagResets))
+                        && self.given.hashes.get(name) != previous.hashes.get(name)
+                }
+                // A value that another member was given may have been changed since.
+                StartKind::Initial => is_given && others.iter().all(|it| !it.has(name)),
                 StartKind::Join => false,
             }
         };
         let due = self.differing(current).filter(|(name, _)| is_due(name));
         due.map(|(name, value)| (name, value.to_vec())).collect()
+    }
+
+    /// Returns whether `name` has a value, other than one that shows only because the flag that used to
+    /// override it is missing.
+    fn is_ordered(&self, name: &str, previous: &StartRecord) -> bool {
+        self.given.hashes.get(name).is_some_and(|hash| {
+            let value = (name.to_owned(), hash.clone());
+            !previous.overridden.contains(&value) || self.given.overridden.contains(&value)
+        })
+    }
+
+    /// Returns the record that replaces `previous` at startup. A member remembers a value that is
+    /// missing, so that the value does not count as new when it returns.
+    pub(crate) fn record_after(&self, kind: &StartKind, previous: &StartRecord) -> StartRecord {
+        let mut record = self.given.clone();
+        if matches!(kind, StartKind::Restart) && !is_injected(Canary::MissingFlagForgotten) {
+            let is_missing = |name: &str| !self.is_ordered(name, previous);
+            record
+                .hashes
+                .extend(previous.hashes.clone().into_iter().filter(|(name, _)| is_missing(name)));
+            record
+                .overridden
+                .extend(previous.overridden.iter().filter(|(name, _)| is_missing(name)).cloned());
+        }
+        record
+    }
+
+    /// Returns whether a member's flags and files set a password for `default`.
+    pub(crate) fn expects_password(&self) -> bool {
+        self.given.is_member && self.given.has(AclPart::DefaultPasswords.name())
     }
 
     /// Updates a node's record after a command has saved or loaded a file. Only values that match
@@ -172,60 +233,69 @@ impl ConfiguredValues {
         &self,
         mut record: StartRecord,
         current: &ReplicatedValues,
-        has_saved: bool,
     ) -> StartRecord {
-        for (name, _) in
-            self.values.iter().filter(|(name, value)| current.get(*name) == Some(*value))
-        {
-            if self.record.lacks(name) {
-                record.only_saved.remove(*name);
-            } else if has_saved
-                && record.lacks(name)
-                && AclPart::from_name(name.as_bytes()).is_some()
-            {
-                record.only_saved.insert((*name).to_owned());
+        record.overridden.extend(self.given.overridden.clone());
+        for (name, hash) in &self.given.hashes {
+            // A single node would remove these credentials if its file were reset, as happens in
+            // Kubernetes.
+            let is_only_saved = !self.given.is_member
+                && !record.has(name)
+                && AclPart::from_name(name.as_bytes()).is_some();
+            if self.values.get(&**name) == current.get(&**name) && !is_only_saved {
+                record.hashes.insert(name.clone(), hash.clone());
             }
-            match self.record.hashes.get(*name) {
-                Some(hash) => record.hashes.insert((*name).to_owned(), hash.clone()),
-                None => record.hashes.remove(*name),
-            };
         }
         record
     }
 
-    /// Returns a warning for each configured value that differs from the cluster's. `last_database`
-    /// is the highest database that contains keys.
-    pub(crate) fn warnings(
+    /// Describes each value of the cluster that differs from the node's flags and files. Apart from
+    /// a member's password, values that the node was never given are left out. `last_database` is the
+    /// highest database that contains keys.
+    pub(crate) fn differences(
         &self,
+        record: &StartRecord,
         current: &ReplicatedValues,
         last_database: Option<usize>,
     ) -> Vec<String> {
-        let configured =
-            self.differing(current).filter(|(name, _)| self.record.hashes.contains_key(*name));
-        let warning = |(name, value): (&str, &[u8])| {
+        let is_listed = |name: &str| {
+            self.given.has(name)
+                || self.given.is_member
+                    && (record.has(name) || name == AclPart::DefaultPasswords.name())
+        };
+        let describe = |(name, value): (&str, &[u8])| {
             let difference = match (AclPart::from_name(name.as_bytes()), current.get(name)) {
+                _ if !self.given.has(name) => {
+                    let name = describe_value(name);
+                    return format!(
+                        "the flags and files lack {name}, so the cluster keeps its value. Only a command or a flag changes it"
+                    );
+                }
                 (None, Some(cluster_value)) => format!(
-                    "{name} is `{}` in this cluster, not `{}` as in this node's flags and files",
+                    "{name} is `{}` in this cluster, not `{}` as in the flags and files",
                     String::from_utf8_lossy(cluster_value),
                     String::from_utf8_lossy(value)
                 ),
                 _ => format!(
-                    "this cluster differs from this node's flags and files in {}",
+                    "this cluster differs from the flags and files in {}",
                     describe_value(name)
                 ),
             };
             let is_beyond = |db: &usize| parse_int(value).is_some_and(|count| count <= *db as i64);
-            if let Some(db) = last_database.filter(|db| name == "databases" && is_beyond(db)) {
-                return format!(
+            match last_database.filter(|db| name == "databases" && is_beyond(db)) {
+                Some(db) => format!(
                     "{difference}. It cannot be that low while database {db} contains keys: raise the setting, or remove those keys"
-                );
+                ),
+                // During a rotation, either remedy would lock out some clients.
+                None if self.given.is_member && name == AclPart::DefaultPasswords.name() => {
+                    format!("{difference}. Update them once all clients use the cluster's password")
+                }
+                None if self.given.is_member => format!(
+                    "{difference}. Update them, or start once with --reapply-config to apply them to all nodes"
+                ),
+                None => format!("{difference}, which apply again at the next start"),
             }
-            format!(
-                "{difference}. The node uses the cluster's value. To apply this node's value to \
-                 all nodes, start it once with --reapply-config"
-            )
         };
-        configured.map(warning).collect()
+        self.differing(current).filter(|(name, _)| is_listed(name)).map(describe).collect()
     }
 
     fn differing<'a>(
@@ -269,33 +339,44 @@ impl Config {
     pub(crate) fn configured(&self) -> ConfiguredValues {
         let values = values_of(&self.replicated_settings(), &self.users);
         let defines_default = self.sources.default_user != DefaultDefinition::Missing;
-        let is_configured = |name: &str| match AclPart::from_name(name.as_bytes()) {
+        let is_member = !self.members.is_empty();
+        let is_given = |name: &str| match AclPart::from_name(name.as_bytes()) {
+            Some(AclPart::DefaultPasswords) if is_member => {
+                !self.users.default_user().needs_no_password()
+            }
             Some(AclPart::OtherUsers) => !self.aclfile.is_empty() || !self.user_lines.is_empty(),
             Some(AclPart::DefaultRules) => defines_default,
             Some(AclPart::DefaultPasswords) => defines_default || self.sources.password.is_some(),
             None => self.replicated.contains_key(name),
         };
-        let configured = values.iter().filter(|(name, _)| is_configured(name));
-        let hashes = configured.map(|(name, value)| ((*name).to_owned(), hash_of(value))).collect();
-        ConfiguredValues { values, record: StartRecord { hashes, only_saved: BTreeSet::new() } }
+        let given = values.iter().filter(|(name, _)| is_given(name));
+        let hashes: BTreeMap<_, _> =
+            given.map(|(name, value)| ((*name).to_owned(), hash_of(value))).collect();
+        // One candidate of each name is in effect.
+        let mut effective: BTreeSet<_> = hashes.clone().into_iter().collect();
+        let candidates = self
+            .sources
+            .candidates
+            .iter()
+            .map(|(name, hash)| ((*name).to_owned(), hash.reveal().to_owned()));
+        let overridden = candidates.filter(|candidate| !effective.remove(candidate)).collect();
+        ConfiguredValues { values, given: StartRecord { hashes, overridden, is_member } }
     }
 
-    /// Reads the config file and the ACL file again, and returns the values that a restart would
-    /// load.
+    /// Reads all files again, and returns the settings that a restart would load.
     ///
     /// # Errors
     /// The configuration is invalid, so a restart would fail too.
+    pub(crate) fn reload(&self) -> Result<Self, ConfigError> {
+        let arguments = self.sources.arguments.iter().map(|arg| arg.reveal().to_owned());
+        let arguments: Vec<String> = arguments.collect();
+        let stdin = Some(self.sources.stdin.reveal().to_owned());
+        Ok(Self::load_with_stdin(&arguments, &|name| std::env::var(name).ok(), stdin)?.config)
+    }
+
+    /// Like [`Self::reload`], but returns only the replicated values.
     pub(crate) fn reload_configured_values(&mut self) -> Result<ConfiguredValues, ConfigError> {
-        let mut next = self.clone();
-        if self.file.is_some() {
-            let arguments = self.sources.arguments.iter().map(|arg| arg.reveal().to_owned());
-            let arguments: Vec<String> = arguments.collect();
-            let stdin = Some(self.sources.stdin.reveal().to_owned());
-            next =
-                Self::load_with_stdin(&arguments, &|name| std::env::var(name).ok(), stdin)?.config;
-        } else {
-            next.read_users()?;
-        }
+        let next = self.reload()?;
         self.sources.default_user = next.sources.default_user;
         Ok(next.configured())
     }
@@ -310,100 +391,129 @@ mod tests {
         Config::load(&args, &|_| None).expect("the settings are valid").config.configured()
     }
 
+    fn member(line: &str) -> ConfiguredValues {
+        configured(&format!("--node-id 1 --cluster 1=a:1 {line}"))
+    }
+
+    fn names(changes: ReplicatedValues) -> String {
+        changes.into_keys().collect::<Vec<_>>().join(" ")
+    }
+
     /// Each case gives the previous flags, the cluster's values and the new flags.
     #[test]
     fn applied_values_depend_on_start_kind() {
-        use StartKind::{Initial, Join, Reapply, Restart, Single};
+        use StartKind::{Join, Reapply, Restart, Single};
         let (one, two) = ("--maxmemory 1mb", "--maxmemory 2mb");
+        let (a, b, bob) = ("--requirepass a", "--requirepass b", "--user bob on >b");
         let locked = "--maxmemory 2mb --user default off --user ops on";
         for (kind, previous, cluster, now, expected) in [
             (Single, one, two, one, "maxmemory"),
             (Single, one, two, "", "maxmemory"),
             (Single, "", locked, "", ""),
-            (Single, "", locked, "--requirepass a", "default-user requirepass"),
+            (Single, "", locked, a, "default-user requirepass"),
+            (Single, "", a, "--requirepass=", "requirepass"),
             (Restart, one, two, one, ""),
             (Restart, one, two, "--maxmemory 3mb", "maxmemory"),
             (Restart, one, two, "--maxmemory 1048576", ""),
-            (Restart, one, two, "", "maxmemory"),
             (Restart, "", two, "--maxmemory 0", "maxmemory"),
-            (Restart, "", "--requirepass a", "--user bob on", "users"),
+            (Restart, locked, locked, "", ""),
+            (Restart, locked, locked, bob, "users"),
+            (Restart, a, a, "", ""),
+            (Restart, a, a, "--requirepass=", ""),
+            (Restart, a, a, "--user default on nopass ~* &* +@all", ""),
+            (Restart, "--requirepass a --requirepass b", b, a, ""),
+            (Restart, "--requirepass a --user default on >b ~* &* +@all", b, a, ""),
+            (Restart, "--maxmemory 1mb --maxmemory 2mb", two, one, ""),
             (
                 Restart,
-                "--requirepass a",
-                "--requirepass b",
-                "--requirepass a --user bob on",
-                "users",
+                "--maxmemory 1mb --maxmemory 2mb",
+                two,
+                "--maxmemory 1mb --maxmemory 1mb",
+                "maxmemory",
             ),
-            (
-                Restart,
-                "--user default on >a ~* &* +@all",
-                "--requirepass a",
-                "--requirepass b",
-                "requirepass",
-            ),
-            (Initial(Vec::new()), "", two, one, "maxmemory"),
-            (Initial(vec![configured(one).record]), "", two, one, ""),
-            (Initial(vec![configured(two).record]), "", two, "", ""),
+            (Reapply, bob, bob, a, "requirepass"),
+            (Restart, a, b, "--requirepass a --user bob on", "users"),
+            (Restart, "--user default on >a ~* &* +@all", a, b, "requirepass"),
             (Join, "", locked, "--maxmemory 1mb --requirepass a", ""),
             (Reapply, one, two, one, "maxmemory"),
+            (Reapply, a, a, "", "requirepass"),
             (Reapply, "", locked, "", "default-user requirepass"),
         ] {
-            let changes = configured(now).changes(
-                &kind,
-                &configured(previous).record,
-                &configured(cluster).values,
-            );
-            let names: Vec<_> = changes.into_keys().collect();
-            assert_eq!(
-                names.join(" "),
-                expected,
-                "{kind:?}: `{previous}` to `{now}` in `{cluster}`"
-            );
+            let load = if matches!(kind, Single) { configured } else { member };
+            let changes =
+                load(now).changes(&kind, &load(previous).given, &[], &load(cluster).values);
+            assert_eq!(names(changes), expected, "{kind:?}: `{previous}`, `{cluster}`, `{now}`");
         }
     }
 
-    /// A change that the cluster does not have yet is not recorded, so the next startup still
-    /// applies it.
+    /// The node was given nothing so far, and the cluster's password is `current`.
+    #[test]
+    fn first_value_of_a_member_depends_on_those_of_the_others() {
+        for (kind, other, now, expected) in [
+            (StartKind::Initial, "", "--requirepass a", "requirepass"),
+            (StartKind::Initial, "", "--requirepass=", ""),
+            (StartKind::Initial, "--requirepass b", "--requirepass a", ""),
+            (StartKind::Restart, "--requirepass a", "--requirepass a", ""),
+            (StartKind::Restart, "--requirepass b", "--requirepass a", "requirepass"),
+        ] {
+            let current = member("--requirepass current").values;
+            let changes =
+                member(now).changes(&kind, &member("").given, &[member(other).given], &current);
+            assert_eq!(names(changes), expected, "{kind:?}: `{other}`, `{now}`");
+        }
+    }
+
+    /// Each case gives the flags of several starts, and the values that the last one applies.
+    #[test]
+    fn flag_that_returns_applies_only_after_reapply_config() {
+        let (old, both) = ("--requirepass old", "--requirepass older --requirepass old");
+        for (starts, expected) in [
+            ([old, "", old], ""),
+            ([both, "--requirepass older", both], ""),
+            ([both, "--requirepass older", "--requirepass older"], ""),
+            ([old, "--reapply-config", old], "requirepass"),
+        ] {
+            let kind = if starts[1] == "--reapply-config" {
+                StartKind::Reapply
+            } else {
+                StartKind::Restart
+            };
+            let record = member(starts[1]).record_after(&kind, &member(starts[0]).given);
+            let record = StartRecord::decode(&record.encode(1)).unwrap();
+            let changes = member(starts[2]).changes(
+                &StartKind::Restart,
+                &record,
+                &[],
+                &member("--requirepass new").values,
+            );
+            assert_eq!(names(changes), expected, "{starts:?}");
+        }
+    }
+
+    /// An edit that has not taken effect is not recorded, so the next startup still applies it.
     #[test]
     fn refresh_records_only_values_that_match_the_cluster() {
         let (before, files) =
-            (configured("--requirepass a"), configured("--requirepass b --maxmemory 1mb"));
-        let cluster = configured("--requirepass a --maxmemory 1mb");
-        assert_eq!(files.refresh(before.record, &cluster.values, false), cluster.record);
+            (member("--requirepass a"), member("--requirepass b --maxmemory 1mb"));
+        let cluster = member("--requirepass a --maxmemory 1mb");
+        assert_eq!(files.refresh(before.given, &cluster.values).hashes, cluster.given.hashes);
     }
 
-    /// Each case gives the flags of the last startup, the values that a command saved or loaded,
-    /// the new flags, and the values that the restart applies.
     #[test]
-    fn restart_keeps_credentials_that_were_only_saved() {
-        let (password, open) = ("--requirepass a", "--user default on nopass ~* &* +@all");
-        for (started, synchronized, has_saved, now, expected) in [
-            ("", password, true, "", ""),
-            (open, password, true, open, ""),
-            ("", "--user default off --user ops on --maxmemory 1mb", true, "", "maxmemory"),
-            ("", password, true, "--requirepass b", "requirepass"),
-            ("--requirepass b", password, true, "", "requirepass"),
-            ("", password, false, "", "requirepass"),
-        ] {
-            let files = configured(synchronized);
-            let once = files.refresh(configured(started).record, &files.values, has_saved);
-            let twice = files.refresh(once, &files.values, has_saved);
-            let record = StartRecord::decode(&twice.encode(7)).expect("the record is not empty");
-            let changes = configured(now).changes(&StartKind::Restart, &record, &files.values);
-            let names: Vec<_> = changes.into_keys().collect();
-            assert_eq!(names.join(" "), expected, "`{started}`, `{synchronized}`, `{now}`");
-            let later = configured("--requirepass later").values;
-            assert!(files.changes(&StartKind::Restart, &record, &later).is_empty());
-        }
+    fn single_node_keeps_credentials_that_were_only_saved() {
+        let files = configured("--requirepass a --user ops on --maxmemory 1mb");
+        let record = files.refresh(StartRecord::default(), &files.values);
+        let changes = configured("").changes(&StartKind::Single, &record, &[], &files.values);
+        assert_eq!(names(changes), "maxmemory");
     }
 
-    /// The warning recommends `--reapply-config` only if that would apply the value.
+    /// The text recommends `--reapply-config` only if that would apply the value.
     #[test]
-    fn databases_warning_names_nonempty_database() {
-        let (flags, cluster) = (configured("--databases 2"), configured("--databases 31"));
-        let blocked = flags.warnings(&cluster.values, Some(2)).concat();
-        assert!(blocked.contains("database 2 contains keys") && !blocked.contains("reapply"));
-        assert!(flags.warnings(&cluster.values, Some(1)).concat().contains("--reapply-config"));
+    fn difference_in_databases_names_nonempty_database() {
+        let (flags, cluster) = (member("--databases 2"), member("--databases 31"));
+        let text = |db| flags.differences(&flags.given, &cluster.values, Some(db)).concat();
+        assert!(text(2).contains("database 2 contains keys") && !text(2).contains("reapply"));
+        assert!(text(1).contains("--reapply-config"));
     }
 
     /// Reloading the files reuses the text that was read from standard input at startup.
@@ -423,8 +533,7 @@ mod tests {
     #[test]
     fn record_round_trips() {
         assert_eq!(StartRecord::decode(b""), None);
-        for record in [configured("").record, configured("--requirepass a --maxmemory 1mb").record]
-        {
+        for record in [configured("").given, configured("--requirepass a --maxmemory 1mb").given] {
             assert_eq!(StartRecord::decode(&record.encode(7)), Some(record));
         }
     }

@@ -1,8 +1,8 @@
 //! Reads and writes ACL users: the `user` lines of redis.conf, and the ACL file. Error messages
 //! match Redis's and never include a password.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use steadfast_core::acl::{AclPart, DEFAULT, KEEP_PASSWORDS, RuleError, Users, hash_password};
 use steadfast_core::commands::TABLE;
@@ -10,6 +10,7 @@ use steadfast_core::commands::TABLE;
 use super::Config;
 use super::error::{AclFileError, ConfigError, ValidationError, ValueError};
 use super::file::replace;
+use super::input_files;
 use super::secret::Secret;
 use super::start_values::DefaultDefinition;
 
@@ -56,6 +57,13 @@ impl Config {
         if users.encoded_bytes() > steadfast_core::acl::BYTES_MAX {
             return Err(ConfigError::UsersTooLarge);
         }
+        // Unlike `requirepass ""`, the rule `>$UNSET` lets anyone log in.
+        let has_empty_password =
+            users.iter().find(|(_, user)| user.has_password(&hash_password(b"")));
+        if let Some((name, _)) = has_empty_password.filter(|_| !self.members.is_empty()) {
+            return Err(ConfigError::EmptyPassword(String::from_utf8_lossy(name).into_owned()));
+        }
+        self.sources.add_passwords(&users);
         self.sources.default_user =
             match (defines_default, users.default_user().needs_no_password()) {
                 (false, _) => DefaultDefinition::Missing,
@@ -167,8 +175,8 @@ pub(crate) fn join_selectors(args: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
 /// The file cannot be read or has invalid lines. The error lists all of them.
 pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), AclFileError> {
     let display_path = path.display();
-    let text =
-        fs::read(path).map_err(|source| AclFileError::Unreadable { path: path.into(), source })?;
+    let text = input_files::read(path)
+        .map_err(|source| AclFileError::Unreadable { path: path.into(), source })?;
     let (mut users, mut errors, mut seen) = (Users::default(), Vec::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let at = format!("{display_path}:{}", number + 1);
@@ -230,6 +238,8 @@ pub(crate) fn write(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn file(text: &str, check: impl FnOnce(&Path, Result<Users, AclFileError>)) {

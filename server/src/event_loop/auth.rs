@@ -105,7 +105,7 @@ impl EventLoop {
         }
         events.disconnected.iter().flat_map(|name| self.clients_of(name)).for_each(log_out);
         if events.is_file_loaded {
-            self.startup.record_files_synchronized(&mut self.replica, &mut self.front, false);
+            self.startup.record_files_synchronized(&mut self.replica, &mut self.front);
         }
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{EventLoop, SharedEventLoop, shard};
-use crate::info::{self, health};
+use crate::info::{health, status};
 use crate::stats::Counter;
 use crate::stats::timeline::Sample;
 
@@ -18,7 +18,7 @@ const TICK_EVERY: Duration = Duration::from_millis(20);
 /// How often deadlines are checked while the node is idle.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(100);
 /// How often connections are checked for unused buffers and idle timeouts, and how often the node
-/// sends its summary to its peers.
+/// sends its status to its peers.
 const CONNECTION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The state of the timer task.
@@ -27,11 +27,13 @@ pub(super) struct Timers {
     is_idle: bool,
     woken: Rc<Notify>,
     connections_checked_at: Duration,
+    /// Whether the node was serving when it last sent its status, and its leader. `None` if the status is due.
+    announced: Option<(bool, u64)>,
 }
 
 impl Timers {
     pub(super) fn new(now: Duration) -> Self {
-        Self { is_idle: false, woken: Rc::default(), connections_checked_at: now }
+        Self { is_idle: false, woken: Rc::default(), connections_checked_at: now, announced: None }
     }
 
     /// Switches back to the normal tick interval, because a command or an entry has arrived.
@@ -101,10 +103,9 @@ impl EventLoop {
         self.replica.limit_replay_work(&self.front);
         if now >= self.timers.connections_checked_at + CONNECTION_CHECK_EVERY {
             self.check_connections(now);
-            if !self.config().members.is_empty() {
-                self.replica.status().announce_summary(info::summary(self.view()));
-            }
+            self.timers.announced = None;
         }
+        self.announce_status();
         self.front.evict_clients(self.replica.machine());
         self.announce_leader();
         if self.health_log.is_due(now) {
@@ -117,6 +118,21 @@ impl EventLoop {
         self.replica.report_reads(&self.front);
         self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.close_log_if_drained();
+    }
+
+    /// Sends this node's status to its peers, if it is due or has an important change.
+    fn announce_status(&mut self) {
+        let current = (self.front.lifecycle.is_serving(), self.replica.status().leader_id());
+        if self.timers.announced.replace(current) == Some(current) {
+            return;
+        }
+        if self.front.env.process().file_report().is_archived {
+            let now_ms = self.front.env.wall_ms();
+            self.replica.status().record_backup(now_ms, now_ms);
+        }
+        if !self.config().members.is_empty() {
+            self.replica.status().announce_summary(status::node_status(self.view()).to_json());
+        }
     }
 
     /// Times out clients that are waiting for memory, if no memory has been released for half of

@@ -1,5 +1,5 @@
 //! Rebuilds a past state from the retained history of a data directory, or from an archive. The
-//! command-line tools and the simulator use it; a node does not.
+//! command-line tools and the simulator use it; a node uses only [`cluster_id`].
 //!
 //! [`History::open`] scans the log once, to find the ranges that can be replayed and the digests
 //! that the node has recorded. `point` names an entry in those ranges. `past` rebuilds the state
@@ -14,11 +14,11 @@ mod replay;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use steadfast_core::entry::EntryError;
 use steadfast_core::entry::cancel::Cancellations;
-use steadfast_core::snapshot::{END_SECTION_BYTES, recorded_digest};
+use steadfast_core::entry::{EntryError, Op, decode_entry};
+use steadfast_core::snapshot::{END_SECTION_BYTES, SnapshotDecoder, recorded_digest};
 use steadfast_replication::ports::Disk;
-use steadfast_replication::storage::{HistoryReader, LogRecord, StoreError};
+use steadfast_replication::storage::{HistoryReader, HistorySnapshot, LogRecord, StoreError};
 use steadfast_replication::types::{DigestError, LogDigests, LogEntry};
 
 pub use past::PastState;
@@ -27,6 +27,24 @@ pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource, Step
 
 use flush::FlushCandidates;
 use replay::Stream;
+
+/// Returns the ID of the cluster of a data directory or an archive, or `None` until it has formed.
+pub fn cluster_id(source: &HistoryReader<'_>) -> Option<u128> {
+    let in_snapshot = |snapshot: &HistorySnapshot| {
+        let mut decoder = SnapshotDecoder::for_dump();
+        decoder.feed(&source.snapshot(snapshot.index).ok()?.1.next()?.ok()?).ok()?;
+        Some(decoder.state().cluster_id()).filter(|id| *id != 0)
+    };
+    let in_record = |record| {
+        let LogRecord::Entry(entry) = record else { return None };
+        decode_entry(entry.state_machine_payload()).ok()?.1.find_map(|op| match op {
+            Ok(Op::Bootstrap { cluster_id, .. }) => Some(cluster_id),
+            _ => None,
+        })
+    };
+    let in_log = || source.records_after(0).map_while(Result::ok).find_map(in_record);
+    source.snapshots().iter().rev().find_map(in_snapshot).or_else(in_log)
+}
 
 /// An error from reading or replaying the history. Nothing is changed by either.
 #[derive(Debug, thiserror::Error)]

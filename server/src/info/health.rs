@@ -1,5 +1,5 @@
 //! The health of a node, as a list of problems. `/readyz`, `INFO health`, the metrics and the log
-//! all use this list. `steadfast cluster status` and the console read it from INFO.
+//! all use this list. So do `steadfast status` and the console, through `status.rs`.
 //!
 //! The names of the problems are listed in docs/monitoring.md.
 
@@ -8,6 +8,7 @@ use std::time::Duration;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
+use steadfast_status::{NO_QUORUM, NodeStatus, Problem, Severity};
 
 use super::{NodeView, SectionContext, SectionFields, topology};
 use crate::shard::LinkProblems;
@@ -29,43 +30,14 @@ const LOGGED_ELSEWHERE: [&str; 8] = [
     "memory-full",
 ];
 
-/// The effect of a problem.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Severity {
-    /// The node is not ready because of a fault.
-    Error,
-    /// The node is not ready because of a routine step, such as loading its data.
-    Notice,
-    /// The problem needs attention, but does not affect readiness.
-    Warning,
-}
-
-impl Severity {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Notice => "notice",
-            Self::Warning => "warning",
-        }
-    }
-
-    fn problem(self, name: &'static str, message: impl Into<String>) -> Problem {
-        Problem { name, severity: self, message: message.into() }
-    }
-}
-
-/// One problem of a node. A node has at most one problem of each name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
-    pub(crate) name: &'static str,
-    pub(crate) severity: Severity,
-    /// The reason and the remedy. It has no changing numbers, because each change is logged.
-    pub(crate) message: String,
-}
-
 /// Returns the reason why the node is not ready, if there is one, followed by the warnings.
 pub(crate) fn problems(node: NodeView<'_>) -> Vec<Problem> {
-    readiness_problem(node).into_iter().chain(warnings(node)).chain(shard_warnings(node)).collect()
+    readiness_problem(node)
+        .into_iter()
+        .chain(warnings(node))
+        .chain(configuration_warnings(node))
+        .chain(shard_warnings(node))
+        .collect()
 }
 
 /// Returns why a new client could not read and write, or why this node could not help to elect a
@@ -104,11 +76,7 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
     let (status, waited) = (node.status(), node.replica.time_without_progress());
     let (progress, has_started) = (status.progress(), node.front.lifecycle.has_started());
     let (name, message) = match progress.unavailability {
-        Some(Unavailability::NoQuorum) => (
-            "no-quorum",
-            "this node has no contact with a leader or a majority of the voters. Start the nodes \
-             that are down, or repair the network",
-        ),
+        Some(Unavailability::NoQuorum) => ("no-quorum", NO_QUORUM),
         Some(Unavailability::NoLeader) => (
             "no-leader",
             "a majority of the voters is reachable, but has not elected a leader. Check their \
@@ -246,13 +214,35 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
             ),
         );
     }
-    if let Some((setting, time)) = node.front.env.process().expiring_certificate() {
-        warn(
-            "certificate-expiring",
-            &format!("a certificate in `{setting}` is valid only until {time}. Replace the file"),
-        );
-    }
     found
+}
+
+/// Returns the warnings about the node's flags and files.
+fn configuration_warnings(node: NodeView<'_>) -> impl Iterator<Item = Problem> {
+    let (env, is_serving) = (&node.front.env, node.front.lifecycle.is_serving());
+    let mut found = env.process().file_report().warnings;
+    if is_serving && env.configured().expects_password() && node.machine().users().is_default_open()
+    {
+        let message = "the flags and files have a password, but the cluster requires none. Set it with \
+                       CONFIG SET requirepass, or restart the node without it";
+        found.push(("no-password", message.to_owned()));
+    }
+    if let Some(id) = distrusting_peer(node) {
+        let message = format!(
+            "node {id} does not trust the certificate of this node, so they cannot connect again. Give all \
+             nodes the old and the new CA until every certificate has been replaced"
+        );
+        found.push(("certificate-untrusted", message));
+    }
+    found.into_iter().map(|(name, message)| Severity::Warning.problem(name, message))
+}
+
+/// Returns a peer whose status lacks the CA of this node's certificate.
+fn distrusting_peer(node: NodeView<'_>) -> Option<u64> {
+    let own = node.front.env.process().peer_trust()?;
+    node.status().peer_summaries().into_iter().find_map(|(id, text)| {
+        (!NodeStatus::from_json(text.as_bytes())?.trust?.trusts(&own)).then_some(id)
+    })
 }
 
 /// Returns the warnings that involve other shards. Their names begin with `shard-`, which tells
@@ -326,9 +316,6 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
 pub(super) fn section(context: SectionContext<'_>, out: &mut SectionFields) {
     let problems = problems(context.node);
     out.put("health_ready", problems.iter().all(|it| it.severity == Severity::Warning));
-    if context.node.front.env.config().refuse_when_unavailable {
-        out.put("health_refuse_when_unavailable", true);
-    }
     out.put("health_problems", problems.len());
     for (number, Problem { name, severity, message }) in problems.into_iter().enumerate() {
         // Clients split a value at commas if it has an equals sign.
@@ -360,7 +347,7 @@ impl HealthLog {
         {
             tracing::info!("health: `{}` has ended", ended.name);
         }
-        problems.retain(|problem| !LOGGED_ELSEWHERE.contains(&problem.name));
+        problems.retain(|problem| !LOGGED_ELSEWHERE.contains(&&*problem.name));
         for Problem { name, severity, message } in
             problems.iter().filter(|it| !self.logged.contains(it))
         {

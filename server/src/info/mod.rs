@@ -11,6 +11,7 @@ mod memory;
 mod node;
 mod persistence;
 mod stats;
+pub(crate) mod status;
 pub(crate) mod topology;
 mod view;
 
@@ -220,20 +221,6 @@ pub(crate) fn sections(node: NodeView<'_>, session: Option<&Session>, names: &[&
         fields.iter().for_each(|field| line(format_args!("{}:{}\r\n", field.name, field.value)));
     }
     out
-}
-
-/// Returns the INFO fields that this node sends to its peers, so that the console of any node can
-/// describe all nodes.
-pub(crate) fn summary(node: NodeView<'_>) -> String {
-    let (usage, mut fields) = (OnceCell::new(), SectionFields::default());
-    let context = SectionContext { node, session: None, usage: &usage };
-    fields.put("steadfast_version", env!("CARGO_PKG_VERSION"));
-    fields.put("used_memory_rss", context.usage().resident_bytes);
-    fields.put("process_memory_limit", node.config().memory_bytes());
-    persistence::disk(node, &mut fields);
-    health::section(context, &mut fields);
-    let lines = fields.0.iter().map(|field| format!("{}:{}", field.name, field.value));
-    lines.collect::<Vec<_>>().join("\r\n")
 }
 
 #[cfg(test)]

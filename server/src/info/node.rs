@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use steadfast_core::commands::REDIS_VERSION;
 use steadfast_replication::api::MemberInfo;
-use steadfast_replication::types::{Role, StateHealth};
+use steadfast_replication::types::StateHealth;
 
 use super::topology::{self, ReportedRole};
 use super::{InfoValue, SectionContext, SectionFields};
@@ -134,14 +134,8 @@ pub(super) fn cpu(context: SectionContext<'_>, out: &mut SectionFields) {
 
 pub(super) fn raft(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
     let (status, machine) = (node.status(), node.machine());
-    let role = match status.role() {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Learner => "learner",
-    };
     out.put("raft_node_id", node.replica.node_id());
-    out.put("raft_role", role);
+    out.put("raft_role", super::status::role(node).name());
     out.put("raft_leader_id", status.leader_id());
     out.put("raft_term", status.term());
     out.put(

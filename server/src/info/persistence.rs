@@ -74,7 +74,7 @@ pub(super) fn persistence(
 }
 
 /// Adds the size of the data directory and the free space, unless the node has no persistence.
-pub(super) fn disk(node: NodeView<'_>, out: &mut SectionFields) {
+fn disk(node: NodeView<'_>, out: &mut SectionFields) {
     if !node.config().persistence.is_off() {
         out.put("disk_used_bytes", node.status().disk_used_bytes());
         out.put("disk_free_bytes", node.status().disk_free_bytes());

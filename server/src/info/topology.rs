@@ -186,6 +186,11 @@ pub(crate) struct TopologyShard {
 }
 
 impl TopologyShard {
+    /// Returns the first and the last slot of each range.
+    pub(crate) fn bounds(&self) -> impl Iterator<Item = [u16; 2]> {
+        self.slots.ranges().map(|slots| [slots.start, slots.end - 1])
+    }
+
     /// Returns the name of one of the shard's nodes in CLUSTER replies.
     pub(crate) fn name_of(&self, node: &TopologyNode) -> String {
         name_in(&self.cluster_id, node.id)

@@ -3,12 +3,13 @@
 //! All syncs go through the standard library, which uses `F_FULLFSYNC` on macOS. There, `fsync`
 //! leaves the data in the drive's cache, so `clippy.toml` forbids direct calls.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::{CWD, Dir, RenameFlags, renameat_with};
@@ -19,7 +20,7 @@ use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{DirWatcher, GRACE};
 use super::{SystemClock, fill_entropy, platform, sync_thread};
-use crate::private_files::{DIRECTORY_MODE, private_file};
+use crate::private_files::{DIRECTORY_MODE, inherit_owner, private_file};
 
 /// A data directory on the file system.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ pub struct FileDisk {
     /// `None` if inotify is unavailable.
     #[cfg(target_os = "linux")]
     watcher: Option<DirWatcher>,
+    /// The files that this process has used, and has not removed.
+    used_files: Mutex<BTreeSet<String>>,
     /// Whether files are opened for writing.
     is_writable: bool,
     /// Holds the directory's lock until the process exits. May be absent for read-only access.
@@ -87,6 +90,7 @@ impl FileDisk {
         create_dir_durably(path, DIRECTORY_MODE).map_err(to_error)?;
         let lock = private_file().create(true).truncate(false).open(path.join(LOCK_FILE));
         let lock = lock.map_err(to_error)?;
+        inherit_owner(&path.join(LOCK_FILE));
         Self::locked(path, Some(lock), true, to_error)
     }
 
@@ -137,6 +141,7 @@ impl FileDisk {
             sync_handle: Arc::new(sync_handle),
             #[cfg(target_os = "linux")]
             watcher: DirWatcher::new(path, GRACE).ok(),
+            used_files: Mutex::default(),
             is_writable,
             _lock: lock,
         })
@@ -150,19 +155,65 @@ impl FileDisk {
         self.sync_handle.try_clone()
     }
 
+    /// Notifies the directory's node whether this process keeps an archive of it up to date. The signal
+    /// is a shared lock on the directory, which needs no write access and ends with the process.
+    pub fn set_archived(&self, is_archived: bool) {
+        // After a failure, the node only shows a wrong time for its last backup.
+        if is_archived {
+            let _ = self.sync_handle.try_lock_shared();
+        } else {
+            let _ = self.sync_handle.unlock();
+        }
+    }
+
+    /// Returns whether a running process has called [`Self::set_archived`] with `true`.
+    pub(crate) fn is_archived(&self) -> bool {
+        let locked = self.sync_handle.try_lock().map(|()| self.sync_handle.unlock());
+        matches!(locked, Err(TryLockError::WouldBlock))
+    }
+
+    /// Returns the name of a segment, a snapshot or a `meta` file that another process has deleted.
+    /// A file that this process is removing can be returned for a moment.
+    pub fn missing_file(&self) -> Option<String> {
+        let names = self.used_files().clone();
+        names.into_iter().find(|name| !self.path(name).exists())
+    }
+
+    fn used_files(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.used_files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record_use(&self, name: &str) {
+        let is_needed = ["meta", "archive-", "log-", SNAPSHOT_PREFIX]
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
+        if self.is_writable && is_needed && !name.contains('.') {
+            let mut used = self.used_files();
+            // Another thread may have removed the file since this one opened it.
+            used.extend(self.path(name).exists().then(|| name.to_owned()));
+        }
+    }
+
+    /// Records the result of renaming or removing `name`.
+    fn record_removal(&self, name: &str, result: io::Result<()>) -> io::Result<()> {
+        self.used_files().remove(name);
+        result
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
     fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<Box<dyn ports::File>> {
         let file = Arc::new(options.open(self.path(name))?);
+        self.record_use(name);
         Ok(Box::new(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) }))
     }
 }
 
 /// Creates a directory and its missing parents, and syncs each parent. Otherwise a power failure
 /// could lose the directory, and the node would restart as if it were new.
-fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
+pub(super) fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -171,7 +222,10 @@ fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
     create_dir_durably(parent_dir, 0o777)?;
     match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
-        _ => File::open(parent_dir)?.sync_all(),
+        _ => {
+            inherit_owner(path);
+            File::open(parent_dir)?.sync_all()
+        }
     }
 }
 
@@ -200,7 +254,9 @@ impl ports::Disk for FileDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
-        self.open_with(name, private_file().read(true).create_new(true))
+        let file = self.open_with(name, private_file().read(true).create_new(true))?;
+        inherit_owner(&self.path(name));
+        Ok(file)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -218,15 +274,17 @@ impl ports::Disk for FileDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))
+        self.record_removal(from, fs::rename(self.path(from), self.path(to)))
+            .map(|()| self.record_use(to))
     }
 
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
-        rename_new(&self.path(from), &self.path(to))
+        self.record_removal(from, rename_new(&self.path(from), &self.path(to)))
+            .map(|()| self.record_use(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path(name))
+        self.record_removal(name, fs::remove_file(self.path(name)))
     }
 
     fn sync_directory(&self) -> LocalBoxFuture<'_, io::Result<()>> {

@@ -1,4 +1,4 @@
-//! Errors from opening the data directory, starting logging and daemonizing.
+//! Errors from opening the data directory, changing the user, starting logging and daemonizing.
 #![allow(missing_docs)] // the messages document the variants
 
 use std::io;
@@ -20,6 +20,14 @@ pub enum DirectoryError {
     )]
     Locked(String),
 }
+
+/// The process could not give up the rights of root.
+#[derive(Debug, Error)]
+#[error(
+    "cannot switch from root to the user redis: {0}. The server does not run as root. Set \
+     `user: \"999:1000\"` in the Compose file, or add the capabilities SETUID and SETGID"
+)]
+pub struct DropRootError(#[from] nix::Error);
 
 /// An error while starting logging.
 #[derive(Debug, Error)]

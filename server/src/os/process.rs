@@ -1,25 +1,29 @@
 //! Process statistics and control.
 
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
+use steadfast_status::PeerTrust;
 
 use super::{Credentials, allocator, disk, platform, service, spill, watchdog};
 use crate::config::LogSettings;
-use crate::ports::{Process, ProcessUsage, StopCause};
+use crate::ports::{FileReport, Process, ProcessUsage, StopCause};
 
 /// The current OS process.
 #[derive(Default)]
 pub struct SystemProcess {
     credentials: Option<Credentials>,
+    file_report: Arc<Mutex<FileReport>>,
 }
 
 impl SystemProcess {
-    /// Returns the process of a node that uses these TLS credentials.
-    pub const fn new(credentials: Credentials) -> Self {
-        Self { credentials: Some(credentials) }
+    /// Returns the process of a node that uses these TLS credentials. Another thread updates
+    /// `file_report`.
+    pub const fn new(credentials: Credentials, file_report: Arc<Mutex<FileReport>>) -> Self {
+        Self { credentials: Some(credentials), file_report }
     }
 }
 
@@ -93,8 +97,14 @@ impl Process for SystemProcess {
         watchdog::has_received_signal()
     }
 
-    fn expiring_certificate(&self) -> Option<(&'static str, String)> {
-        self.credentials.as_ref()?.expiring_certificate()
+    fn file_report(&self) -> FileReport {
+        let mut report = self.file_report.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        report.warnings.extend(self.credentials.iter().flat_map(Credentials::warnings));
+        report
+    }
+
+    fn peer_trust(&self) -> Option<PeerTrust> {
+        self.credentials.as_ref()?.peer_trust()
     }
 
     fn stop_cause(&self) -> Option<StopCause> {

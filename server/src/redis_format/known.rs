@@ -47,6 +47,16 @@ pub(crate) fn is_reserved_name(name: &str) -> bool {
         || has_prefix(&RESERVED_PREFIXES) && !name.contains(".rdb")
 }
 
+/// Returns whether a node creates a file with this name, and keeps it across a restart.
+pub(crate) fn is_node_file(name: &str) -> bool {
+    let name = name.trim_end_matches(".new");
+    let is_numbered = name.rsplit_once('-').is_some_and(|(_, number)| {
+        number.len() == 16 && number.bytes().all(|digit| digit.is_ascii_hexdigit())
+    });
+    RESERVED_PREFIXES.contains(&name.trim_end_matches(".part"))
+        || is_numbered && is_reserved_name(name)
+}
+
 /// Identifies the content of a file, regardless of its modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fingerprint {

@@ -20,6 +20,8 @@ use super::version::RdbVersion;
 pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
 /// The auxiliary field that marks a file as saved by a node under `dbfilename`.
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
+/// The auxiliary field with the ID of the cluster that wrote the file, in hexadecimal.
+pub(super) const CLUSTER: &str = "steadfast-cluster";
 /// The auxiliary field that holds the limit on the data of the node that wrote the file, in bytes.
 pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
 /// The auxiliary field with the name and the slots of the shard that wrote the file.
@@ -137,6 +139,12 @@ pub(super) fn read_aux_fields<R: Read>(input: &mut InputReader<R>) -> BTreeMap<V
 /// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
 pub(crate) fn is_from_save(file: impl Read) -> bool {
     read_aux_fields(&mut InputReader::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
+}
+
+/// Returns the ID of the cluster that has written this file, if any.
+pub(crate) fn cluster_of(file: impl Read) -> Option<u128> {
+    let fields = read_aux_fields(&mut InputReader::new(file, 0));
+    u128::from_str_radix(str::from_utf8(fields.get(CLUSTER.as_bytes())?).ok()?, 16).ok()
 }
 
 /// Returns the shard that has written this file, if any.

@@ -8,7 +8,7 @@ use steadfast_core::rdb::{crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
-use super::rdb::{DATA_LIMIT, FENCING_TOKEN, ROLE, SAVE_MARKER, SHARD, opcode};
+use super::rdb::{CLUSTER, DATA_LIMIT, FENCING_TOKEN, ROLE, SAVE_MARKER, SHARD, opcode};
 use super::shard::ShardSlots;
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
@@ -87,6 +87,7 @@ impl RdbWriter {
         out: &mut Vec<u8>,
     ) -> Self {
         let mut file = Self::new(compatibility, state.last_stamp().wall_ms(), out);
+        file.aux_field(CLUSTER, format!("{:032x}", state.cluster_id()).as_bytes(), out);
         file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
         if let Some(layout) = state.shard() {
             file.aux_field(SHARD, ShardSlots::of(layout).encode().as_bytes(), out);

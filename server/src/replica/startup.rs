@@ -28,8 +28,6 @@ pub(crate) struct Startup {
     is_configured: bool,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
-    /// Whether one of those commands has saved a file.
-    has_saved: bool,
     /// Whether this node has proposed to make its group a shard.
     has_proposed_shard: bool,
     /// Whether it has logged that the group has data, and so is not a shard yet.
@@ -135,13 +133,17 @@ impl Startup {
         self.shared_changes = SharedChanges::Applied;
     }
 
+    /// Describes the values of the cluster that differ from this node's flags and files.
+    pub(crate) fn differences(replica: &Replica, front: &Frontend) -> Vec<String> {
+        let record = start_record_of(replica, replica.node_id()).unwrap_or_default();
+        let last_database = replica.machine.databases_in_use().last();
+        front.env.configured().differences(&record, &replicated_values(replica), last_database)
+    }
+
     /// Logs any configuration warnings and the ready message, and reports readiness to the process
     /// that started the node.
     pub(crate) fn announce_ready(replica: &Replica, front: &Frontend) {
-        let last_database = replica.machine.databases_in_use().last();
-        let warnings =
-            front.env.config().configured().warnings(&replicated_values(replica), last_database);
-        warnings.iter().for_each(|text| tracing::warn!("{text}"));
+        Self::differences(replica, front).iter().for_each(|text| tracing::warn!("{text}"));
         // scripts wait for this Redis log message
         tracing::info!("Ready to accept connections tcp");
         front.env.process().report_ready();
@@ -154,13 +156,11 @@ impl Startup {
         &mut self,
         replica: &mut Replica,
         front: &mut Frontend,
-        has_saved: bool,
     ) {
         if front.lifecycle.is_serving()
             && (front.env.config().file.is_some() || !front.env.config().aclfile.is_empty())
         {
             self.is_refresh_due = true;
-            self.has_saved |= has_saved;
             self.advance(replica, front);
         }
     }
@@ -170,10 +170,13 @@ impl Startup {
     /// applied again after the import to override any settings and users from the imported file.
     fn prepare_import(&mut self, replica: &mut Replica, front: &mut Frontend) {
         let previous = start_record_of(replica, replica.node_id());
-        let (configured, kind) =
-            (front.env.config().configured(), start_kind(replica, front, previous.is_some()));
-        let mut changes =
-            configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
+        let (configured, kind) = (front.env.configured(), start_kind(front, previous.is_some()));
+        let mut changes = configured.changes(
+            &kind,
+            &previous.unwrap_or_default(),
+            &other_records(replica),
+            &replicated_values(replica),
+        );
         changes.retain(|name, _| AclPart::from_name(name.as_bytes()).is_none());
         // Propose at most one request. `databases` keeps its old value if a higher-numbered
         // database holds keys, so retrying would loop forever.
@@ -187,14 +190,19 @@ impl Startup {
 
     fn apply_configured(&mut self, replica: &mut Replica, front: &mut Frontend) {
         let (configured, previous) =
-            (front.env.config().configured(), start_record_of(replica, replica.node_id()));
-        let kind = start_kind(replica, front, previous.is_some());
+            (front.env.configured(), start_record_of(replica, replica.node_id()));
+        let kind = start_kind(front, previous.is_some());
+        let record = configured.record_after(&kind, &previous.clone().unwrap_or_default());
         let is_recorded = match &previous {
-            Some(previous) => previous == configured.record(),
-            None => front.env.config().members.is_empty() && configured.record().is_empty(),
+            Some(previous) => *previous == record,
+            None => front.env.config().members.is_empty() && record.is_empty(),
         };
-        let mut changes =
-            configured.changes(&kind, &previous.unwrap_or_default(), &replicated_values(replica));
+        let mut changes = configured.changes(
+            &kind,
+            &previous.unwrap_or_default(),
+            &other_records(replica),
+            &replicated_values(replica),
+        );
         if self.shared_changes == SharedChanges::Applied {
             changes.clear(); // any difference comes from a later change
         }
@@ -226,24 +234,18 @@ impl Startup {
                 SharedChanges::Due(configure_request(NO_RECORD.to_vec(), changes));
             return;
         }
-        let record = configured.record().encode(replica.incarnation());
+        let record = record.encode(replica.incarnation());
         self.awaited_record = Some(record.clone());
         self.propose_start_config(replica, record, changes);
     }
 
     fn refresh_start_record(&mut self, replica: &mut Replica, front: &mut Frontend) {
         self.is_refresh_due = false;
-        let has_saved = std::mem::take(&mut self.has_saved);
-        let configured = match front.env.reread_config_files() {
-            Ok(reloaded) => reloaded,
-            Err(error) => {
-                return tracing::warn!(
-                    "this node would fail to restart with its current config files: {error}"
-                );
-            }
-        };
+        if front.env.reread_config_files().is_err() {
+            return; // `start/monitor.rs` reports the error
+        }
         let previous = start_record_of(replica, replica.node_id()).unwrap_or_default();
-        let record = configured.refresh(previous.clone(), &replicated_values(replica), has_saved);
+        let record = front.env.configured().refresh(previous.clone(), &replicated_values(replica));
         if record != previous {
             self.propose_start_config(
                 replica,
@@ -271,21 +273,23 @@ fn configure_request(record: Vec<u8>, changes: ReplicatedValues) -> Vec<Vec<u8>>
     [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect()
 }
 
-fn start_kind(replica: &Replica, front: &Frontend, has_record: bool) -> StartKind {
+fn start_kind(front: &Frontend, has_record: bool) -> StartKind {
     if front.env.config().reapply_config {
         StartKind::Reapply
-    } else if front.env.config().members.is_empty()
-        || replica.is_sole_voter() && !front.env.config().shard.is_on()
-    {
+    } else if front.env.config().members.is_empty() {
         StartKind::Single
     } else if has_record {
         StartKind::Restart
     } else if front.env.config().join {
         StartKind::Join
     } else {
-        let nodes = replica.machine.gateways().states().map(|(node, _)| node);
-        StartKind::Initial(nodes.filter_map(|node| start_record_of(replica, node)).collect())
+        StartKind::Initial
     }
+}
+
+fn other_records(replica: &Replica) -> Vec<StartRecord> {
+    let others = replica.status().members().into_iter().filter(|it| it.id != replica.node_id());
+    others.filter_map(|member| start_record_of(replica, member.id)).collect()
 }
 
 fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {

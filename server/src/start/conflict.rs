@@ -1,21 +1,30 @@
 //! Handles Redis files in the directory of a node that already has data.
 //!
-//! An unrecognized `dump.rdb` may be a restored backup. A modified append-only file means that
+//! A foreign `dump.rdb` may be a restored backup. A modified append-only file means that
 //! Redis has used the directory since this node last ran. In either case there are two conflicting
-//! histories, so the node refuses to start until the operator chooses one.
+//! histories, so the node refuses to start until the operator chooses one. A backup of this cluster
+//! may just as well have been stored there, so the node renames it and starts.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use steadfast_replication::storage::Origin;
+use steadfast_replication::ports::Disk;
+use steadfast_replication::storage::{HistoryReader, Origin};
 
 use super::error::FirstStartError;
 use super::first_start::node_files;
 use crate::config::{Config, ImportMode};
+use crate::history::cluster_id;
 use crate::os::logging::format_date;
+use crate::private_files::{rename_durably, with_suffix};
 use crate::redis_format::{
-    FileStatus, FilesError, KnownFiles, RedisFileNames, RedisFiles, is_from_save, written_at,
+    FileStatus, FilesError, KnownFiles, RedisFileNames, RedisFiles, cluster_of, is_from_save,
+    written_at,
 };
+
+/// A backup that was found under the name `dbfilename` gets this suffix and a number.
+const SET_ASIDE_SUFFIX: &str = ".not-loaded-";
 
 /// If the operator asked to replace this node's data, returns the Redis files to import. Otherwise,
 /// records the existing Redis files as known.
@@ -25,6 +34,7 @@ use crate::redis_format::{
 /// keep.
 pub(super) fn replacement_files(
     config: &Config,
+    disk: &dyn Disk,
     origin: Origin,
     known: &mut KnownFiles,
 ) -> Result<Option<RedisFiles>, FirstStartError> {
@@ -38,10 +48,19 @@ pub(super) fn replacement_files(
         origin != Origin::Original && (status.is_some() || File::open(path).is_ok_and(is_from_save))
     };
     let foreign = rdb.as_ref().filter(|path| is_unknown && !may_be_archived(path));
-    let conflict =
-        foreign.map(|path| describe_foreign_rdb(path)).or_else(|| newer_append_only(config, known));
-    if config.import_redis == ImportMode::Newer && !config.is_cluster_member() && conflict.is_some()
+    let append_only = newer_append_only(config, known);
+    if let Some(path) =
+        foreign.filter(|path| append_only.is_none() && will_set_aside(config, disk, path))
     {
+        set_aside(path).map_err(|source| FirstStartError::SetAside {
+            path: path.display().to_string(),
+            source,
+        })?;
+        record_skipped(config, known);
+        return Ok(None);
+    }
+    let conflict = foreign.map(|path| describe_foreign_rdb(path)).or(append_only);
+    if replaces_data(config) && conflict.is_some() {
         return Ok(unimported_files(&names, known)?);
     }
     match (&conflict, &rdb) {
@@ -61,6 +80,55 @@ pub(super) fn replacement_files(
     }
     record_skipped(config, known);
     Ok(None)
+}
+
+fn replaces_data(config: &Config) -> bool {
+    config.import_redis == ImportMode::Newer && !config.is_cluster_member()
+}
+
+/// Returns whether the unknown file `path` is a backup of this cluster, and the operator has not said
+/// what to do with it.
+fn will_set_aside(config: &Config, disk: &dyn Disk, path: &Path) -> bool {
+    let own = || cluster_id(&HistoryReader::open(disk).ok()??);
+    config.import_redis != ImportMode::No
+        && !replaces_data(config)
+        && File::open(path).ok().and_then(cluster_of).is_some_and(|id| Some(id) == own())
+}
+
+fn set_aside(path: &Path) -> io::Result<()> {
+    let mut names =
+        (1..=u32::MAX).map(|number| with_suffix(path, &format!("{SET_ASIDE_SUFFIX}{number}")));
+    rename_durably(path, &names.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?)
+}
+
+/// Returns the backups that this or an earlier startup has set aside.
+pub(super) fn set_aside_files(dir: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    let set_aside =
+        files.filter(|file| file.file_name().to_string_lossy().contains(SET_ASIDE_SUFFIX));
+    set_aside.map(|file| file.path()).collect()
+}
+
+/// Describes the RDB file of a running node, if it would stop the next startup or replace the data.
+pub(super) fn next_conflict(
+    config: &Config,
+    disk: &dyn Disk,
+    known: &KnownFiles,
+) -> Option<String> {
+    let name = config.persistence.rdb_name();
+    let path = known.dir().join(name);
+    let is_conflict = path.is_file()
+        && matches!(known.rdb_status(name), None | Some(FileStatus::Replaced))
+        && config.import_redis != ImportMode::No
+        && !will_set_aside(config, disk, &path);
+    let effect = if replaces_data(config) {
+        ". With --import-redis newer, it replaces all data"
+    } else {
+        ""
+    };
+    is_conflict.then(|| {
+        format!("{}{effect}. Move the file out of the directory", describe_foreign_rdb(&path))
+    })
 }
 
 fn describe_foreign_rdb(path: &Path) -> String {

@@ -32,6 +32,8 @@ pub(super) enum FirstStartError {
     ReadMarker { dir: String, source: io::Error },
     #[error("cannot write to {dir}: {source}. Nothing was changed")]
     WriteMarker { dir: String, source: io::Error },
+    #[error("cannot rename the backup {path}: {source}. Move it out of the directory")]
+    SetAside { path: String, source: io::Error },
     #[error("cannot write to {dir}: {source}")]
     Finish { dir: String, source: io::Error },
     #[error(

@@ -35,7 +35,7 @@ use crate::import::{ImportError, InitialImport};
 use crate::os::OpenFiles;
 use crate::os::logging::format_date;
 use crate::private_files::{private_file, rename_durably};
-use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_reserved_name};
+use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_node_file};
 use crate::replica::rdb_save::RdbDirectory;
 
 /// The marker file that exists in the data directory during an import.
@@ -125,7 +125,7 @@ fn files_to_import(
         // A new member has not written any files yet, so its directory cannot have come from a
         // backup.
         let origin = if node_files(data_dir).next().is_some() { origin } else { Origin::Original };
-        let Some(files) = conflict::replacement_files(config, origin, known)? else {
+        let Some(files) = conflict::replacement_files(config, disk, origin, known)? else {
             return Ok(None);
         };
         check_append_only_setting(config, &files)?;
@@ -264,11 +264,11 @@ fn is_interrupted(
 /// Returns the files that a Steadfast node has written in the directory.
 pub(super) fn node_files(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(data_dir).into_iter().flatten().flatten();
-    let is_node_file = |name: &str| {
-        NODE_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && is_reserved_name(name)
+    let is_data_file = |name: &str| {
+        NODE_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && is_node_file(name)
     };
     files
-        .filter(move |file| is_node_file(&file.file_name().to_string_lossy()))
+        .filter(move |file| is_data_file(&file.file_name().to_string_lossy()))
         .map(|file| file.path())
 }
 

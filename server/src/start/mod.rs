@@ -2,11 +2,12 @@
 //! resource limits, and calls `run` with the real disk, network and clock.
 //!
 //! `first_start` imports the Redis files in a new node's directory, and `conflict` handles Redis
-//! files that are found on a later startup.
+//! files that are found on a later startup. `monitor` repeats the checks while the node runs.
 
 mod conflict;
 mod error;
 mod first_start;
+mod monitor;
 
 use std::error::Error;
 use std::path::Path;
@@ -31,9 +32,9 @@ use crate::http::{self, HttpRequests};
 use crate::import::InitialImport;
 use crate::os::{
     ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator, SystemClock,
-    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, listen_tcp, logging,
-    notify_parent, open_apply_record, random_seed, reap_orphans, set_process_title,
-    set_up_allocator, spawn_http_server, stop_signal,
+    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, drop_root, listen_tcp,
+    logging, notify_parent, open_apply_record, prepare_as_root, random_seed, reap_orphans,
+    set_process_title, set_up_allocator, spawn_http_server, stop_signal,
 };
 use crate::private_files::make_directory_private;
 use crate::replica::rdb_save::RdbDirectory;
@@ -87,6 +88,8 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
         if daemonize(&mut config, args, stdin.reveal())? {
             return Ok(());
         }
+        let owner_warning = prepare_as_root(&config);
+        drop_root()?;
         let logs_in_dir = Path::new(&config.logs.file).parent() == Some(config.dir.as_ref());
         if logs_in_dir && !config.persistence.is_off() {
             // any failure is reported when the log file is opened
@@ -94,6 +97,7 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
         }
         logging::start(&config.logs)?;
         let _flush = FlushLog;
+        owner_warning.iter().for_each(|warning| tracing::warn!("{warning}"));
         notes.iter().for_each(|note| tracing::info!("{note}"));
         // The error is printed to stderr below. Also log it if the log goes to a file or is
         // machine-readable.
@@ -119,19 +123,13 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     set_up_allocator();
     adjust_open_files_limit(&mut config);
     detect_memory_limit(&mut config);
-    let credentials = Credentials::new(&config.tls)?;
+    let credentials = Credentials::new(&config.tls, config.peer_host())?;
     conflict::warn_about_dump_in_working_directory(&config);
     if config.persistence.is_off() {
         config.scrub_pause = NEVER; // no files to scrub
         let rdb_directory = RdbDirectory::new(&config.dir, None);
         let initial_import = first_start::start_in_memory_import(&config, &rdb_directory)?;
-        return run_on(
-            Arc::new(NullDisk::default()),
-            config,
-            credentials,
-            rdb_directory,
-            initial_import,
-        );
+        return run_on(None, config, credentials, rdb_directory, initial_import);
     }
     let disk = FileDisk::open(&config.dir)?;
     check_directory_format(&disk)?; // the next steps change the directory
@@ -144,8 +142,8 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     if initial_import.is_none() {
         rdb_directory.with_known_files(|known| conflict::guard_redis_files(&names, known));
     }
-    let disk: Arc<dyn Disk> = Arc::new(disk); // keeps the directory locked after the node has stopped
-    run_on(Arc::clone(&disk), config, credentials, rdb_directory.clone(), initial_import)?;
+    let disk = Arc::new(disk); // keeps the directory locked after the node has stopped
+    run_on(Some(Arc::clone(&disk)), config, credentials, rdb_directory.clone(), initial_import)?;
     // After an unfinished import, Redis's files still have the current data.
     if !marker.exists() {
         rdb_directory.with_known_files(|known| conflict::guard_directory(&names, known));
@@ -153,14 +151,20 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     Ok(())
 }
 
-/// Runs the node on `disk` until it stops.
+/// Runs the node until it stops. `disk` is `None` for a node without persistence.
 fn run_on(
-    disk: Arc<dyn Disk>,
+    disk: Option<Arc<FileDisk>>,
     config: Config,
     credentials: Credentials,
     rdb_directory: RdbDirectory,
     initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
+    let file_report = monitor::spawn(&config, &credentials, disk.clone(), &rdb_directory)
+        .map_err(StartError::System)?;
+    let disk: Arc<dyn Disk> = match disk {
+        Some(disk) => disk,
+        None => Arc::new(NullDisk::default()),
+    };
     let http_requests = start_http_server(&config, &credentials)?;
     let _pid_file = PidFile::write(&config.pidfile);
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
@@ -178,7 +182,7 @@ fn run_on(
         shard_net: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
         disk,
         clock: Arc::new(SystemClock),
-        process: Rc::new(SystemProcess::new(credentials)),
+        process: Rc::new(SystemProcess::new(credentials, file_report)),
         seed,
         observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
         placement: Placement::Threads,

@@ -37,6 +37,7 @@ def test_helm_lint_passes(values):
     ({"tls": {"enabled": True}}, "tls.enabled needs tls.existingSecret"),
     ({"config": {"cluster": "1=a:1"}}, "The chart controls the setting cluster"),
     ({"config": {"requirepass": "secret"}}, "The chart controls the setting requirepass"),
+    ({"config": {"user": ["app on >secret"]}}, "A password in config.user would be visible"),
     ({"backup": {"url": BACKUP["url"]}}, "backup.url needs backup.existingSecret"),
     ({"backup": BACKUP | {"url": "my-bucket"}}, "/backup/url"),
     ({"backup": BACKUP | {"keep": "a week"}}, "/backup/keep"),

@@ -8,17 +8,20 @@ import json
 import os
 import pty
 import re
+import socket
+import struct
 import subprocess
 import textwrap
 import threading
 import urllib.request
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 import redis
 
-from harness.docker import copy_workspace, removing_containers, shell
+from harness.docker import REDIS_IMAGE, copy_workspace, create_redis_image, removing_containers, shell
 from harness.isolation import CLIENT_PORT
 from harness.plain_client import connect
 from harness.processes import wait_until
@@ -59,7 +62,7 @@ command: >
 """
 UPGRADE = """\
 export COMPOSE_PROJECT_NAME=ai-launchpad COMPOSE_FILE=docker-compose.cluster.yml
-for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node; done
+for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node || break; done
 """
 
 
@@ -135,6 +138,10 @@ def test_image_is_small():
     assert int(shell("docker image inspect --format '{{.Size}}' steadfast")) <= IMAGE_BYTES_MAX
 
 
+def test_server_user_owns_only_the_data_directory():
+    assert shell("docker run --rm steadfast find / -xdev -user redis") == "/data"
+
+
 def test_launchpad_uses_a_prebuilt_image():
     Path("Dockerfile").unlink()
     Path("services.config").write_text('ENABLE_REDIS=true\r\nSTEADFAST_IMAGE = "prebuilt:RC1" # tags are case-sensitive\r\n')
@@ -179,7 +186,8 @@ def test_published_console_follows_the_password():
 
 def test_container_runs_as_redis_user_with_memory_limit():
     run_local()
-    assert shell(f"docker exec {CONTAINER} sh -c 'id -u; id -g; id -un'").split() == ["999", "1000", "redis"]
+    assert_running_as(CONTAINER, 999)
+    assert shell(f"docker exec {CONTAINER} sh -c 'id -u redis; id -g redis'").split() == ["999", "1000"]
     read_limit = "cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes"
     assert shell(f"docker exec {CONTAINER} sh -c '{read_limit}' 2>/dev/null").splitlines()[-1] == str(256 << 20)
 
@@ -228,9 +236,22 @@ def start_container(flags="", arguments=""):
     return container
 
 
+def assert_running_as(container, user_id):
+    """Checks all threads of the server."""
+    process = re.search(r"process_id:(\d+)", shell(f"docker exec {container} redis-cli info server"))[1]
+    status = shell(f"docker exec {container} sh -c 'cat /proc/{process}/task/*/status'")
+    assert set(" ".join(re.findall(r"Uid:(.*)", status)).split()) == {str(user_id)}
+    assert set(re.findall(r"CapPrm:\t(.*)", status)) == {16 * "0"}
+
+
 def assert_configured_and_running_as(container, user_id):
     assert shell(f"docker exec {container} redis-cli config get maxclients").split() == ["maxclients", "77"]
-    assert f"Uid:\t{user_id}\t{user_id}" in shell(f"docker exec {container} cat /proc/1/status")
+    assert_running_as(container, user_id)
+    assert shell(f"docker exec {container} redis-cli set key kept") == "OK"
+    shell(f"docker restart --time 1 {container}")
+    wait_until_serving(container)
+    assert shell(f"docker exec {container} redis-cli get key") == "kept"
+    shell(f"docker exec {container} steadfast status")
 
 
 @pytest.mark.parametrize(
@@ -240,6 +261,12 @@ def assert_configured_and_running_as(container, user_id):
         pytest.param("-v $(pwd)/redis.conf:/etc/redis.conf:ro", "/etc/redis.conf", id="config_file"),
         pytest.param("--read-only", "redis-server --maxclients 77", id="read_only_root"),
         pytest.param("", "sh -c 'redis-server --maxclients 77'", id="shell"),
+        pytest.param("-v $(pwd)/new:/data", "sh -c 'redis-server --maxclients 77; exit'", id="new_host_directory"),
+        pytest.param("--cap-drop ALL --user 999:1000", "--maxclients 77", id="no_capabilities"),
+        pytest.param("--cap-drop ALL --cap-add SETUID --cap-add SETGID --cap-add DAC_OVERRIDE", "--maxclients 77", id="no_chown"),
+        pytest.param("", "sh -c 'echo maxclients 77 > /etc/redis.conf; exec redis-server /etc/redis.conf'", id="file_of_root"),
+        pytest.param("--entrypoint sh", "-c '/usr/local/bin/docker-entrypoint.sh --maxclients 77'", id="script"),
+        pytest.param("-e REDIS_ARGS='--maxclients 77 --user bob on'", "sh -c 'redis-server $REDIS_ARGS'", id="variable_passed_on"),
     ],
 )
 def test_entry_point_accepts_arguments_of_official_image(flags, arguments):
@@ -247,16 +274,67 @@ def test_entry_point_accepts_arguments_of_official_image(flags, arguments):
     assert_configured_and_running_as(start_container(flags, arguments), 999)
 
 
-def test_entry_point_drops_root_and_takes_ownership_of_data_directory():
-    Path("data/nested").mkdir(parents=True)
-    assert_configured_and_running_as(start_container("--user root -v $(pwd)/data:/data", "redis-server --maxclients 77"), 999)
-    assert Path("data/nested").stat().st_uid == 999
+def test_command_and_health_check_of_the_valkey_image():
+    flags = "--health-cmd 'valkey-cli ping | grep PONG' --health-interval 1s -e VALKEY_EXTRA_FLAGS='--maxclients 77'"
+    container = start_container(flags, "valkey-server --save 30 1 --loglevel warning")
+    wait_until_healthy(container)
+    assert_configured_and_running_as(container, 999)
 
 
-def test_entry_point_keeps_custom_user():
+def test_only_the_files_of_redis_get_a_new_owner(tools, require):
+    require(str(tools / "redis-7.4/bin/redis-server"), group="references")
+    create_redis_image(tools / "redis-7.4")
+    volume = "-v $(pwd)/data:/data"
+    old = shell(f"docker run --detach {volume} {REDIS_IMAGE} sh -c 'umask 077; exec redis-server --dir /data --appendonly yes'")
+    wait_until_serving(old)
+    shell(f"docker exec {old} redis-cli set old value && docker stop {old}")
+    others = [Path("data", name) for name in ("metadata.json", "log-of-backups", "nested/dump.rdb", "nested")]
+    shell(f"mkdir data/nested && touch {' '.join(map(str, others))} && ln -s nested/dump.rdb data/dump.rdb.replaced")
+    container = start_container(volume, "sh -c 'redis-server --appendonly yes --maxclients 77'")
+    assert_configured_and_running_as(container, 999)
+    assert shell(f"docker exec {container} redis-cli get old") == "value"
+    assert {path.stat().st_uid for path in others} == {0}
+
+
+def test_secrets_are_read_before_the_rights_are_dropped():
+    shell("umask 077; mkdir secrets; cd secrets; echo hunter2 > password; openssl req -x509 -nodes -subj /CN=a -keyout key -out crt")
+    tls = "--tls-port 6380 --tls-cert-file /secrets/crt --tls-key-file /secrets/key --tls-auth-clients no"
+    container = start_container("-v $(pwd)/secrets:/secrets:ro -e REDIS_PASSWORD_FILE=/secrets/password", f"--maxclients 77 {tls}")
+    assert_configured_and_running_as(container, 999)
+    assert "NOAUTH" in output_of(f"docker exec -e REDIS_PASSWORD_FILE= {container} redis-cli -p 6380 --tls --insecure get key")
+
+
+def test_server_that_cannot_drop_its_rights_does_not_start():
+    assert "`user: " in shell("! docker run --cap-drop ALL steadfast")
+
+
+@pytest.mark.parametrize("volume", ["", "-v $(pwd)/data:/data"])
+def test_custom_user_is_kept_and_can_use_the_files_of_tools_that_run_as_root(volume):
     Path("data").mkdir()
     os.chown("data", 1234, 1234)
-    assert_configured_and_running_as(start_container("--user 1234 -v $(pwd)/data:/data", "--maxclients 77"), 1234)
+    container = start_container(f"--user 1234 {volume}", "--maxclients 77")
+    assert_configured_and_running_as(container, 1234)
+    shell(f"docker exec --user root {container} redis-cli --rdb dump.rdb && docker restart {container}")
+    wait_until_serving(container)
+    assert "steadfast restore /data/dump.rdb.not-loaded-1" in output_of(f"docker exec {container} steadfast status")
+
+
+def test_unknown_peer_cannot_keep_the_cluster_from_forming():
+    compose = "docker compose -p ai-launchpad -f docker-compose.cluster.yml"
+    shell(f"{compose} up --detach redis-1")
+    address = inspect(".NetworkSettings.Networks", "ai-launchpad-redis-1-1")["ai-launchpad_backend"]["IPAddress"]
+    # An authentication challenge from node 2 to node 1, which claims that both are members of a cluster, and an empty proof.
+    frames = [b"\x10\x02\x18\x01\x22\x20" + bytes(32) + b"\x28\x01\x30\x01", b""]
+
+    def is_claim_rejected():
+        with contextlib.suppress(ConnectionError), socket.create_connection((address, 7000)) as peer:
+            peer.sendall(b"".join(struct.pack("<II", len(body), zlib.crc32(body)) + body for body in frames))
+            peer.makefile("rb").read()
+        return "no link with node 2: the two nodes do not have the same cluster secret" in shell(f"{compose} logs redis-1")
+
+    wait_until("the node has received the claim", is_claim_rejected)
+    shell(f"{compose} up --detach --wait", timeout=120)
+    assert redis_cli("set key value") == "OK"
 
 
 def test_server_reaps_orphaned_processes():

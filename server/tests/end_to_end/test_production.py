@@ -7,10 +7,9 @@ import warnings
 import pytest
 
 from harness.cluster_clients import TOOLS
-from harness.docker import removing_containers
+from harness.docker import create_redis_image, removing_containers
 from harness.pages import ROOT
 from harness.processes import Processes
-from production.deployment import create_redis_image
 from production.procedures import PROCEDURES
 from production.report import known_problems, unexpected_results
 from production.run import Run

@@ -33,16 +33,16 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    /// Parses a command line, including the program name. When invoked as `redis-server`, the
-    /// `server` command is implied. When invoked as `redis-cli`, the `cli` command is implied.
+    /// Parses a command line, including the program name. The names `redis-server` and
+    /// `valkey-server` imply the command `server`, and `redis-cli` and `valkey-cli` imply `cli`.
     /// Exits the process after printing help or a usage error.
     pub(crate) fn parse_argv(args: impl IntoIterator<Item = OsString>) -> Self {
         let mut argv: Vec<OsString> = args.into_iter().collect();
         let program = argv.first().and_then(|path| Path::new(path).file_name()?.to_str());
         let global_flags = ["-h", "--help", "-V", "--version"];
         let implied = match (program, argv.get(1).map(|first| first.to_string_lossy())) {
-            (Some("redis-cli"), _) => Some("cli"),
-            (Some("redis-server"), _) | (_, None) => Some("server"),
+            (Some("redis-cli" | "valkey-cli"), _) => Some("cli"),
+            (Some("redis-server" | "valkey-server"), _) | (_, None) => Some("server"),
             (_, Some(first)) => {
                 let is_setting = first.starts_with('-') && !global_flags.contains(&&*first);
                 is_setting.then_some("server")
@@ -108,6 +108,9 @@ pub(crate) enum Command {
     Server(ServerArgs),
     /// Run a cluster on this machine, for development and demonstrations.
     Dev(DevArgs),
+    /// Show the health of a node, its cluster, or all shards. Exits with 0 if it is healthy, 1 if degraded,
+    /// 2 if critical and 3 if unknown.
+    Status(StatusArgs),
     /// Show cluster status, transfer leadership, or change membership.
     Cluster(Box<ClusterArgs>),
     /// Create, add or remove shards, move slots between them, or show their status.
@@ -162,6 +165,7 @@ impl Command {
     /// Returns the connection options, if the subcommand connects to a node.
     fn node_mut(&mut self) -> Option<&mut NodeArgs> {
         match self {
+            Self::Status(args) => Some(&mut args.node),
             Self::Cluster(args) => Some(&mut args.node),
             Self::Shard(args) => Some(&mut args.node),
             Self::Backup(args) => Some(&mut args.node),
@@ -191,6 +195,17 @@ pub(crate) struct ServerArgs {
     /// An optional configuration file, followed by `--name value` overrides.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "SETTINGS")]
     pub(crate) args: Vec<String>,
+}
+
+/// Flags of `steadfast status`.
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// The node to contact.
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    /// Print one JSON object instead of the table.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// The raw arguments of `steadfast container`.
@@ -256,8 +271,7 @@ mod tests {
 
     #[test]
     fn tools_share_the_connection_options() {
-        let tools =
-            "cluster status, shard status, backup file, restore file, import file, history purge";
+        let tools = "status, cluster status, shard status, backup file, restore file, import file, history purge";
         for tool in tools.split(", ") {
             for options in ["-h db -p 7 --user me -a p@ss --tls", "-u rediss://me:p%40ss@db:7"] {
                 let line = format!("steadfast {tool} {options}");

@@ -1,23 +1,14 @@
 //! `steadfast container`: the image's entry point. Like the official Redis image, it accepts flags,
 //! a configuration file, or a program with its arguments.
 //!
-//! It must not change server settings, because a server can also be started without it, for example
-//! from a shell. Container defaults belong in the image's `STEADFAST_SETTINGS` variable.
+//! It must not change server settings or the user, because a server can also be started without it, for
+//! example from a shell. The image's variables `STEADFAST_SETTINGS` and `STEADFAST_DROP_ROOT` do that.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use rustix::fs::{Access, Mode, access};
-use rustix::process::{getuid, umask};
-
-/// The owner of the data files. The official image uses the same IDs, so its volumes work
-/// unchanged.
-const USER: u32 = 999;
-const GROUP: u32 = 1000;
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 const SERVER: &str = "redis-server";
 /// The exit code that shells use when a program cannot be run.
@@ -28,25 +19,6 @@ pub(crate) fn run(args: &[String]) -> ExitCode {
     let (program, arguments) = program(args);
     let mut command = Command::new(program);
     command.args(arguments);
-    if program == SERVER {
-        let working_dir = Path::new(".");
-        if getuid().is_root() {
-            if let Err(error) = chown_recursive(working_dir) {
-                eprintln!(
-                    "steadfast: cannot change the owner of the working directory to user {USER}: \
-                     {error}; continuing anyway"
-                );
-            }
-            command.uid(USER).gid(GROUP);
-        } else if access(working_dir, Access::WRITE_OK).is_err() {
-            eprintln!(
-                "steadfast: user {} cannot write to the working directory. To store data there, \
-                 start the container as root (`user: root`): it then changes the directory's \
-                 owner to user {USER} and runs the server as that user.",
-                getuid().as_raw()
-            );
-        }
-    }
     let previous = umask(Mode::RWXG | Mode::RWXO); // keep data private, unless a custom umask is set
     if previous != Mode::WGRP | Mode::WOTH {
         umask(previous);
@@ -65,21 +37,6 @@ fn program(args: &[String]) -> (&str, &[String]) {
         }
         _ => (SERVER, args),
     }
-}
-
-/// Makes the server's user the owner of `path` and everything below it. Does not follow symbolic
-/// links.
-fn chown_recursive(path: &Path) -> io::Result<()> {
-    let metadata = fs::symlink_metadata(path)?;
-    if metadata.uid() != USER {
-        lchown(path, Some(USER), Some(GROUP))?;
-    }
-    if metadata.is_dir() {
-        for entry in fs::read_dir(path)? {
-            chown_recursive(&entry?.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use steadfast_server::os::{
-    SpillingAllocator, limit_tool_memory, set_process_title, temporary_dir,
+    SpillingAllocator, drop_root, limit_tool_memory, set_process_title, temporary_dir,
 };
 use steadfast_server::start;
 
@@ -58,9 +58,14 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Cli(args) => redis_cli::run(&args.args),
         Command::Check { path } => check::run(&path),
         Command::Inspect(target) => inspect::run(&target),
+        Command::Status(args) => shard::status::run_for_any_node(&args.node, args.json),
         Command::Cluster(args) => cluster::run(&args),
         Command::Shard(args) => shard::run(&args),
-        Command::Dev(args) => dev::run(&args),
+        // The nodes must be able to use the directories that this process creates.
+        Command::Dev(args) => match drop_root() {
+            Ok(()) => dev::run(&args),
+            Err(error) => offline::exit_code(Err(error)),
+        },
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),
         Command::Restore(args) => transfer::restore(&args),

@@ -95,6 +95,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("memory"),
     checker("capacity"),
     checker("eviction"),
+    checker("start-values"),
     // These two checkers examine sets of runs rather than a single run, but are validated with
     // injected bugs in the same way.
     checker(DETERMINISM),

@@ -544,6 +544,8 @@ pub const ALL: &[CanarySpec] = &[
     snapshots::LACKS_SCRIPTS,
     snapshots::LACKS_DELETIONS,
     settings::STARTUP_SETTINGS_NOT_REPLICATED,
+    settings::MISSING_FLAG_RESETS,
+    settings::MISSING_FLAG_FORGOTTEN,
     settings::SNAPSHOT_LACKS_START_RECORDS,
     settings::SNAPSHOT_LACKS_HIGH_DATABASES,
     snapshots::UNFROZEN,

@@ -25,3 +25,17 @@ pub(super) const SNAPSHOT_LACKS_HIGH_DATABASES: CanarySpec = CanarySpec::new(
     &["equal-state"],
 )
 .found_in("changing-settings", 50);
+pub(super) const MISSING_FLAG_RESETS: CanarySpec = CanarySpec::new(
+    "missing-flag-resets",
+    InjectedBug::Product(Canary::MissingFlagResets),
+    "a member that restarts without a flag resets that password or setting on all nodes",
+    &["start-values"],
+)
+.found_in("forgotten-flags", 10);
+pub(super) const MISSING_FLAG_FORGOTTEN: CanarySpec = CanarySpec::new(
+    "missing-flag-forgotten",
+    InjectedBug::Product(Canary::MissingFlagForgotten),
+    "an old flag that was missing for one start undoes a later change",
+    &["start-values"],
+)
+.found_in("forgotten-flags", 30);

@@ -29,6 +29,7 @@ pub mod service;
 pub mod sessions;
 pub mod shard;
 pub mod stability;
+pub mod start_values;
 mod unlogged_messages;
 pub mod wall_time;
 

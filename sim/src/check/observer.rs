@@ -22,6 +22,7 @@ use super::corruption::{Corruptions, fake_gateways};
 use super::failover::LeaseChecker;
 use super::final_state::{self, Items};
 use super::shard::ShardObserver;
+use super::start_values::StartValuesChecker;
 use crate::base::Violation;
 use crate::base::heap;
 use crate::model::{ExecutedRequest, Model, MoveInputs};
@@ -94,6 +95,8 @@ pub struct Observations {
     pub statuses: BTreeMap<u64, Weak<Status>>,
     /// The record of the slots and the definitions, if the group is a shard.
     pub shard: Option<ShardObserver>,
+    /// Set if the operator varies the flags at restarts.
+    pub start_values: Option<StartValuesChecker>,
 }
 
 impl Observations {
@@ -282,12 +285,15 @@ impl NodeObserver {
         }
     }
 
-    /// Checks the keys of a shard and records its definitions, once for each entry.
-    fn observe_shard(&self, index: u64, machine: &StateMachine, record: &mut LogRecord) {
+    /// Runs the checkers that need the state once for each entry.
+    fn observe_once(&self, index: u64, machine: &StateMachine, record: &mut LogRecord) {
         let observations = &mut *self.observations.borrow_mut();
         let is_new = index > observations.highest_index();
         if let Some(shard) = observations.shard.as_mut().filter(|_| is_new) {
             observations.violations.extend(shard.observe(machine, record));
+        }
+        if let Some(checker) = observations.start_values.as_mut().filter(|_| is_new) {
+            observations.violations.extend(checker.observe(machine));
         }
     }
 
@@ -344,7 +350,7 @@ impl Observer for NodeObserver {
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
             moves: MoveInputs::default(),
         };
-        self.observe_shard(index, machine, &mut record);
+        self.observe_once(index, machine, &mut record);
         self.record_entry(index, record, &fake_gateways(machine));
         self.record_served();
         self.record_final_state(machine);

@@ -32,6 +32,7 @@ mod fields;
 mod figure_8;
 mod flapping_node;
 mod flush_during_snapshot;
+mod forgotten_flags;
 mod fsyncgate;
 mod full_cache;
 mod full_disk;
@@ -176,6 +177,11 @@ pub const ALL: &[Scenario] = &[
         description: "swarm faults with high database numbers and trimmed streams, while clients and \
              restarts change the related settings",
         plan: changing_settings::plan,
+    },
+    Scenario {
+        name: FORGOTTEN_FLAGS,
+        description: "nodes restart with missing, empty, outdated and new passwords, users and policies",
+        plan: forgotten_flags::plan,
     },
     Scenario {
         name: "fencing",
@@ -660,6 +666,8 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 pub const NO_OPS: &str = "no-ops";
 /// The name of the scenario in which nodes serve clients during scripts.
 pub const BUSY: &str = "busy";
+/// The scenario in which clients must log in, and the flags of the nodes vary.
+pub const FORGOTTEN_FLAGS: &str = "forgotten-flags";
 
 impl Scenario {
     /// Returns whether the scenario targets a specific situation. All scenarios except `swarm` and

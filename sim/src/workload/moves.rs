@@ -107,7 +107,7 @@ impl Operator {
     async fn add(&mut self, shard: usize) {
         let reply = inspect_shard(&self.recorder.layout, shard, &mut self.rng).await;
         let [name, id, nodes] =
-            [&b"name"[..], b"cluster-id", b"nodes"].map(|field| reply.field(field).bytes());
+            [&reply.name, &reply.cluster_id, &reply.encoded_nodes].map(String::as_bytes);
         self.send_until_applied(0, &argv([b"CLUSTER", b"ADDSHARD", name, id, nodes])).await;
         self.merge(0, shard).await;
     }

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_status::ShardsReply;
 use tokio::time::sleep;
 
 use super::operator::{RETRY_INTERVAL, query};
@@ -53,20 +54,22 @@ async fn assign_command(layout: &Layout, rng: &mut SimRng) -> Option<Argv> {
     let (mut command, mut digests) = (argv([b"CLUSTER", b"ASSIGN"]), Vec::new());
     for shard in layout.owners() {
         let reply = inspect_shard(layout, shard, rng).await;
-        let (field, slots) =
-            (|name: &[u8]| reply.field(name).bytes().to_vec(), layout.slots(shard));
-        let [first, last] = [slots.start(), slots.end()].map(|slot| slot.to_string().into_bytes());
-        command.extend([field(b"name"), field(b"cluster-id"), first, last, field(b"nodes")]);
-        digests.push(field(b"definitions-digest"));
+        let slots = layout.slots(shard);
+        let [first, last] = [slots.start(), slots.end()].map(u16::to_string);
+        command.extend(
+            [reply.name, reply.cluster_id, first, last, reply.encoded_nodes].map(Vec::from),
+        );
+        digests.push(reply.definitions_digest);
     }
     digests.windows(2).all(|pair| pair[0] == pair[1]).then_some(command)
 }
 
 /// Returns the reply of any node of a shard to `INSPECT SHARDS`.
-pub(super) async fn inspect_shard(layout: &Layout, shard: usize, rng: &mut SimRng) -> Value {
+pub(super) async fn inspect_shard(layout: &Layout, shard: usize, rng: &mut SimRng) -> ShardsReply {
     loop {
-        match query(random_node(layout, shard, rng), &argv([b"INSPECT", b"SHARDS"])).await {
-            Some(reply) if !reply.field(b"layout").bytes().is_empty() => return reply,
+        let reply = query(random_node(layout, shard, rng), &argv([b"INSPECT", b"SHARDS"])).await;
+        match reply.and_then(|reply| ShardsReply::from_json(reply.bytes())) {
+            Some(reply) if reply.encoded_layout.is_some() => return reply,
             _ => sleep(RETRY_INTERVAL).await,
         }
     }

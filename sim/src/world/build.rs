@@ -21,6 +21,7 @@ use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
 use super::expected_exits::RecentDiskError;
+use super::flags::{LOGIN, OperatorFlags};
 use super::poison::{Poisons, ProcessObserver};
 use super::service;
 use super::stops::CLEAN_EXIT;
@@ -28,7 +29,7 @@ use super::{Group, NodeHandle, World};
 use crate::base::fault_counts::FaultCounts;
 use crate::base::heap;
 use crate::base::rng::SimRng;
-use crate::check::observer::NodeObserver;
+use crate::check::observer::{NodeObserver, Observations};
 use crate::check::persistence::PersistenceChecker;
 use crate::client::{Client, Recorder, SlotMap};
 use crate::model::PROTECTED_PREFIX;
@@ -36,10 +37,11 @@ use crate::plan::{ClockPlan, InjectedBug, Plan, PlanHeader, WorkloadKind, shard_
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedDiskImage;
 use crate::ports::net::{
-    CLIENT_PORT, NetworkConditions, NodeEnvironment, PEER_PORT, SHARD_PORT, Tap, TurmoilNet,
+    CLIENT_PORT, ClientStream, NetworkConditions, NodeEnvironment, PEER_PORT, SHARD_PORT, Tap,
+    TurmoilNet,
 };
 use crate::ports::pause::Pausable;
-use crate::scenario::{BUSY, NO_OPS, SWARM, empty_disks, interrupted_formation};
+use crate::scenario::{BUSY, FORGOTTEN_FLAGS, NO_OPS, SWARM, empty_disks, interrupted_formation};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
@@ -99,6 +101,7 @@ impl World<'_> {
     ) -> Self {
         let header = &plan.header;
         let mut sim = network(header);
+        ClientStream::set_login((header.scenario == FORGOTTEN_FLAGS).then_some(LOGIN));
         let initial_members = plan.nodes() - header.spares;
         let layout = &recorder.layout;
         let groups: Vec<Group> = layout.shards().map(|it| Group::new(plan, it, recorder)).collect();
@@ -108,15 +111,7 @@ impl World<'_> {
             .map(|(id, clock)| {
                 let config = configure(id, plan);
                 let handle = NodeHandle::new(id, header.seed, *clock, config.memory_limit, bug);
-                let panics = bug == Some(InjectedBug::TaskPanics);
-                let reads_until_panic = panics.then_some(READS_UNTIL_PANIC);
-                let host = HostConfig {
-                    seed: header.seed,
-                    reads_until_panic,
-                    is_probed: header.checks_service,
-                    config,
-                    poisons: Rc::clone(&poisons),
-                };
+                let host = HostConfig::new(header, config, bug, &poisons);
                 add_node(
                     &mut sim,
                     &handle,
@@ -391,14 +386,43 @@ fn network<'a>(header: &PlanHeader) -> Sim<'a> {
 }
 
 /// The parameters that stay the same across a node's restarts.
-#[derive(Clone)]
 struct HostConfig {
     seed: u64,
     reads_until_panic: Option<u32>,
     /// Whether a readiness probe runs.
     is_probed: bool,
     config: Config,
+    flags: Option<RefCell<OperatorFlags>>,
     poisons: Rc<RefCell<Poisons>>,
+}
+
+impl HostConfig {
+    fn new(
+        header: &PlanHeader,
+        config: Config,
+        bug: Option<InjectedBug>,
+        poisons: &Rc<RefCell<Poisons>>,
+    ) -> Self {
+        let flags = OperatorFlags::new(header.seed, config.node_id);
+        Self {
+            seed: header.seed,
+            reads_until_panic: (bug == Some(InjectedBug::TaskPanics)).then_some(READS_UNTIL_PANIC),
+            is_probed: header.checks_service,
+            config,
+            flags: (header.scenario == FORGOTTEN_FLAGS).then(|| flags.into()),
+            poisons: Rc::clone(poisons),
+        }
+    }
+
+    /// Returns the configuration with the operator's flags for the next start.
+    fn next_config(&self, observations: &Observations) -> Config {
+        let Some(flags) = &self.flags else { return self.config.clone() };
+        let may_vary = observations
+            .start_values
+            .as_ref()
+            .is_some_and(|it| it.has_started(self.config.node_id));
+        flags.borrow_mut().apply(self.config.clone(), may_vary)
+    }
 }
 
 /// Adds a node that runs the production `run` function with simulated dependencies and can be
@@ -419,8 +443,7 @@ fn add_node(
     let (memory_limit, is_ready) = (Rc::clone(&handle.memory_limit), Rc::clone(&handle.is_ready));
     let starts = Cell::new(0);
     sim.host(handle.name.as_str(), move || {
-        let start: u64 = starts.get() + 1;
-        starts.set(start);
+        let start: u64 = starts.replace(starts.get() + 1) + 1;
         let (http_requests, probe) =
             host.is_probed.then(|| service::readiness_probe(&is_ready)).unzip();
         let disk = image.mount();
@@ -458,7 +481,8 @@ fn add_node(
             rdb_directory: None,
             http_requests,
         };
-        let config = config_at_start(&host.config, start, next_release.get(), memory_limit.get());
+        let config = host.next_config(&observations.borrow());
+        let config = config_at_start(&config, start, next_release.get(), memory_limit.get());
         let (switch, ended) = (Rc::clone(&switch), Rc::clone(&exit_slot));
         let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&shared_recorder.trace));
         let (shutdown_sender, shutdown_receiver) = oneshot::channel();

@@ -18,6 +18,7 @@ use crate::base::panics;
 use crate::base::rng::SimRng;
 use crate::check::observer::LogRecord;
 use crate::check::shard::{self, ShardObserver};
+use crate::check::start_values::StartValuesChecker;
 use crate::check::{disk_usage, memory, retained_history};
 use crate::client::Recorder;
 use crate::history::Operation;
@@ -27,6 +28,7 @@ use crate::ports::disk::{SharedDiskImage, SimDisk};
 use crate::ports::net::NetworkConditions;
 use crate::ports::pause::PauseSwitch;
 use crate::scenario;
+use crate::scenario::FORGOTTEN_FLAGS;
 use crate::trace::{Actor, Event, EventKind, record_event_at};
 use crate::workload::SharedClientState;
 use crate::workload::controller::ControllerRequest;
@@ -37,6 +39,7 @@ mod checks;
 mod drive;
 mod expected_exits;
 mod faults;
+mod flags;
 mod group;
 mod poison;
 mod recovery;
@@ -153,6 +156,9 @@ struct World<'a> {
 pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let recorder = begin_run(plan, bug);
     let shared = Rc::new(RefCell::new(SharedClientState::default()));
+    if plan.header.scenario == FORGOTTEN_FLAGS {
+        recorder.observations_of(1).borrow_mut().start_values = Some(StartValuesChecker::default());
+    }
     let mut world = World::new(plan, &recorder, bug, build::node_config);
     let clients = world.add_clients(&shared);
     shared.borrow_mut().clients = clients;

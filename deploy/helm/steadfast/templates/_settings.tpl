@@ -25,6 +25,9 @@ YAML reads `yes` and `no` as booleans, Helm would print a large number with an e
 {{- else if not (kindIs "string" $value) }}
 {{- $value = int64 $value | toString }}
 {{- end }}
+{{- if and (eq $name "user") (regexMatch "\\s['\"]?>" $value) }}
+{{- fail "A password in config.user would be visible in the pod's specification. Nothing was changed. Put the users into a Secret (see values.yaml)." }}
+{{- end }}
 - {{ printf "--%s %s" $name ($value | default "\"\"") | replace "$" "$$" | quote }}
 {{- end }}
 {{- end }}

@@ -183,9 +183,12 @@ steadfast server /etc/redis.conf --port 6380 --save 900 1 --save 300 10
 * Relative paths are resolved against `dir`, as in Redis. An input file that is not found there is looked up in the working directory.
 * Flags in the `STEADFAST_SETTINGS` environment variable apply unless the file or the command line overrides them. The container image sets
   its defaults this way; see [Deployment](deployment.md).
+* Flags in `REDIS_ARGS` and `VALKEY_EXTRA_FLAGS` override the file, but not the command line. Other variables
+  [set the password](security.md#set-a-password).
 
 `CONFIG GET` returns the current value of a setting. `CONFIG SET` can change the settings marked **yes**. The change lasts until the node
-stops, unless `CONFIG REWRITE` saves it to the file.
+stops, unless `CONFIG REWRITE` saves it to the file. The settings marked **all nodes** follow
+[other rules](security.md#which-values-apply-at-startup).
 
 Settings marked **all nodes** are part of the replicated state, so `CONFIG SET` on any node changes them on every node.
 [Security](security.md) explains when a value given at startup overrides the replicated one.

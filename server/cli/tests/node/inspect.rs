@@ -50,7 +50,8 @@ fn inspect_reports_samples_and_the_summaries_of_peers() {
     let cluster = Cluster::start(&[]);
     let mut client = cluster.nodes[0].client();
     wait_for("both peers have announced that they are ready", || {
-        (query(&mut client, "INSPECT NODES").matches("health_ready:1").count() == 2).then_some(())
+        (query(&mut client, "INSPECT STATUS").matches(r#""problems":[]"#).count() == 3)
+            .then_some(())
     });
     wait_for("there is a sample", || {
         query(&mut client, "INSPECT SAMPLES HOUR").starts_with("[[").then_some(())

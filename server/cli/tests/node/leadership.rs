@@ -7,6 +7,8 @@ use std::thread;
 
 use steadfast_core::base::reply::Reply;
 
+use steadfast_status::{ListedMember, NodeStatus, Role, StatusReply};
+
 use crate::harness::{Node, TempDir, query, steadfast, wait_for};
 use crate::three_nodes::{Cluster, increment_until_stopped};
 
@@ -81,8 +83,9 @@ fn status_reports_nodes_and_invalid_transfers_fail() {
     let port = cluster.nodes[leader].port;
     wait_for("all nodes are up and have the same digest", || {
         let (success, message) = run_cluster_tool(port, &["status"]);
-        let rows = message.lines().skip(1).take_while(|line| !line.starts_with("health:"));
-        let digests: Vec<&str> = rows.filter_map(|line| line.split_whitespace().last()).collect();
+        let rows = message.lines().skip(1).take_while(|line| !line.starts_with("last backup:"));
+        let digests: Vec<&str> =
+            rows.filter_map(|line| line.split_whitespace().nth_back(1)).collect();
         let equal = digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0]);
         (success && equal && message.contains("leader") && message.contains("follower"))
             .then_some(())
@@ -147,25 +150,23 @@ fn one_reachable_port_is_enough() {
 /// Spawns a thread that imitates the leader of `term`, in a cluster whose nodes listen on `ports`.
 /// It serves any number of connections.
 fn spawn_fake_leader(listener: TcpListener, own_index: usize, term: u64, ports: [u16; 2]) {
-    let line = |(index, port): (usize, &u16)| {
-        let (id, flags) = (index + 1, if index == own_index { "myself,master" } else { "slave" });
-        format!("{id:040x} 127.0.0.1:{port}@{port} {flags} - 0 0 {term} connected\n")
+    let member = |(id, port)| ListedMember {
+        id,
+        address: format!("127.0.0.1:{port}"),
+        is_linked: true,
+        ..ListedMember::default()
     };
-    let nodes: String = ports.iter().enumerate().map(line).collect();
-    let id = own_index + 1;
-    let info = format!(
-        "steadfast_version:0.1\r\nraft_node_id:{id}\r\nraft_role:leader\r\nraft_leader_id:{id}\r\nraft_term:{term}\r\n\
-         raft_applied_index:9\r\nraft_state_digest:0a\r\nraft_member_{id}:peer=a:1,link=up,votes=yes\r\n"
-    );
+    let id = own_index as u64 + 1;
+    let node =
+        NodeStatus { id, term, role: Role::Leader, leader: Some(id), ..NodeStatus::default() };
+    let members = (1..).zip(ports).map(member).collect();
+    let text = StatusReply { node, members, rejected_changes: Vec::new() }.to_json();
     let serve = move |stream: TcpStream| {
         let (mut lines, mut output) = (BufReader::new(&stream).lines(), &stream);
         while let Some(Ok(line)) = lines.next() {
-            let text = match &*line {
-                "NODES" => &nodes,
-                "raft" => &info, // the last argument of the request
-                _ => continue,
-            };
-            write!(output, "${}\r\n{text}\r\n", text.len()).expect("write reply");
+            if line == "STATUS" {
+                write!(output, "${}\r\n{text}\r\n", text.len()).expect("write reply");
+            }
         }
     };
     thread::spawn(move || listener.incoming().flatten().for_each(serve));
@@ -208,7 +209,7 @@ fn single_node_cannot_step_down() {
         let (success, status) = run_cluster_tool(node.port, &["status", "--pass", "secret"]);
         success.then_some(status)
     });
-    assert!(message.lines().count() == 3 && message.contains("leader"), "{message}");
+    assert!(message.lines().count() == 4 && message.contains("leader"), "{message}");
     let (success, message) = run_cluster_tool(node.port, &["stepdown", "-a", "secret"]);
     assert!(!success && message.contains("no other node"), "{message}");
     let (success, message) = run_cluster_tool(1, &["status"]);

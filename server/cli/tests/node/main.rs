@@ -73,6 +73,7 @@ mod slow_system;
 mod snapshots;
 mod start_values;
 mod started_as_redis;
+mod status;
 mod stuck_entries;
 mod three_nodes;
 mod tls;

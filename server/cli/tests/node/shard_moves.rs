@@ -6,18 +6,14 @@ use std::{fs, thread};
 
 use redis::Commands as _;
 use redis::cluster::ClusterClient;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::shard::{Layout, tag_for_slot};
 
-use crate::harness::{Client, format_reply, next_reply, query, wait_for};
-use crate::shards::{Shards, fields};
+use crate::harness::{Client, next_reply, query, wait_for};
+use crate::shards::{Shards, inspect_shards};
 
 fn layout(client: &mut Client) -> Layout {
-    let Ok(Reply::Array(fields)) = client.call(&["INSPECT", "SHARDS"]) else { panic!("no map") };
-    match fields.iter().skip_while(|field| **field != Reply::bulk(b"layout")).nth(1) {
-        Some(Reply::Bulk(bytes)) => Layout::decode(bytes).expect("the layout is valid"),
-        other => panic!("no layout: {other:?}"),
-    }
+    Layout::decode(&inspect_shards(client).encoded_layout.expect("the node is part of a shard"))
+        .expect("the layout is valid")
 }
 
 fn wait_for_move(source: &mut Client) {
@@ -205,8 +201,8 @@ fn searches_work_while_a_shard_is_added() {
     let shards = Shards::start_without_slots(2, 1, &[]);
     let (mut a, mut b) = (shards.client(0), shards.client(1));
     let describe = |client: &mut Client| {
-        let own = fields(&client.call(&["INSPECT", "SHARDS"]).unwrap());
-        ["cluster-id", "nodes"].map(|name| format_reply(&own[name]))
+        let own = inspect_shards(client);
+        [own.cluster_id, own.encoded_nodes]
     };
     let ([id, nodes], [new_id, new_nodes]) = (describe(&mut a), describe(&mut b));
     assert_eq!(query(&mut a, &format!("CLUSTER ASSIGN a {id} 0 16383 {nodes}")), "OK");

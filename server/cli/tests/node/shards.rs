@@ -1,12 +1,11 @@
 //! A deployment of several shards: redirects, shared definitions, and messages between shards. The
 //! rules that need no second shard are tested in `core/tests/machine/shards.rs`.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use steadfast_core::base::key_hash::SLOTS;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::shard::tag_for_slot;
+use steadfast_status::ShardsReply;
 
 use crate::harness::{
     Client, Node, TempDir, format_reply, free_port, next_reply, query, startup_error, wait_for,
@@ -69,11 +68,9 @@ impl Shards {
     fn layout(&self) -> Vec<String> {
         let describe = |shard: usize| {
             self.nodes[shard].iter().for_each(|node| drop(node.client()));
-            let own = fields(&self.client(shard).call(&["INSPECT", "SHARDS"]).expect("a reply"));
-            let [name, id, nodes] =
-                ["name", "cluster-id", "nodes"].map(|it| format_reply(&own[it]));
+            let own = inspect_shards(&mut self.client(shard));
             let [first, last] = [self.first_slot(shard), self.first_slot(shard + 1) - 1];
-            [name, id, first.to_string(), last.to_string(), nodes]
+            [own.name, own.cluster_id, first.to_string(), last.to_string(), own.encoded_nodes]
         };
         (0..self.nodes.len()).flat_map(describe).collect()
     }
@@ -83,8 +80,9 @@ impl Shards {
         for mut client in self.nodes.iter().flatten().map(Node::client) {
             wait_for("all nodes are linked", || {
                 let reply = query(&mut client, "INSPECT SHARDS");
-                (reply.matches("linked 1").count() == count && !reply.contains("version 0"))
-                    .then_some(())
+                (reply.matches(r#""is_linked":true"#).count() == count
+                    && !reply.contains(r#"version":0"#))
+                .then_some(())
             });
         }
     }
@@ -103,9 +101,9 @@ fn name_of(shard: usize) -> String {
     char::from(b'a' + shard as u8).to_string()
 }
 
-pub(crate) fn fields(reply: &Reply<'static>) -> BTreeMap<String, Reply<'static>> {
-    let Reply::Array(items) = reply else { panic!("not a map: {reply:?}") };
-    items.as_chunks().0.iter().map(|[name, value]| (format_reply(name), value.clone())).collect()
+pub(crate) fn inspect_shards(client: &mut Client) -> ShardsReply {
+    let reply = query(client, "INSPECT SHARDS");
+    ShardsReply::from_json(reply.as_bytes()).expect(&reply)
 }
 
 fn assign(client: &mut Client, layout: &[String]) -> String {

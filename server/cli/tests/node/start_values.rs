@@ -5,6 +5,7 @@ use std::fs;
 
 use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for, wait_for_log};
 use crate::logins::{accepts_login, assert_logins, log_in, run};
+use crate::status::wait_for_status;
 use crate::three_nodes::Cluster;
 
 /// Runs a test on a single node and on a three-node cluster, both started without extra flags.
@@ -29,17 +30,21 @@ fn assert_setting(nodes: &[Node], name: &str, value: &str) {
     }
 }
 
-/// A changed flag applies to all nodes, and removing a flag restores the default. A setting that
-/// was never given as a flag keeps its value.
+/// A changed flag applies to all nodes, and removing a flag restores the default only on a single
+/// node. A setting that was never given as a flag keeps its value.
 #[test]
-fn changed_and_removed_flags_take_effect() {
+fn removed_flag_takes_effect_only_on_a_single_node() {
     on_one_and_three(|nodes| {
         restart_first(nodes, &["--maxmemory", "16000000", "--maxmemory-policy", "allkeys-lru"]);
         assert_setting(nodes, "maxmemory-policy", "allkeys-lru");
         run(&mut log_in(&nodes[0], ""), "CONFIG SET lfu-log-factor 3");
         restart_first(nodes, &["--maxmemory", "512000000", "--notify-keyspace-events", "Ex"]);
         assert_setting(nodes, "maxmemory", "512000000");
-        assert_setting(nodes, "maxmemory-policy", "noeviction");
+        assert_setting(
+            nodes,
+            "maxmemory-policy",
+            if nodes.len() == 1 { "noeviction" } else { "allkeys-lru" },
+        );
         assert_setting(nodes, "notify-keyspace-events", "xE");
         assert_setting(nodes, "lfu-log-factor", "3");
     });
@@ -89,8 +94,8 @@ fn acl_file_takes_effect_after_restart() {
     });
 }
 
-/// A changed password replaces the old one, adding a user does not affect it, and removing the flag
-/// removes the password.
+/// A changed password replaces the old one, and adding a user does not affect it. In a cluster, removing
+/// the flags removes the password only with `--reapply-config`.
 #[test]
 fn requirepass_follows_the_flags() {
     on_one_and_three(|nodes| {
@@ -99,8 +104,46 @@ fn requirepass_follows_the_flags() {
         restart_first(nodes, &["--requirepass", "new", "--user", "bob", "on", ">b", "~*", "+@all"]);
         assert_logins(nodes, &["new", "bob b"], &["", "old"]);
         restart_first(nodes, &[]);
-        assert_logins(nodes, &[""], &["bob b"]);
+        if nodes.len() > 1 {
+            assert_logins(nodes, &["new", "bob b"], &[""]);
+            wait_for_status(
+                &nodes[1],
+                &["-a", "new"],
+                0,
+                "note: node 1: the flags and files lack the ACL users",
+            );
+            restart_first(nodes, &["--reapply-config"]);
+            assert_logins(nodes, &["", "bob b"], &[]);
+        } else {
+            assert_logins(nodes, &[""], &["bob b"]);
+        }
     });
+}
+
+#[test]
+fn node_that_grows_into_a_cluster_keeps_its_password() {
+    let dir = TempDir::new();
+    let mut nodes = [Node::start(dir.path(), &[])];
+    restart_first(&mut nodes, &["--requirepass", "secret"]);
+    assert_logins(&nodes, &["secret"], &[""]);
+    restart_first(
+        &mut nodes,
+        &["--node-id", "1", "--cluster", &format!("1=127.0.0.1:{}", free_port())],
+    );
+    assert_logins(&nodes, &["secret"], &[""]);
+    restart_first(&mut nodes, &[]);
+    assert_logins(&nodes, &["secret"], &[""]);
+}
+
+#[test]
+fn password_that_is_not_in_effect_is_reported() {
+    let (dir, member) = (TempDir::new(), format!("1=127.0.0.1:{}", free_port()));
+    let node = Node::start(
+        dir.path(),
+        &["--node-id", "1", "--cluster", &member, "--requirepass", "secret"],
+    );
+    run(&mut log_in(&node, "secret"), "CONFIG SET requirepass ");
+    wait_for_status(&node, &[], 1, "the cluster requires none");
 }
 
 /// An operator can regain access from the command line, whatever the state of the `default` user.
@@ -229,6 +272,7 @@ fn a_joining_node_adopts_the_values_of_the_cluster() {
     let added = steadfast(&["cluster", "add", &member, "--port", &port, "-a", "shared"]).output();
     let added = added.expect("the tool runs");
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
+    assert_eq!(query(&mut Client::connect(joined[0].port).unwrap(), "AUTH shared"), "OK");
     assert_logins(&joined, &["shared"], &["", "hunter2"]);
     wait_for_log(&log, "# maxmemory is `0` in this cluster, not `7000000`");
     assert!(!wait_for_log(&log, "(requirepass)").contains("hunter2"));

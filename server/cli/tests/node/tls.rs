@@ -38,7 +38,7 @@ fn exchange(acceptor: &PeerNet, connector: &PeerNet) -> (io::Result<u64>, io::Re
 }
 
 fn net(identity: &Identity) -> PeerNet {
-    let credentials = Credentials::new(&identity.settings).expect("the files are valid");
+    let credentials = Credentials::new(&identity.settings, "").expect("the files are valid");
     PeerNet::new(credentials, None)
 }
 
@@ -107,7 +107,7 @@ fn unusable_files_are_reported() {
         (TlsSettings { certificate: good.key.clone(), ..good.clone() }, "contains no certificate"),
         (TlsSettings { key: other.key, ..good }, "--tls-key-file"),
     ] {
-        let error = Credentials::new(&files).err().expect("the files are unusable").to_string();
+        let error = Credentials::new(&files, "").err().expect("the files are unusable").to_string();
         assert!(error.contains(expected) && error.contains("Nothing was changed"), "{error}");
     }
 }

@@ -108,7 +108,9 @@ async fn client_table(node: &mut NodeConnection, id: Option<u64>) -> Result<Mark
                     td.number { @match number(client, name) { 0 => "0 s", it => (duration(it * 1000)), } }
                 }
                 td.number { (text::bytes(number(client, "tot-mem"))) }
-                td.number { (Kind::Disconnect.link(field("id").as_bytes(), &[("node", &id), ("name", field("id"))])) }
+                td.number {
+                    @if node.may_write() { (Kind::Disconnect.link(field("id").as_bytes(), &[("node", &id), ("name", field("id"))])) }
+                }
             }
         }
     };

@@ -4,24 +4,12 @@
 use std::f64::consts::TAU;
 
 use maud::{Markup, html};
+use steadfast_status::{AssessedNode, Condition};
 
-use crate::cluster_status::{ClusterStatus, Health, Member};
-
-/// Returns the label of a node's condition, and the style class for it.
-pub(super) const fn describe(health: Health) -> (&'static str, &'static str) {
-    match health {
-        Health::Healthy => ("Healthy", "good"),
-        Health::Loading => ("Catching up", "warn"),
-        Health::NotReady => ("Not ready", "warn"),
-        Health::Diverged => ("Diverged", "bad"),
-        Health::Paused => ("Paused", "warn"),
-        Health::Stopped => ("Stopped", "bad"),
-        Health::Unreachable => ("Unreachable", "bad"),
-    }
-}
+use crate::cluster_status::ClusterStatus;
 
 pub(super) fn render(cluster: &ClusterStatus) -> Markup {
-    let count = cluster.members.len();
+    let count = cluster.group.nodes.len();
     let position = |index: usize| {
         let angle = TAU * index as f64 / count as f64;
         let (radius, center_y): (f64, f64) = match count {
@@ -31,9 +19,9 @@ pub(super) fn render(cluster: &ClusterStatus) -> Markup {
         let (x, y) = (1.45 * radius * angle.sin(), radius * angle.cos());
         ((160.0 + x).round(), (center_y - y).round())
     };
-    let nodes: Vec<(&Member, (f64, f64))> =
-        cluster.members.iter().zip((0..count).map(position)).collect();
-    let is_leader = |member: &Member| cluster.leader.is_some_and(|(id, _)| id == member.id);
+    let nodes: Vec<(&AssessedNode, (f64, f64))> =
+        cluster.group.nodes.iter().zip((0..count).map(position)).collect();
+    let is_leader = |member: &AssessedNode| cluster.group.leader == Some(member.id);
     let leader = nodes.iter().find(|(member, _)| is_leader(member));
     let size: i32 = if count > 5 { 17 } else { 26 };
     html! {
@@ -42,18 +30,18 @@ pub(super) fn render(cluster: &ClusterStatus) -> Markup {
             g {
                 @if let Some((_, (from_x, from_y))) = leader {
                     @for (member, (x, y)) in nodes.iter().filter(|(it, _)| !is_leader(it)) {
-                        line.down[!member.health.is_up()] x1=(from_x) y1=(from_y) x2=(x) y2=(y) {}
+                        line.down[member.condition == Condition::Down] x1=(from_x) y1=(from_y) x2=(x) y2=(y) {}
                     }
                 }
             }
             @for (member, (x, y)) in &nodes {
-                @let (condition, tone) = describe(member.health);
+                @let (condition, tone) = cluster.describe(member);
                 g class={ "node " (if is_leader(member) { "leader" } else { tone }) }
                     transform={ "translate(" (x) " " (y) ")" } {
                     circle r=(size) {}
                     text.id y="6" { (member.id) }
                     text y=(if *y < 115.0 { -size - 9 } else { size + 18 }) {
-                        (member.role.unwrap_or(condition))
+                        (cluster.role(member).unwrap_or(condition))
                     }
                 }
             }

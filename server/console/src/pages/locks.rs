@@ -239,7 +239,7 @@ impl Rows {
                     td.number { @if let Some(it) = usage.field("token").number() { (it) } @else { (UNKNOWN) } }
                     td.number { (time_left.as_deref().unwrap_or("No expiry")) }
                     (waiters)
-                    td.number { (Kind::Release.link(key.bytes(), &[("db", &db), ("name", &escaped)])) }
+                    td.number { @if node.may_write() { (Kind::Release.link(key.bytes(), &[("db", &db), ("name", &escaped)])) } }
                 } });
             }
             "list" | "none" => {

@@ -7,17 +7,18 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
 use maud::{Markup, html};
 use serde::Deserialize;
+use steadfast_status::{AssessedNode, Condition, Health};
 
-use super::diagram::{self, describe};
+use super::diagram;
 use super::login::outdated_form;
 use super::{resources, shards};
 use crate::charts::Period;
-use crate::cluster_status::{ClusterStatus, Event, Health, Member};
+use crate::cluster_status::{ClusterStatus, Event};
 use crate::failure::{Failure, Result};
 use crate::layout::{Page, empty, form_token, section, table};
 use crate::page_request::PageRequest;
-use crate::ports::{DemoReport, NodeAction, Supervisor};
-use crate::text::{UNKNOWN, ago, count, duration, plural};
+use crate::ports::{DemoReport, NodeAction, NodeState, Supervisor};
+use crate::text::{UNKNOWN, ago, capitalized, count, duration, plural};
 
 const PAGE: Page = Page { tab: "/", title: "Overview", refresh: Some(Duration::from_secs(1)) };
 const EVENTS_MAX: usize = 10;
@@ -38,7 +39,7 @@ pub(crate) async fn show(
     let is_demo = supervisor.and_then(Supervisor::demo).is_some();
     let period = query.period.unwrap_or(if is_demo { Period::Minute } else { Period::Hour });
     let cluster = ClusterStatus::take(&request, period).await;
-    let content = cluster.map(|cluster| content(&request, cluster, period, may_control));
+    let content = cluster.map(|cluster| content(&request, &cluster, period, may_control));
     let periods = html! {
         nav.switcher aria-label="Period of the charts" {
             @for choice in [Period::Minute, Period::Hour] {
@@ -101,7 +102,13 @@ pub(crate) async fn control(
 async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
     let target = if request.access.supervisor().is_some() {
         let no_leader = || Failure::Unreachable("The cluster has no leader.".to_owned());
-        Some(ClusterStatus::take(request, Period::Minute).await?.leader.ok_or_else(no_leader)?.0)
+        Some(
+            ClusterStatus::take(request, Period::Minute)
+                .await?
+                .group
+                .leader
+                .ok_or_else(no_leader)?,
+        )
     } else {
         None
     };
@@ -136,14 +143,10 @@ async fn update_may_control(request: &PageRequest) -> bool {
 
 fn content(
     request: &PageRequest,
-    mut cluster: ClusterStatus,
+    cluster: &ClusterStatus,
     period: Period,
     may_control: bool,
 ) -> Markup {
-    let shown = request.session.state().overview_shown.replace(Instant::now());
-    if shown.is_none_or(|at| at.elapsed() > LAG_AGE_MAX) || cluster.leader.is_none() {
-        cluster.members.iter_mut().for_each(|member| member.lag = None);
-    }
     let (supervisor, infos) = (request.access.supervisor(), cluster.infos());
     let scope = match infos.first() {
         _ if cluster.is_single_node() => String::new(),
@@ -152,48 +155,41 @@ fn content(
         }
         _ => "All nodes. A dashed line marks an election.".to_owned(),
     };
-    let is_upgrading = infos.iter().any(|info| {
-        (1..info.number("raft_supported_level")).contains(&info.number("raft_semantics_level"))
-    });
     let events = cluster.events().map(|mut events| {
         events.retain(|it| !cluster.is_single_node() || it.fields.field("term").number().is_none());
         event_list(&events)
     });
     html! {
-        (status(&cluster, supervisor.and_then(Supervisor::demo)))
+        (status(cluster, supervisor.and_then(Supervisor::demo)))
         @if !cluster.is_single_node() {
             section.card.topology aria-label="Nodes" {
-                (diagram::render(&cluster))
-                (node_table(request, &cluster, may_control))
+                (diagram::render(cluster))
+                (node_table(request, cluster, may_control))
             }
         } @else if supervisor.is_some() {
-            (actions(request, &cluster.members[0], None, Some(may_control)))
+            (actions(request, cluster, cluster.group.nodes[0].id, None, Some(may_control)))
         }
         div #problems {
-            @for (id, problem) in cluster.problems() {
-                p.banner.warn.bad[!problem.is_warning] { "Node " (id) ": " (problem.message) "." }
+            @for problem in &cluster.group.problems {
+                p.banner.warn.bad[cluster.group.health == Health::Critical] { (capitalized(problem)) "." }
             }
-            @if is_upgrading {
-                p.banner {
-                    "An upgrade is not final, so you can still roll back. Once every node runs the new \
-                     release, run " code { "steadfast cluster finalize-upgrade" } "."
-                }
-            }
+            @for note in &cluster.group.notes { p.banner { (capitalized(note)) "." } }
         }
-        (resources::render(&cluster))
+        (resources::render(cluster))
         @if let Some((reporter, reply)) = cluster.shards() { (shards::render(reporter, reply)) }
         (section("Activity", &scope, cluster.charts(period).map(|charts| charts.render())))
         (section("Recent events", "", events))
     }
 }
 
-fn version(member: &Member) -> &str {
-    member.info.as_ref().map_or(UNKNOWN, |info| info.text("steadfast_version"))
+fn version(member: &AssessedNode) -> &str {
+    member.status.as_ref().map_or(UNKNOWN, |status| &status.version)
 }
 
 fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
-    let total = cluster.members.len();
-    let up = cluster.members.iter().filter(|member| member.health.is_up()).count();
+    let total = cluster.group.nodes.len();
+    let up =
+        cluster.group.nodes.iter().filter(|member| member.condition != Condition::Down).count();
     let (tone, status, detail) = cluster.summary();
     let keys = cluster.infos().first().map(|info| count(info.key_counts().values().sum()));
     html! {
@@ -203,10 +199,10 @@ fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
                 dd #status role="status" { span class={ "state " (tone) } { (status) } }
                 dd #detail .muted { (detail) }
             }
-            @if let [node] = &cluster.members[..] {
-                div { dt { "Address" } dd { (node.address.as_deref().unwrap_or(UNKNOWN)) } }
+            @if let [node] = &cluster.group.nodes[..] {
+                div { dt { "Address" } dd { (node.address) } }
                 div { dt { "Version" } dd { (version(node)) } }
-                @if let Some(info) = &node.info {
+                @if let Some(info) = cluster.infos().first() {
                     div { dt { "Uptime" } dd { (duration(info.number("uptime_in_seconds").max(1) * 1000)) } }
                 }
             } @else {
@@ -232,29 +228,31 @@ fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
 }
 
 fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool) -> Markup {
-    let leader = cluster.leader.map(|(id, _)| id);
+    let shown = request.session.state().overview_shown.replace(Instant::now());
+    let (leader, has_lag) =
+        (cluster.group.leader, shown.is_some_and(|at| at.elapsed() <= LAG_AGE_MAX));
     let reaches_leader = cluster.infos().iter().any(|info| Some(info.node_id()) == leader);
     let is_supervised = request.access.supervisor().is_some();
     let own_id = cluster.infos().first().map(|info| info.node_id()).filter(|_| !is_supervised);
     let optional = |number: Option<u64>| number.map_or_else(|| UNKNOWN.to_owned(), count);
     let rows = html! {
-        @for member in &cluster.members {
-            @let (condition, tone) = describe(member.health);
+        @for member in &cluster.group.nodes {
+            @let (condition, tone) = cluster.describe(member);
             @let may_lead = reaches_leader && leader != Some(member.id) && member.is_voter
-                && member.health == Health::Healthy;
+                && member.condition.is_serving();
             tr id={ "node-" (member.id) } {
                 th scope="row" {
                     "Node " (member.id)
                     @if own_id == Some(member.id) { small.muted { " this node" } }
-                    small.address.muted { (member.address.as_deref().unwrap_or_default()) }
+                    small.address.muted { (member.address) }
                 }
-                td { span.tag[leader == Some(member.id)] { (member.role.unwrap_or(UNKNOWN)) } }
+                td { span.tag[leader == Some(member.id)] { (cluster.role(member).as_deref().unwrap_or(UNKNOWN)) } }
                 td { span class={ "state " (tone) } { (condition) } }
                 td { (version(member)) }
                 td.number title="Committed entries that the node lacks" {
-                    (optional(member.lag))
+                    (optional(cluster.lag(member.id).filter(|_| has_lag)))
                 }
-                td { (actions(request, member, Some(may_lead), is_supervised.then_some(may_control))) }
+                td { (actions(request, cluster, member.id, Some(may_lead), is_supervised.then_some(may_control))) }
             }
         }
     };
@@ -272,12 +270,13 @@ fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool)
 /// from the pointer. `may_lead` is `None` for a single node, and `may_control` without a supervisor.
 fn actions(
     request: &PageRequest,
-    member: &Member,
+    cluster: &ClusterStatus,
+    id: u64,
     may_lead: Option<bool>,
     may_control: Option<bool>,
 ) -> Markup {
-    let (id, is_stopped) = (member.id, member.health == Health::Stopped);
-    let pause = if member.health == Health::Paused { "Resume" } else { "Pause" };
+    let is_stopped = cluster.process(id) == Some(NodeState::Stopped);
+    let pause = if cluster.process(id) == Some(NodeState::Paused) { "Resume" } else { "Pause" };
     html! {
         form.actions method="post" action="/process" {
             (form_token(request))

@@ -134,7 +134,7 @@ async fn check(node: &mut NodeConnection, line: &str) -> Result<[String; 2]> {
             "This command needs a connection of its own. Use `steadfast cli`.",
         ));
     }
-    if node.check_may_write().is_err() && !is_in(HARMLESS) {
+    if !node.may_write() && !is_in(HARMLESS) {
         let specs =
             node.call(&[b"COMMAND", b"INFO", name.as_bytes(), subcommand.as_bytes()]).await?;
         if *specs.at(0) == Value::Nil {

@@ -1,40 +1,37 @@
 //! The part of the Overview page that compares memory and disk with their limits.
 
 use maud::{Markup, html};
+use steadfast_status::{NodeStatus, Usage};
 
 use crate::cluster_status::ClusterStatus;
-use crate::info::Info;
 use crate::text::{UNKNOWN, ago, bytes, duration};
-
-/// The bytes in use, and the limit. A limit of 0 means that there is none.
-type Usage = (u64, u64);
 
 pub(super) fn render(cluster: &ClusterStatus) -> Markup {
     let infos = cluster.infos();
     let Some(info) = infos.first() else { return html! { div hidden {} } };
     let (data, policy) = (
-        (info.number("used_memory"), info.number("maxmemory_effective")),
+        Usage { used: info.number("used_memory"), limit: info.number("maxmemory_effective") },
         info.text("maxmemory_policy"),
     );
-    let (memory, disk) = (fullest(cluster, memory_usage), fullest(cluster, disk_usage));
-    let backup_seconds = infos.iter().map(|it| it.number("backup_last_time")).max().unwrap_or(0);
+    let memory = fullest(cluster, |node| Some(node.memory));
+    let disk = fullest(cluster, |node| node.disk.filter(|disk| disk.used > 0));
     html! {
         dl #resources .card.summary {
             // A cache that evicts is meant to be full.
             (gauge("Data", data, &format!("Policy {policy}"), policy == "noeviction"))
             @if let Some((usage, node)) = memory { (gauge("Process memory", usage, &node, true)) }
             @if let Some((usage, node)) = disk {
-                (gauge("Disk", usage, &format!("{} free. {node}", bytes(usage.1 - usage.0)), true))
+                (gauge("Disk", usage, &format!("{} free. {node}", bytes(usage.limit - usage.used)), true))
             }
             div #backup {
                 dt { "Last backup" }
-                @if backup_seconds > 0 {
-                    dd { (ago(backup_seconds * 1000)) }
-                    dd.muted { "By " code { "steadfast backup" } }
+                @if let Some(unix_ms) = cluster.group.last_backup_ms() {
+                    dd { (ago(unix_ms)) }
+                    dd.muted { "By " code { "steadfast backup" } " or " code { "archive" } }
                 } @else {
                     dd { "None known" }
                     dd.muted {
-                        "No " code { "steadfast backup" } " in the last "
+                        "No backup or archiver in the last "
                         (duration(info.number("uptime_in_seconds").max(1) * 1000))
                     }
                 }
@@ -46,28 +43,21 @@ pub(super) fn render(cluster: &ClusterStatus) -> Markup {
     }
 }
 
-fn memory_usage(info: &Info) -> Option<Usage> {
-    Some((info.number("used_memory_rss"), info.number("process_memory_limit")))
-}
-
-/// Other files on the disk are left out, so the limit is what the node could grow to.
-fn disk_usage(info: &Info) -> Option<Usage> {
-    let used = Some(info.number("disk_used_bytes")).filter(|used| *used > 0)?;
-    Some((used, used.saturating_add(info.number("disk_free_bytes"))))
-}
-
 /// Returns the usage of the node that is closest to its limit, and a note that names the node.
-fn fullest(cluster: &ClusterStatus, usage: fn(&Info) -> Option<Usage>) -> Option<(Usage, String)> {
-    let running = cluster.members.iter().filter(|member| member.health.is_up());
-    let usages = running.filter_map(|member| Some((usage(member.info.as_ref()?)?, member.id)));
-    let (usage, id) = usages.max_by_key(|((used, limit), _)| (used * 1000).checked_div(*limit))?;
+fn fullest(
+    cluster: &ClusterStatus,
+    usage: fn(&NodeStatus) -> Option<Usage>,
+) -> Option<(Usage, String)> {
+    let usages = cluster.group.statuses().filter_map(|node| Some((usage(node)?, node.id)));
+    let (usage, id) =
+        usages.max_by_key(|(usage, _)| (usage.used * 1000).checked_div(usage.limit))?;
     Some((
         usage,
         if cluster.is_single_node() { String::new() } else { format!("Highest: node {id}") },
     ))
 }
 
-fn gauge(label: &str, (used, limit): Usage, note: &str, warns_if_full: bool) -> Markup {
+fn gauge(label: &str, Usage { used, limit }: Usage, note: &str, warns_if_full: bool) -> Markup {
     html! {
         div {
             dt { (label) }

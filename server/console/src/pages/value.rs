@@ -44,6 +44,9 @@ pub(crate) struct KeyQuery {
     from: String,
     /// For a dead-letter list, the queue from whose row the user has come.
     queue: String,
+    /// Whether the page offers actions. The node decides that, not the URL.
+    #[serde(skip)]
+    may_write: bool,
 }
 
 impl KeyQuery {
@@ -51,7 +54,7 @@ impl KeyQuery {
     fn link(&self, kind: Kind, part: Option<&[u8]>, value: &str) -> Markup {
         let (db, escaped) = (self.db.to_string(), escape(part.unwrap_or_default()));
         let parameters = [("db", &*db), ("name", &self.name), ("part", &escaped), ("value", value)];
-        kind.link(part.unwrap_or(b"key"), &parameters)
+        html! { @if self.may_write { (kind.link(part.unwrap_or(b"key"), &parameters)) } }
     }
 
     /// Links to the page that edits `value`, unless it or the name of its part is too large.
@@ -79,12 +82,13 @@ pub(crate) async fn show(
     let key = unescape(&query.name);
     let back = url("/keys", &[("db", &query.db.to_string())]);
     let title = html! { p.key-name { (binary(&key)) } a.button href=(back) { "All keys" } };
-    PAGE.render(&request, &title, content(&request, &query, &key).await)
+    PAGE.render(&request, &title, content(&request, query, &key).await)
 }
 
-async fn content(request: &PageRequest, query: &KeyQuery, key: &[u8]) -> Result<Markup> {
+async fn content(request: &PageRequest, query: KeyQuery, key: &[u8]) -> Result<Markup> {
     let mut reader = request.open(None, query.db).await?;
     let (warning, node) = (staleness(&reader), &mut reader.node);
+    let query = &KeyQuery { may_write: node.may_write(), ..query };
     node.avoid_touching_keys().await;
     let key_summary = KeySummary::read(node, key).await?;
     let (length_command, unit) = match key_summary.kind.as_str() {

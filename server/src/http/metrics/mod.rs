@@ -16,10 +16,11 @@ pub(super) mod shard;
 use std::sync::Arc;
 
 use steadfast_replication::api::Status;
+use steadfast_status::{Problem, Severity};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::event_loop::SharedEventLoop;
-use crate::info::health::{self, Problem, Severity};
+use crate::info::health;
 use crate::info::{self, InfoField, NodeView};
 use crate::stats::Counter;
 

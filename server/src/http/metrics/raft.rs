@@ -6,10 +6,10 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_replication::api::Status;
 use steadfast_replication::ports::Clock;
 use steadfast_replication::types::{Role, StateHealth};
+use steadfast_status::{Problem, Severity};
 
 use super::NodeReport;
 use super::exposition::{MetricFamilies, MetricType};
-use crate::info::health::{Problem, Severity};
 
 /// Adds the metrics from the replication status.
 pub(in crate::http) fn add_status(
@@ -156,7 +156,7 @@ fn add_health(families: &mut MetricFamilies, problems: &[Problem]) {
         families.add("steadfast_health_problems", MetricType::Gauge, help, &labels, count);
     }
     for problem in problems {
-        let (help, labels) = ("1 for each current health problem", [("problem", problem.name)]);
+        let (help, labels) = ("1 for each current health problem", [("problem", &*problem.name)]);
         families.add("steadfast_health_problem", MetricType::Gauge, help, &labels, 1.0);
     }
 }

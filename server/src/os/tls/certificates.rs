@@ -1,18 +1,18 @@
 //! Loads certificates and keys: at startup, after `CONFIG SET`, and automatically when the files
-//! change. Reloads affect new connections only. If the new files are unusable, the previous
-//! certificates stay in use.
+//! change. Reloads affect new connections only. If the new files are unusable, or would
+//! break the cluster (`renewal.rs`), the previous certificates stay in use.
 //!
 //! A dedicated thread polls the files and performs client handshakes (`acceptor.rs`).
 //!
 //! TLS is provided by `rustls`, which is maintained, audited and safe by default. Its `ring`
 //! backend needs no build tools beyond those that Lua needs.
 
-use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use steadfast_status::PeerTrust;
 use tokio::sync::mpsc;
 use tokio::time::interval;
 use tokio_rustls::rustls::crypto::{GetRandomFailed, ring};
@@ -26,13 +26,14 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::certificate::Validity;
-use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
 use super::acceptor::HandshakeJob;
 use super::key_type::{KeyUse, SUPPORTED_KEY_TYPES, UnsupportedKey};
+use super::renewal::NodeCertificates;
 use super::trust::parse_certificate;
 use super::verifier::ClientVerifier;
+use crate::config::input_files::{self, FileVersion};
 use crate::config::{AuthClients, TlsError, TlsSettings};
 
 /// How often the files are polled. A change is loaded only once two consecutive polls see the same
@@ -49,11 +50,17 @@ pub struct Credentials {
     pub(in crate::os) handshakes: mpsc::UnboundedSender<HandshakeJob>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct LoadedTls {
     settings: TlsSettings,
+    /// This node's host in `--cluster`.
+    host: String,
+    certificates: NodeCertificates,
+    trust: Option<PeerTrust>,
+    /// Why the changed files are not in use.
+    rejection: Option<String>,
     tls: TlsContexts,
-    /// The versions of the files at the last load attempt.
+    /// The versions of the files that are in use.
     files: Vec<Option<FileVersion>>,
     /// The validity of the certificates that the node depends on, each with its setting.
     validities: Vec<(&'static str, Validity)>,
@@ -68,33 +75,17 @@ pub(in crate::os) struct TlsContexts {
     pub(super) peers: Option<(TlsAcceptor, TlsConnector)>,
 }
 
-/// File metadata that changes when the file is modified or replaced.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct FileVersion {
-    file: (u64, u64),
-    bytes: u64,
-    changed: (i64, i64),
-}
-
-impl From<Metadata> for FileVersion {
-    fn from(metadata: Metadata) -> Self {
-        Self {
-            file: (metadata.dev(), metadata.ino()),
-            bytes: metadata.len(),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
-        }
-    }
-}
-
 impl Credentials {
-    /// Loads the configured files and starts the TLS thread, if TLS is enabled.
+    /// Loads the configured files and starts the TLS thread, if TLS is enabled. `host` is the
+    /// name at which peers reach this node.
     ///
     /// # Errors
     /// A file or setting cannot be used, or the handshake thread cannot start.
-    pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
+    pub fn new(settings: &TlsSettings, host: &str) -> Result<Self, TlsError> {
         let (handshakes, jobs) = mpsc::unbounded_channel();
-        let credentials = Self { loaded: Arc::default(), handshakes };
-        credentials.read(settings)?();
+        let loaded =
+            LoadedTls { host: host.to_owned(), ..LoadedTls::default() }.renewed(settings)?;
+        let credentials = Self { loaded: Arc::new(Mutex::new(loaded)), handshakes };
         if settings.is_enabled() {
             let loaded = Arc::clone(&credentials.loaded);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -112,7 +103,8 @@ impl Credentials {
     /// # Errors
     /// A file or setting cannot be used.
     pub(crate) fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
-        let (loaded, new) = (Arc::clone(&self.loaded), LoadedTls::read(settings)?);
+        let working = lock(&self.loaded).clone();
+        let (loaded, new) = (Arc::clone(&self.loaded), working.renewed(settings)?);
         Ok(Box::new(move || *lock(&loaded) = new))
     }
 
@@ -121,14 +113,36 @@ impl Credentials {
         self.current().clients
     }
 
-    /// Returns the setting and the expiry time of a certificate that has expired or will soon.
-    pub(in crate::os) fn expiring_certificate(&self) -> Option<(&'static str, String)> {
-        lock(&self.loaded).validities.iter().find_map(|(setting, validity)| {
+    /// Returns the settings that are in use.
+    pub(crate) fn settings(&self) -> TlsSettings {
+        lock(&self.loaded).settings.clone()
+    }
+
+    /// Returns the keys that issued this node's certificates and those that it trusts, if peers use TLS.
+    pub(in crate::os) fn peer_trust(&self) -> Option<PeerTrust> {
+        lock(&self.loaded).trust.clone()
+    }
+
+    /// Returns the name and the message of each health problem of the certificates.
+    pub(in crate::os) fn warnings(&self) -> Vec<(&'static str, String)> {
+        let loaded = lock(&self.loaded);
+        let expiring = loaded.validities.iter().find(|(_, validity)| {
             let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-            let warn_from = end - EXPIRY_WARNING_SECONDS.min((end - start) / 5);
-            (ASN1Time::now().timestamp() >= warn_from)
-                .then(|| (*setting, validity.not_after.to_string()))
-        })
+            ASN1Time::now().timestamp() >= end - EXPIRY_WARNING_SECONDS.min((end - start) / 5)
+        });
+        let expiring = expiring.map(|(setting, Validity { not_after, .. })| {
+            let message = format!(
+                "a certificate in `{setting}` is valid only until {not_after}. Replace the file"
+            );
+            ("certificate-expiring", message)
+        });
+        let rejected = loaded.rejection.iter().map(|reason| {
+            let message = format!(
+                "failed to reload the changed TLS certificates, keeping the old ones: {reason}"
+            );
+            ("certificate-rejected", message)
+        });
+        rejected.chain(expiring).collect()
     }
 
     /// Returns the active TLS contexts.
@@ -160,18 +174,17 @@ async fn run_tls_thread(
 }
 
 /// Reloads the files if they have changed and still match `seen`, the result of the previous poll.
+/// Rejected files are tried again, because a certificate may not be valid yet.
 fn reload_if_changed(loaded: &Mutex<LoadedTls>, seen: &mut Option<Vec<Option<FileVersion>>>) {
-    let (settings, read) = {
-        let guard = lock(loaded);
-        (guard.settings.clone(), guard.files.clone())
-    };
-    let current = file_versions(&settings);
-    if current == read || seen.replace(current.clone()).as_ref() != Some(&current) {
+    let working = lock(loaded).clone();
+    let current = file_versions(&working.settings);
+    let is_stable = seen.replace(current.clone()).as_ref() == Some(&current);
+    if !is_stable || current == working.files && working.rejection.is_none() {
         return;
     }
-    let new = LoadedTls::read(&settings);
+    let new = working.renewed(&working.settings);
     let mut guard = lock(loaded);
-    if guard.settings != settings {
+    if guard.settings != working.settings {
         return; // `CONFIG SET` has replaced the settings in the meantime
     }
     match new {
@@ -179,22 +192,21 @@ fn reload_if_changed(loaded: &Mutex<LoadedTls>, seen: &mut Option<Vec<Option<Fil
             *guard = new;
             tracing::info!("reloaded the TLS certificates; new connections use them");
         }
-        Err(reason) => {
-            guard.files = current; // log the error only once
-            tracing::error!(
-                "failed to reload the changed TLS certificates, keeping the old ones: {reason}"
-            );
-        }
+        Err(reason) => guard.rejection = Some(reason.to_string()),
     }
 }
 
 /// Returns the current version of each configured file.
 fn file_versions(settings: &TlsSettings) -> Vec<Option<FileVersion>> {
+    tls_files(settings).map(|path| FileVersion::of(&path)).collect()
+}
+
+/// Returns the paths of all certificates and keys.
+pub(in crate::os) fn tls_files(settings: &TlsSettings) -> impl Iterator<Item = PathBuf> {
     let TlsSettings { certificate, key, client_certificate, client_key, ca_file, .. } = settings;
     let paths = [certificate, key, client_certificate, client_key, ca_file];
     let named = paths.into_iter().filter(|path| !path.is_empty()).map(PathBuf::from);
-    let ca_files = files_in(&settings.ca_dir).unwrap_or_default();
-    named.chain(ca_files).map(|path| fs::metadata(path).ok().map(FileVersion::from)).collect()
+    named.chain(files_in(&settings.ca_dir).unwrap_or_default())
 }
 
 /// Returns the files in a directory, sorted by path. Returns an empty list if `directory` is the
@@ -219,9 +231,8 @@ fn file_error(
 }
 
 fn certificates(flag: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path);
-    let read = read.and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match read {
+    let pem = input_files::read(path.as_ref()).map_err(|error| file_error(flag, path, error))?;
+    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
         Err(error) => Err(file_error(flag, path, error)),
         Ok(none) if none.is_empty() => Err(file_error(flag, path, "it contains no certificate")),
         Ok(some) => Ok(some),
@@ -244,7 +255,8 @@ pub fn load_identity(
     [certificate, key]: [&str; 2],
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = certificates(flags[0], certificate)?;
-    if fs::read_to_string(key).is_ok_and(|text| is_encrypted(&text)) {
+    let pem = input_files::read(key.as_ref()).map_err(|error| file_error(flags[1], key, error))?;
+    if is_encrypted(&String::from_utf8_lossy(&pem)) {
         return Err(file_error(flags[1], key, ENCRYPTED_KEY));
     }
     // rustls cannot parse X.509 v1 certificates, so it cannot compare the keys either.
@@ -255,7 +267,7 @@ pub fn load_identity(
         file_error(flags[1], key, unsupported.map_or(reason, |error| error.to_string()))
     };
     let private_key =
-        PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(error.to_string()))?;
+        PrivateKeyDer::from_pem_slice(&pem).map_err(|error| unusable(error.to_string()))?;
     let signing_key = ring::sign::any_supported_type(&private_key).map_err(|_| {
         unusable(format!("it is damaged or has an unsupported key type. {SUPPORTED_KEY_TYPES}"))
     })?;
@@ -292,35 +304,58 @@ fn authorities(settings: &TlsSettings) -> Result<Authorities, TlsError> {
 }
 
 impl LoadedTls {
-    fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
+    /// Loads the files of `settings` as a replacement for these.
+    fn renewed(&self, settings: &TlsSettings) -> Result<Self, TlsError> {
         // read the versions first, so that a change during loading triggers another load
         let files = file_versions(settings);
         settings.validate()?;
-        let (tls, validities) = if settings.is_enabled() {
-            (TlsContexts::read(settings)?, validities(settings))
+        let (tls, certificates) = if settings.is_enabled() {
+            (TlsContexts::read(settings)?, node_certificates(settings)?)
         } else {
             Default::default()
         };
-        Ok(Self { settings: settings.clone(), tls, files, validities })
+        certificates.check_renewal(&self.certificates, settings.cluster.then_some(&self.host))?;
+        Ok(Self {
+            settings: settings.clone(),
+            host: self.host.clone(),
+            trust: settings.cluster.then(|| certificates.trust()),
+            rejection: None,
+            validities: validities(settings, &certificates),
+            certificates,
+            tls,
+            files,
+        })
     }
+}
+
+fn node_certificates(settings: &TlsSettings) -> Result<NodeCertificates, TlsError> {
+    let server = certificates("tls-cert-file", &settings.certificate)?;
+    let client = if settings.cluster && !settings.client_certificate.is_empty() {
+        certificates("tls-client-cert-file", &settings.client_certificate)?
+    } else {
+        server.clone()
+    };
+    // A node that verifies no certificates needs no CA.
+    let authorities = authorities(settings).map(|(_, all)| all).unwrap_or_default();
+    Ok(NodeCertificates { server, client, authorities })
 }
 
 /// Returns the validity of the node's own certificates, and that of the CA that expires last. The
 /// other CAs may be left over from a rotation.
-fn validities(settings: &TlsSettings) -> Vec<(&'static str, Validity)> {
-    let parse = |setting, all: Vec<CertificateDer<'static>>| {
-        all.into_iter().filter_map(move |der| {
-            Some((setting, parse_x509_certificate(&der).ok()?.1.validity().clone()))
-        })
+fn validities(settings: &TlsSettings, all: &NodeCertificates) -> Vec<(&'static str, Validity)> {
+    let parse = |setting, chain: &[CertificateDer<'_>]| -> Vec<_> {
+        chain
+            .iter()
+            .filter_map(parse_certificate)
+            .map(|it| (setting, it.validity().clone()))
+            .collect()
     };
-    let read = |setting, path| parse(setting, certificates(setting, path).unwrap_or_default());
     let ca_setting =
         if settings.ca_file.is_empty() { "tls-ca-cert-dir" } else { "tls-ca-cert-file" };
-    let cas = parse(ca_setting, authorities(settings).map(|(_, all)| all).unwrap_or_default());
-    read("tls-cert-file", &settings.certificate)
-        .chain(read("tls-client-cert-file", &settings.client_certificate))
-        .chain(cas.max_by_key(|(_, validity)| validity.not_after))
-        .collect()
+    let last_ca =
+        parse(ca_setting, &all.authorities).into_iter().max_by_key(|(_, it)| it.not_after);
+    let own = [parse("tls-cert-file", &all.server), parse("tls-client-cert-file", &all.client)];
+    own.into_iter().flatten().chain(last_ca).collect()
 }
 
 impl TlsContexts {

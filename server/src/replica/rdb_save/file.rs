@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::config::input_files::FileVersion;
 use crate::private_files::{create_private_directory, preserve_file, private_file};
 use crate::redis_format::{
     FileStatus, Fingerprint, KnownFiles, REPLACED_SUFFIX, RdbCompatibility, RdbFileKind,
@@ -101,6 +102,14 @@ impl RdbDirectory {
     /// Calls `work` with the list of known files.
     pub(crate) fn with_known_files<T>(&self, work: impl FnOnce(&mut KnownFiles) -> T) -> T {
         work(&mut self.lock().known)
+    }
+
+    /// Returns the version of the file `name`, unless it is missing or this process has saved it.
+    pub(crate) fn version_of_other_file(&self, name: &str) -> Option<FileVersion> {
+        let directory = self.lock();
+        let path = directory.known.dir().join(name);
+        let identity = FileIdentity::of(&fs::metadata(&path).ok()?);
+        FileVersion::of(&path).filter(|_| directory.last_saved != Some(identity))
     }
 
     /// Converts `snapshot` into a temporary file, and renames the file once it is complete and

@@ -19,6 +19,7 @@ from .pages import ROOT, VERSION
 from .processes import wait_until
 
 BUSYBOX = "/bin/busybox"
+REDIS_IMAGE = "redis:7"
 BASE_IMAGE = re.search(r"(\S+) AS build$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[1]
 
 # Like cargo, the stub fails if the manifest of a workspace member is missing. It then copies the executable under test.
@@ -62,6 +63,11 @@ def program_files(*programs):
     for arrow, path in re.findall(r"(=> )?(/\S+) \(0x", subprocess.check_output(["ldd", *programs], text=True)):
         files[f"lib/{Path(path).name}" if arrow else path[1:]] = Path(path).read_bytes()
     return files
+
+
+def create_redis_image(installation):
+    """Creates an image with the server and the client of a Redis installation, and with their shared libraries."""
+    create_image(REDIS_IMAGE, program_files(installation / "bin/redis-server", installation / "bin/redis-cli"))
 
 
 def copy_workspace(parent):

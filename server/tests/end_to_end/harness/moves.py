@@ -41,7 +41,7 @@ class Progress:
 
     def __init__(self, node):
         reply = inspect(node.port)
-        layout = _fields(reply["layout"].encode(errors="surrogateescape"))
+        layout = _fields(reply["encoded_layout"])
         plan, self.outgoing, self.incoming = (_fields(layout.get(field, b"")) for field in (_PLAN, _OUTGOING, _INCOMING))
         self.is_moving, self.error = bool(plan.get(_IS_RUNNING) or self.outgoing), plan.get(_ERROR, b"").decode()
         self.phase = _PHASES[self.outgoing.get(_PHASE, 0)] if self.outgoing else None

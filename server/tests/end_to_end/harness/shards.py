@@ -2,6 +2,7 @@
 
 import binascii
 import contextlib
+import json
 import itertools
 import string
 import subprocess
@@ -161,8 +162,8 @@ class Shards:
             except ConnectionError:
                 return None
             for rows in views:
-                linked = [node for row in rows for node in row["nodes"] if node["up"] and node["linked"]]
-                if len(linked) != len(self.nodes) or sum(node["leader"] for node in linked) != len(self):
+                linked = [node for row in rows for node in row["nodes"] if node["is_up"] and node["is_linked"]]
+                if len(linked) != len(self.nodes) or sum(node["is_leader"] for node in linked) != len(self):
                     return None
             first, *others = ([row["slots"] for row in rows] for rows in views)
             return all(other == first for other in others) and first
@@ -179,7 +180,7 @@ class Shards:
 
 def slots_between(bounds):
     """Returns the slots of a list that has the first and the last slot of each range."""
-    return {slot for first, last in zip(bounds[::2], bounds[1::2], strict=True) for slot in range(first, last + 1)}
+    return {slot for first, last in bounds for slot in range(first, last + 1)}
 
 
 def run_tool(binary, *arguments):
@@ -197,19 +198,7 @@ def create(binary, ports, *options):
 
 def inspect(port):
     """Returns the reply to INSPECT SHARDS as nested dictionaries. Raises ConnectionError if the node is unavailable."""
-
-    def fields(reply):
-        assert isinstance(reply, list), reply
-        return {name: value(name, item) for name, item in zip(reply[::2], reply[1::2], strict=True)}
-
-    def value(name, item):
-        if name == "move" and isinstance(item, list):
-            return fields(item)
-        if isinstance(item, list):
-            return [value(name, element) if name == "slots" else fields(element) for element in item]
-        return int(item[1:]) if item.startswith(":") else None if item == "$-1" else item
-
     with contextlib.closing(Client(port)) as client:
         if not (reply := client.call("INSPECT", "SHARDS")):
             raise ConnectionError("the node has closed the connection")
-        return fields(reply)
+        return json.loads(reply)

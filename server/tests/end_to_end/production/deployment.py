@@ -10,7 +10,7 @@ from pathlib import Path
 import redis
 import yaml
 
-from harness.docker import create_image, program_files, shell
+from harness.docker import REDIS_IMAGE, shell
 from harness.isolation import CLIENT_PORT
 from harness.pages import ROOT
 from harness.processes import answers, wait_until
@@ -18,14 +18,8 @@ from harness.processes import answers, wait_until
 ONE_NODE, THREE_NODES = "docker-compose.redis.yml", "docker-compose.cluster.yml"
 PROJECT = "ai-launchpad"
 NETWORK = f"{PROJECT}_backend"
-REDIS_IMAGE = "redis:7"
 CPUS = 0.25
 TIMEOUT_SECONDS = 300
-
-
-def create_redis_image(installation):
-    """Creates an image with the server and the client of a Redis installation, and with their shared libraries."""
-    create_image(REDIS_IMAGE, program_files(installation / "bin/redis-server", installation / "bin/redis-cli"))
 
 
 def inspect(container):
@@ -49,6 +43,7 @@ class Deployment:
         self._project = json.loads(json.dumps(yaml.safe_load((ROOT / file).read_text())))  # JSON separates what YAML anchors share
         for service in self._project["services"].values():
             del service["build"]  # the image has been built
+        for service in map(self._project["services"].get, self.services()):
             service["deploy"]["resources"]["limits"]["cpus"] = str(CPUS)
             service["volumes"].append(".:/backup")
         for name in ("launchpad.sh", "services.config"):
@@ -57,7 +52,8 @@ class Deployment:
         self._original = self.definition()
 
     def services(self):
-        return list(self._project["services"])
+        """Returns the names of the services that run a node."""
+        return [name for name in self._project["services"] if name != "redis-secret"]
 
     def definition(self, service=None):
         """Returns a copy of the settings of a service, by default of the first one."""
@@ -116,7 +112,7 @@ class Deployment:
 
     def erase(self):
         """Removes the containers and their volumes."""
-        volumes = [mount["Name"] for container in self.containers() for mount in inspect(container)["Mounts"] if "Name" in mount]
+        volumes = [mount["Name"] for it in self.containers() for mount in inspect(it)["Mounts"] if mount["Destination"] == "/data"]
         shell(f"docker rm --force {' '.join(self.containers())} && docker volume rm {' '.join(volumes)}")
 
     @contextlib.contextmanager

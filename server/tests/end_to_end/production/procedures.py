@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from harness.docker import shell
+from harness.docker import REDIS_IMAGE, shell
 from harness.pages import commands
 from harness.processes import wait_until
 
 from .application import WEB_CLIENTS
 from .data import check_entries, check_orders, check_restored, read_contents, write_batch
-from .deployment import CPUS, NETWORK, ONE_NODE, REDIS_IMAGE, THREE_NODES, address, connect, on_host, wait_until_serving
+from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, address, connect, on_host, wait_until_serving
 from .faults import cut_off, hung_disk
 from .monitor import UNMONITORED
 

@@ -4,10 +4,8 @@
 use std::error::Error;
 use std::io;
 
-use steadfast_core::entry::{Op, decode_entry};
-use steadfast_core::snapshot::SnapshotDecoder;
-use steadfast_replication::storage::{ArchiveFile, HistoryReader, HistorySnapshot, LogRecord};
-use steadfast_server::history::{HistoryError, Point, format_time};
+use steadfast_replication::storage::{ArchiveFile, HistoryReader, LogRecord};
+use steadfast_server::history::{HistoryError, Point, cluster_id, format_time};
 
 use super::disk::BucketDisk;
 use super::path::{BucketPath, Listing};
@@ -32,20 +30,7 @@ struct End {
 
 /// Returns the name of the folder for a data directory, or `None` until its cluster has formed.
 pub(crate) fn folder_name(source: &HistoryReader<'_>) -> Option<String> {
-    let in_snapshot = |snapshot: &HistorySnapshot| {
-        let mut decoder = SnapshotDecoder::for_dump();
-        decoder.feed(&source.snapshot(snapshot.index).ok()?.1.next()?.ok()?).ok()?;
-        Some(decoder.state().cluster_id()).filter(|id| *id != 0)
-    };
-    let in_record = |record| {
-        let LogRecord::Entry(entry) = record else { return None };
-        decode_entry(entry.state_machine_payload()).ok()?.1.find_map(|op| match op {
-            Ok(Op::Bootstrap { cluster_id, .. }) => Some(cluster_id),
-            _ => None,
-        })
-    };
-    let in_log = || source.records_after(0).map_while(Result::ok).find_map(in_record);
-    let cluster = source.snapshots().iter().rev().find_map(in_snapshot).or_else(in_log)? as u64;
+    let cluster = cluster_id(source)? as u64;
     Some(format!("{CLUSTER_PREFIX}{cluster:016x}{DISK_PREFIX}{:016x}", source.storage_id() as u64))
 }
 

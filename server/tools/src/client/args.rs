@@ -1,6 +1,7 @@
 //! The connection and authentication flags that the tools share.
 
 use clap::{ArgAction, Args};
+use steadfast_server::config::{environment_password, parse_address};
 
 use super::tls::TlsArgs;
 use super::uri::{DEFAULT_HOST, DEFAULT_PORT, ServerUri, UriError};
@@ -59,11 +60,19 @@ impl NodeArgs {
     pub(crate) fn with_address(&self, host: String, port: u16) -> Self {
         Self { host, port, ..self.clone() }
     }
+
+    /// Like [`Self::with_address`], but takes `host:port`. Returns `None` for any other text.
+    pub(crate) fn at(&self, address: &str) -> Option<Self> {
+        parse_address(address).map(|(host, port)| self.with_address(host, port))
+    }
 }
 
-/// Returns the explicit password, falling back to `REDISCLI_AUTH` and then `REDIS_PASSWORD`.
+/// Returns the explicit password, falling back to `REDISCLI_AUTH` and then to the password that a node
+/// would take from the environment.
 pub(crate) fn password(explicit: Option<&String>) -> Option<String> {
-    let from_env = |name: &&str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let env_password = || ["REDISCLI_AUTH", "REDIS_PASSWORD"].iter().find_map(from_env);
-    explicit.cloned().or_else(env_password)
+    let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+    // If the variables are unusable, the server reports that a password is missing.
+    let of_node = || environment_password(&variable).ok().filter(|it| !it.is_empty());
+    let given = explicit.cloned().or_else(|| variable("REDISCLI_AUTH"));
+    given.or_else(|| Some(of_node()?.reveal().to_owned()))
 }

@@ -7,9 +7,10 @@
 use std::io;
 use std::time::Duration;
 
-use steadfast_console::{HealthProblem, Info};
+use steadfast_replication::membership::bootstrap::LOST_DISK_MESSAGE;
 use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
+use steadfast_status::{Contact, ListedMember, Probe, Role, StatusReply};
 
 use super::error::ClusterError;
 use crate::client::args::{NodeArgs, password};
@@ -19,82 +20,12 @@ use crate::client::{Connection, Endpoint, io_error_message, is_no_password_error
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The error kind used when a node accepts the connection but does not report its state. Any other
 /// kind may simply mean that the node is unreachable from this machine.
-pub(super) const NO_REPORT: io::ErrorKind = io::ErrorKind::ResourceBusy;
-
-/// A node as listed by `RAFT NODES`.
-#[derive(Debug)]
-pub(super) struct ListedNode {
-    pub(super) id: u64,
-    /// The address at which the tool contacts the node.
-    pub(super) host_port: (String, u16),
-    /// Whether this is the seed node.
-    is_seed: bool,
-}
-
-impl ListedNode {
-    /// Creates a node that is not the seed.
-    #[cfg(test)]
-    pub(super) fn at(id: u64, host: &str) -> Self {
-        Self { id, host_port: (host.to_owned(), 6379), is_seed: false }
-    }
-
-    /// Returns `host:port`.
-    pub(super) fn address(&self) -> String {
-        address(&self.host_port.0, self.host_port.1)
-    }
-}
-
-/// The state that a node reports in `INFO`.
-#[derive(Debug, Default)]
-pub(super) struct NodeReport {
-    pub(super) id: u64,
-    pub(super) role: String,
-    pub(super) term: u64,
-    /// The ID of the leader according to this node, or 0 if it knows of no leader.
-    pub(super) leader: u64,
-    pub(super) applied: u64,
-    pub(super) digest: String,
-    /// The Steadfast version. Digests of different versions may not be comparable.
-    pub(super) release: String,
-    /// The cluster's semantics level, or 0 if the node does not know it yet.
-    pub(super) level: u64,
-    /// The highest semantics level of the node's release.
-    pub(super) supported_level: u64,
-    /// The ID of each member, and whether it is a voter.
-    pub(super) members: Vec<(u64, bool)>,
-    /// The ticket and reason of each membership change that the node rejected.
-    pub(super) rejected_changes: Vec<(i64, String)>,
-    /// The members that the node is not connected to.
-    pub(super) links_down: Vec<u64>,
-    /// The health problems that the node reports.
-    pub(super) problems: Vec<HealthProblem>,
-    /// Whether the node is restoring its log from its peers. It does not vote until that is
-    /// complete.
-    pub(super) is_rejoining: bool,
-    /// Whether the node has the setting `refuse-when-unavailable`.
-    pub(super) refuses_when_unavailable: bool,
-    /// The name of the node's shard, in a sharded cluster.
-    pub(super) shard: Option<String>,
-}
-
-impl NodeReport {
-    /// Returns the reason why the node is not ready, if there is one.
-    pub(super) fn not_serving(&self) -> Option<&str> {
-        self.problems.iter().find(|it| !it.is_warning).map(|it| it.message.as_str())
-    }
-
-    pub(super) fn is_leader(&self) -> bool {
-        self.role == "leader"
-    }
-}
-
-/// A node, and its report or the error from fetching it.
-pub(super) type ProbedNode = (ListedNode, io::Result<NodeReport>);
+const NO_REPORT: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
 /// A connection to the leader, and the report that the leader sent when the connection was opened.
 pub(super) struct Leader {
     pub(super) id: u64,
-    pub(super) report: NodeReport,
+    pub(super) report: StatusReply,
     connection: Connection,
 }
 
@@ -107,23 +38,41 @@ impl Leader {
     }
 
     /// Fetches a new report from the leader.
-    pub(super) fn refresh(&mut self) -> Result<NodeReport, ClusterError> {
+    pub(super) fn refresh(&mut self) -> Result<StatusReply, ClusterError> {
         fetch_report(&mut self.connection)
             .map_err(|source| ClusterError::LeaderLost { id: self.id, source })
     }
 }
 
-/// Returns all nodes that the seed lists, with their reports, ordered by ID.
-pub(super) fn probe_all(args: &NodeArgs) -> Result<Vec<ProbedNode>, ClusterError> {
-    let (mut connection, seed_report) = connect_to_seed(args)?;
-    let nodes = nodes(args, &mut connection)?;
-    let mut unused_seed_report = Some(seed_report);
-    let with_report = |node: ListedNode| {
-        let seed_report = if node.is_seed { unused_seed_report.take() } else { None };
-        let result = seed_report.map_or_else(|| probe(args, &node).map(|(_, report)| report), Ok);
-        (node, result)
-    };
-    Ok(nodes.into_iter().map(with_report).collect())
+/// Asks the seed, and all members that it lists, for their status. The result is ordered by ID.
+pub(super) fn probe_all(args: &NodeArgs) -> Result<Vec<Probe>, ClusterError> {
+    let (_, seed) = connect_to_seed(args)?;
+    let probes = others(&seed).map(|member| {
+        let contact = match probe(args, member) {
+            Ok((_, report)) => Contact::Replied(report.into()),
+            Err(error) => failed_contact(&error),
+        };
+        Probe { id: member.id, address: member.address.clone(), contact }
+    });
+    let mut probes: Vec<Probe> = probes.collect();
+    // Keep using the seed's address from the command line, not the address that it announces.
+    let address = address(&args.host, args.port);
+    probes.push(Probe { id: seed.node.id, address, contact: Contact::Replied(seed.into()) });
+    probes.sort_by_key(|probe| probe.id);
+    Ok(probes)
+}
+
+fn others(seed: &StatusReply) -> impl Iterator<Item = &ListedMember> {
+    seed.members.iter().filter(|member| member.id != seed.node.id)
+}
+
+fn failed_contact(error: &io::Error) -> Contact {
+    match parse_loading_error(&error.to_string()) {
+        Some(reason) if reason.contains(LOST_DISK_MESSAGE) => Contact::Empty(reason.to_owned()),
+        Some(reason) => Contact::Loading(reason.to_owned()),
+        None if error.kind() == NO_REPORT => Contact::Failed(error.to_string()),
+        None => Contact::Unreachable(error.to_string()),
+    }
 }
 
 /// Connects to the leader. Tries the seed, then the leader that the seed reports, then all other
@@ -132,68 +81,47 @@ pub(super) fn probe_all(args: &NodeArgs) -> Result<Vec<ProbedNode>, ClusterError
 /// # Errors
 /// Fails if the seed does not respond, there is no leader, or the leader is unreachable from here.
 pub(super) fn leader(args: &NodeArgs) -> Result<Leader, ClusterError> {
-    let (mut connection, report) = connect_to_seed(args)?;
-    if report.is_leader() {
-        return Ok(Leader { id: report.id, report, connection });
+    let (connection, seed) = connect_to_seed(args)?;
+    if seed.node.role == Role::Leader {
+        return Ok(Leader { id: seed.node.id, report: seed, connection });
     }
-    let mut others = nodes(args, &mut connection)?;
-    others.retain(|node| !node.is_seed);
-    others.sort_by_key(|node| (node.id != report.leader, node.id));
-    let mut probed = Vec::new();
-    for node in others {
-        let result = match probe(args, &node) {
-            Ok((connection, report)) if report.is_leader() => {
-                return Ok(Leader { id: report.id, report, connection });
+    if let Some(reason) = seed.node.not_serving().filter(|_| seed.members.is_empty()) {
+        let address = address(&args.host, args.port);
+        return Err(ClusterError::Loading { address, reason: reason.to_owned() });
+    }
+    let mut members: Vec<_> = others(&seed).collect();
+    members.sort_by_key(|member| Some(member.id) != seed.node.leader);
+    let mut failure = ClusterError::NoLeader;
+    for member @ &ListedMember { id, .. } in members {
+        match probe(args, member) {
+            Ok((connection, report)) if report.node.role == Role::Leader => {
+                return Ok(Leader { id, report, connection });
             }
-            other => other.map(|(_, report)| report),
-        };
-        probed.push((node, result));
+            Err(error) if Some(id) == seed.node.leader => {
+                let (address, reason) = (member.address.clone(), error.to_string());
+                failure = ClusterError::LeaderUnreachable { id, address, reason };
+            }
+            _ => {}
+        }
     }
-    let reported_leader = unreachable_leader(&probed, Some(&report));
-    Err(reported_leader
-        .map_or(ClusterError::NoLeader, |(node, error)| leader_unreachable_error(node, error)))
-}
-
-/// If the leader is unreachable from this machine, returns it along with its connection error. If
-/// the reports disagree about the leader, the one with the highest term wins.
-pub(super) fn unreachable_leader<'a>(
-    probed: &'a [ProbedNode],
-    seed: Option<&NodeReport>,
-) -> Option<(&'a ListedNode, &'a io::Error)> {
-    let reports = probed.iter().filter_map(|(_, result)| result.as_ref().ok()).chain(seed);
-    let latest = reports.filter(|report| report.leader != 0).max_by_key(|report| report.term)?;
-    let (node, result) = probed.iter().find(|(node, _)| node.id == latest.leader)?;
-    result.as_ref().err().map(|error| (node, error))
-}
-
-pub(super) fn leader_unreachable_error(node: &ListedNode, error: &io::Error) -> ClusterError {
-    ClusterError::LeaderUnreachable {
-        id: node.id,
-        address: node.address(),
-        reason: error.to_string(),
-    }
+    Err(failure)
 }
 
 /// Returns a copy of `args` that uses a node other than `leaving` as the seed, if one is reachable.
 /// This is needed because a node stops responding once it is removed.
 pub(super) fn avoid_node(args: &NodeArgs, leaving: u64) -> NodeArgs {
-    let others = connect_to_seed(args).and_then(|(mut connection, report)| {
-        if report.id == leaving { nodes(args, &mut connection) } else { Ok(Vec::new()) }
-    });
-    let mut others = others.unwrap_or_default().into_iter().filter(|node| !node.is_seed);
-    let staying = others.find(|node| probe(args, node).is_ok());
-    let (host, port) =
-        staying.map_or_else(|| (args.host.clone(), args.port), |node| node.host_port);
-    args.with_address(host, port)
+    let seed = connect_to_seed(args).ok().filter(|(_, seed)| seed.node.id == leaving);
+    let staying = seed.iter().flat_map(|(_, seed)| others(seed)).find(|it| probe(args, it).is_ok());
+    staying.and_then(|member| args.at(&member.address)).unwrap_or_else(|| args.clone())
 }
 
 /// Returns the name of the seed's shard, or `None` if it has none or does not respond.
 pub(super) fn shard_name(args: &NodeArgs) -> Option<String> {
-    connect_to_seed(args).ok()?.1.shard
+    connect_to_seed(args).ok()?.1.node.shard
 }
 
 /// Connects to the seed node and fetches its report.
-fn connect_to_seed(args: &NodeArgs) -> Result<(Connection, NodeReport), ClusterError> {
+fn connect_to_seed(args: &NodeArgs) -> Result<(Connection, StatusReply), ClusterError> {
     let reply = connect(args, &args.host, args.port).and_then(|mut connection| {
         let report = fetch_report(&mut connection)?;
         Ok((connection, report))
@@ -209,74 +137,24 @@ fn seed_error(args: &NodeArgs, source: io::Error) -> ClusterError {
     }
 }
 
-/// Returns the nodes that the seed lists, ordered by ID.
-fn nodes(args: &NodeArgs, connection: &mut Connection) -> Result<Vec<ListedNode>, ClusterError> {
-    let text = query_text(connection, &["RAFT", "NODES"]);
-    let text = text.map_err(|error| seed_error(args, error))?;
-    let mut nodes: Vec<ListedNode> = text.lines().filter_map(parse_node_line).collect();
-    // Keep using the seed's address from the command line, not the address that it announces.
-    let seeds = nodes.iter_mut().filter(|node| node.is_seed);
-    seeds.for_each(|node| node.host_port = (args.host.clone(), args.port));
-    nodes.sort_by_key(|node| node.id);
-    Ok(nodes)
-}
-
-/// Parses `name host:port@port flags ...`. The name ends with the node ID in hex.
-fn parse_node_line(line: &str) -> Option<ListedNode> {
-    let mut fields = line.split(' ');
-    let (name, client_address, flags) = (fields.next()?, fields.next()?, fields.next()?);
-    let id = u64::from_str_radix(name.get(32..)?, 16).ok()?;
-    let host_port = parse_address(client_address.split_once('@')?.0)?;
-    Some(ListedNode { id, host_port, is_seed: flags.split(',').any(|flag| flag == "myself") })
-}
-
 /// Connects to a node at its announced address and fetches its report. Also checks the node ID,
 /// because port mapping may route the address to a different node.
-fn probe(args: &NodeArgs, node: &ListedNode) -> io::Result<(Connection, NodeReport)> {
-    let mut connection = connect(args, &node.host_port.0, node.host_port.1)?;
+fn probe(args: &NodeArgs, member: &ListedMember) -> io::Result<(Connection, StatusReply)> {
+    let (host, port) =
+        parse_address(&member.address).ok_or_else(|| io::Error::other("it has no TCP port"))?;
+    let mut connection = connect(args, &host, port)?;
     let report = fetch_report(&mut connection).map_err(|error| io::Error::new(NO_REPORT, error))?;
-    if report.id != node.id {
-        return Err(io::Error::other(format!("this address belongs to node {}", report.id)));
+    if report.node.id != member.id {
+        return Err(io::Error::other(format!("this address belongs to node {}", report.node.id)));
     }
     Ok((connection, report))
 }
 
-fn fetch_report(connection: &mut Connection) -> io::Result<NodeReport> {
-    let text = query_text(connection, &["INFO", "server", "health", "raft"]);
-    let info = Info::parse(&text.map_err(|error| with_loading_reason(connection, error))?);
-    let field = |name: &str| {
-        let value = info.get(name).map(str::to_owned);
-        value.ok_or_else(|| io::Error::other(format!("INFO has no field {name}")))
-    };
-    let number = |name: &str| {
-        field(name)?
-            .parse()
-            .map_err(|_| io::Error::other(format!("INFO field {name} is not a number")))
-    };
-    // Each member has the form `peer=host:port,link=up,votes=yes`.
-    let members = info.numbered("raft_member_");
-    let without_link = members.iter().filter(|(_, member)| member.contains(",link=down"));
-    let rejected = info.numbered("raft_change_refused_").into_iter();
-    Ok(NodeReport {
-        id: number("raft_node_id")?,
-        role: field("raft_role")?,
-        term: number("raft_term")?,
-        leader: number("raft_leader_id")?,
-        applied: number("raft_applied_index")?,
-        digest: field("raft_state_digest")?,
-        release: field("steadfast_version")?,
-        level: info.number("raft_semantics_level"),
-        supported_level: info.number("raft_supported_level"),
-        members: members.iter().map(|(id, member)| (*id, member.ends_with("votes=yes"))).collect(),
-        rejected_changes: rejected
-            .map(|(ticket, reason)| (ticket as i64, reason.to_owned()))
-            .collect(),
-        links_down: without_link.map(|(id, _)| *id).collect(),
-        problems: info.health_problems(),
-        is_rejoining: info.text("raft_rejoining") == "1",
-        refuses_when_unavailable: info.text("health_refuse_when_unavailable") == "1",
-        shard: info.get("shard_name").map(str::to_owned),
-    })
+fn fetch_report(connection: &mut Connection) -> io::Result<StatusReply> {
+    let text = query_text(connection, &["INSPECT", "STATUS"]);
+    let text = text.map_err(|error| with_loading_reason(connection, error))?;
+    StatusReply::from_json(text.as_bytes())
+        .ok_or_else(|| io::Error::other("unexpected reply to INSPECT STATUS"))
 }
 
 /// If `error` is `LOADING`, replaces it with the node's reply to `RAFT NODES`, which has the reason.
@@ -290,7 +168,7 @@ fn with_loading_reason(connection: &mut Connection, error: io::Error) -> io::Err
 }
 
 /// Extracts the reason from a `LOADING` error. Returns `None` for other errors.
-pub(super) fn parse_loading_error(error: &str) -> Option<&str> {
+fn parse_loading_error(error: &str) -> Option<&str> {
     error.strip_prefix("LOADING ")?.split("; nothing was applied").next()
 }
 

@@ -54,6 +54,11 @@ pub(super) enum ClusterError {
     )]
     StillLearner(u64),
     #[error(
+        "node {id} was added, but is not ready yet: {}. It keeps catching up. Check its log and \
+         `steadfast status`.", .reason.trim_end_matches('.')
+    )]
+    NotReady { id: u64, reason: String },
+    #[error(
         "node {0} is still a member. Nothing was lost. Check `steadfast cluster status` and try \
          again."
     )]

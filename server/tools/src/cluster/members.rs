@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use steadfast_replication::membership::{ChangeError, Member};
 use steadfast_server::config::{address, parse_cluster};
 use steadfast_server::resp::Frame;
+use steadfast_status::{Probe, StatusReply};
 
-use super::discovery::{self, Leader, NodeReport};
+use super::discovery::{self, Leader};
 use super::error::ClusterError::{self, StillLearner, StillMember};
 use crate::client::args::NodeArgs;
+use crate::progress::{Progress, Unit};
 
 /// The time allowed for the leader to reach a new node or to complete a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,15 +23,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// as long as the timeout.
 const POLLS_MIN: u32 = 10;
 
-/// Adds a node as a learner. Unless `is_learner` is set, waits until it becomes a voter.
+/// Adds a node as a learner. Waits until it serves clients and, unless `is_learner` is set, is a voter.
 pub(super) fn add(args: &NodeArgs, node: &str, is_learner: bool) -> Result<String, ClusterError> {
     let new = new_member(node)?;
     add_learner(args, &new, if is_learner { &["LEARNER"] } else { &[] })?;
-    if is_learner {
-        Ok(format!("node {} is a learner\n", new.id))
-    } else {
-        wait_until_voter(args, new.id)
-    }
+    wait_until_serving(args, new.id, is_learner)
 }
 
 /// Promotes a learner to a voter.
@@ -44,7 +42,7 @@ pub(super) fn replace(args: &NodeArgs, old: u64, new: &str) -> Result<String, Cl
     let new = new_member(new)?;
     let args = &discovery::avoid_node(args, old);
     add_learner(args, &new, &["REPLACES", &old.to_string()])?;
-    let text = wait_until_voter(args, new.id)?;
+    let text = wait_until_serving(args, new.id, false)?;
     wait_until(args, CHANGE_TIMEOUT, |report| is_removed(report, old), StillMember(old))?;
     Ok(format!("{text}node {old} is no longer a member\n"))
 }
@@ -60,22 +58,25 @@ pub(super) fn remove(args: &NodeArgs, id: u64) -> Result<String, ClusterError> {
 /// Raises the semantics level to the highest one that the nodes' release supports.
 pub(super) fn finalize_upgrade(args: &NodeArgs) -> Result<String, ClusterError> {
     let not_started = |error: ClusterError| ClusterError::NotStarted(error.into());
-    let leader = discovery::leader(args).map_err(not_started)?.report;
+    let StatusReply { node: leader, members, .. } =
+        discovery::leader(args).map_err(not_started)?.report;
     let level = leader.supported_level;
     // A leader without a new level replies that there is nothing to do, whatever the others run.
     let nodes = discovery::probe_all(args).map_err(not_started)?;
-    let reports = || nodes.iter().flat_map(|(_, report)| report);
+    let reports = || nodes.iter().filter_map(Probe::reply).map(|reply| &reply.node);
     let older = reports().find(|one| reports().any(|it| it.supported_level > one.supported_level));
-    if let Some(id) = older.map(|it| it.id).or_else(|| leader.links_down.first().copied()) {
+    if let Some(id) =
+        older.map(|it| it.id).or_else(|| Some(members.iter().find(|it| !it.is_linked)?.id))
+    {
         return Err(ClusterError::Rejected(ChangeError::NotUpgraded(id).to_string()));
     }
     if leader.level >= level {
         return Ok(format!(
             "nothing to finalize: the cluster is at semantics level {}, the highest of version {}\n",
-            leader.level, leader.release
+            leader.level, leader.version
         ));
     }
-    let is_raised = |report: &NodeReport| report.level >= level;
+    let is_raised = |report: &StatusReply| report.node.level >= level;
     change_membership(args, &["RAFT", "FINALIZE"], is_raised, ClusterError::NotFinalized)?;
     Ok(format!("the upgrade is final: the cluster is at semantics level {level}\n"))
 }
@@ -91,7 +92,7 @@ fn new_member(text: &str) -> Result<Member, ClusterError> {
 fn add_learner(args: &NodeArgs, new: &Member, options: &[&str]) -> Result<(), ClusterError> {
     let (id, peer_address) = (new.id.to_string(), address(&new.host, new.port));
     let command = [&["RAFT", "ADD", &id, &peer_address], options].concat();
-    let is_member = |report: &NodeReport| report.members.iter().any(|(id, _)| *id == new.id);
+    let is_member = |report: &StatusReply| report.member(new.id).is_some();
     change_membership(
         args,
         &command,
@@ -100,17 +101,41 @@ fn add_learner(args: &NodeArgs, new: &Member, options: &[&str]) -> Result<(), Cl
     )
 }
 
-fn wait_until_voter(args: &NodeArgs, id: u64) -> Result<String, ClusterError> {
-    wait_until(args, CATCH_UP_TIMEOUT, |report| is_voter(report, id), StillLearner(id))?;
-    Ok(format!("node {id} is a voter\n"))
+/// Follows the status that a new member sends to the leader, because this machine may not reach the member.
+fn wait_until_serving(args: &NodeArgs, id: u64, is_learner: bool) -> Result<String, ClusterError> {
+    let progress =
+        Progress::start(&format!("node {id} is catching up"), Unit::Items("entries"), None);
+    progress
+        .notice(format_args!("node {id} was added as a learner. Waiting until it serves clients"));
+    let mut reason = String::new();
+    for () in polls(CATCH_UP_TIMEOUT) {
+        reason = match discovery::leader(args).map(|leader| leader.report) {
+            Err(error) => error.to_string(),
+            Ok(report) => {
+                let status = report.status_of(id);
+                progress.set_total(report.node.applied);
+                progress.set_done(status.map_or(0, |status| status.applied));
+                match status
+                    .map_or(Some("it has not reported to the leader"), |it| it.not_serving())
+                {
+                    Some(reason) => reason.to_owned(),
+                    None if is_learner => return Ok(format!("node {id} is a learner\n")),
+                    None if is_voter(&report, id) => return Ok(format!("node {id} is a voter\n")),
+                    None => "the leader has not promoted it".to_owned(),
+                }
+            }
+        };
+        progress.set_detail(&reason);
+    }
+    Err(ClusterError::NotReady { id, reason })
 }
 
-fn is_voter(report: &NodeReport, id: u64) -> bool {
-    report.members.contains(&(id, true))
+fn is_voter(report: &StatusReply, id: u64) -> bool {
+    report.member(id).is_some_and(|member| member.is_voter)
 }
 
-fn is_removed(report: &NodeReport, id: u64) -> bool {
-    report.members.iter().all(|(other, _)| *other != id)
+fn is_removed(report: &StatusReply, id: u64) -> bool {
+    report.member(id).is_none()
 }
 
 /// Sends `command` to the leader, and resends it after each leader change. Stops when `done`
@@ -118,11 +143,11 @@ fn is_removed(report: &NodeReport, id: u64) -> bool {
 fn change_membership(
     args: &NodeArgs,
     command: &[&str],
-    done: impl Fn(&NodeReport) -> bool,
+    done: impl Fn(&StatusReply) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
     // The leader that accepted the request, and its ticket if the change is still in progress.
-    let mut pending: Option<(u64, Option<i64>)> = None;
+    let mut pending: Option<(u64, Option<u64>)> = None;
     let mut last_error = None;
     for () in polls(CHANGE_TIMEOUT) {
         match discovery::leader(args) {
@@ -155,13 +180,13 @@ fn change_membership(
 }
 
 /// Sends a membership command to the leader. Returns its ticket, or `None` if no change is needed.
-fn request_change(leader: &mut Leader, command: &[&str]) -> Result<Option<i64>, ClusterError> {
+fn request_change(leader: &mut Leader, command: &[&str]) -> Result<Option<u64>, ClusterError> {
     match leader.call(command)? {
         Frame::Error(text) => {
             let text = String::from_utf8_lossy(&text).into_owned();
             Err(ClusterError::Rejected(format!("{}.", text.strip_prefix("ERR ").unwrap_or(&text))))
         }
-        Frame::Int(ticket) => Ok(Some(ticket)),
+        Frame::Int(ticket) => Ok(Some(ticket.unsigned_abs())),
         _ => Ok(None),
     }
 }
@@ -177,7 +202,7 @@ pub(crate) fn polls(timeout: Duration) -> impl Iterator<Item = ()> {
 fn wait_until(
     args: &NodeArgs,
     timeout: Duration,
-    done: impl Fn(&NodeReport) -> bool,
+    done: impl Fn(&StatusReply) -> bool,
     on_timeout: ClusterError,
 ) -> Result<(), ClusterError> {
     for () in polls(timeout) {

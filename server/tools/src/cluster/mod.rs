@@ -1,6 +1,6 @@
 //! `steadfast cluster`: cluster administration through ordinary client commands.
 //!
-//! `discovery` finds the nodes and fetches their reports, `status` assesses the cluster's health,
+//! `discovery` finds the nodes and fetches their reports, `status` prints the cluster's health,
 //! and `members` changes the membership.
 #![allow(clippy::print_stdout)] // command-line tool
 
@@ -38,7 +38,7 @@ pub(crate) fn run(ClusterArgs { node: args, action }: &ClusterArgs) -> ExitCode 
         eprintln!("note: this command changes only shard {name}");
     }
     let result = match action {
-        ClusterAction::Status { json } => return status::run(args, *json),
+        ClusterAction::Status { json } => return status::print(&status::assess_group(args), *json),
         ClusterAction::Secret { dir } => stored_secret(dir),
         ClusterAction::Transfer { node } => transfer_leadership(args, Some(*node)),
         ClusterAction::Stepdown => transfer_leadership(args, None),
@@ -77,7 +77,7 @@ fn transfer_leadership(args: &NodeArgs, to: Option<u64>) -> Result<String, Clust
     if to == Some(leader.id) {
         return Ok(format!("node {} is already the leader\n", leader.id));
     }
-    let known: Vec<u64> = leader.report.members.iter().map(|(id, _)| *id).collect();
+    let known: Vec<u64> = leader.report.members.iter().map(|member| member.id).collect();
     if let Some(to) = to
         && !known.contains(&to)
     {
@@ -94,10 +94,10 @@ fn transfer_leadership(args: &NodeArgs, to: Option<u64>) -> Result<String, Clust
     }
     let mut timeout = TRANSFER_TIMEOUT;
     while started.elapsed() < timeout {
-        let report = leader.refresh()?;
-        timeout = if report.leader == 0 { ELECTION_TIMEOUT } else { TRANSFER_TIMEOUT };
-        if report.leader != 0 && report.leader != leader.id {
-            let (id, term, ms) = (report.leader, report.term, started.elapsed().as_millis());
+        let report = leader.refresh()?.node;
+        timeout = if report.leader.is_none() { ELECTION_TIMEOUT } else { TRANSFER_TIMEOUT };
+        if let Some(id) = report.leader.filter(|id| *id != leader.id) {
+            let (term, ms) = (report.term, started.elapsed().as_millis());
             if to.is_none_or(|to| to == id) {
                 return Ok(format!("node {id} is the leader in term {term} (took {ms} ms)\n"));
             }

@@ -10,17 +10,17 @@ use std::{env, io};
 
 use rustix::process::{Pid, Signal, kill_process};
 use steadfast_console::{NodeAction, NodeState};
+use steadfast_server::config::setting_variables;
 
 use super::ports::{NodeAddresses, Ports};
 use super::process_group::ProcessGroup;
 
-/// Environment variables that are meant for another server. The nodes do not inherit them.
-const SERVER_VARIABLES: [&str; 7] = [
+/// Environment variables that are meant for another server. The nodes inherit neither these nor
+/// [`setting_variables`].
+const SERVER_VARIABLES: [&str; 5] = [
     "NOTIFY_SOCKET",
-    "REDIS_PASSWORD",
     "STEADFAST_CLUSTER_SECRET",
     "STEADFAST_CLUSTER_SECRET_OLD",
-    "STEADFAST_SETTINGS",
     "STEADFAST_SHARD_SECRET",
     "STEADFAST_SHARD_SECRET_OLD",
 ];
@@ -197,7 +197,7 @@ fn node_command(
     command.arg("--cluster-secret-file").arg(secret_file(dir));
     command.arg("--dir").arg(data_directory(dir, id)).args(settings);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    for name in SERVER_VARIABLES {
+    for name in setting_variables().chain(SERVER_VARIABLES) {
         command.env_remove(name);
     }
     Ok(command)

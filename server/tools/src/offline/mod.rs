@@ -16,7 +16,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 /// Prints the error of a tool, if there is one, and returns the tool's exit code.
-fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+pub(crate) fn exit_code(result: Result<(), impl Display>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("steadfast: {error}");
     ExitCode::FAILURE

@@ -12,6 +12,7 @@ use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{RdbCompatibility, RdbWriter};
 use steadfast_server::resp::Frame;
+use steadfast_status::ShardsReply;
 
 use super::CliError;
 use super::options::Options;
@@ -129,8 +130,8 @@ impl Download {
         let Some(name) = info.get("shard_name") else { return Ok(None) };
         // A group with data has no layout until it becomes the first shard.
         let report = self.0.call(&["INSPECT", "SHARDS"])?;
-        let no_layout = [Frame::Bulk(b"layout".to_vec()), Frame::Nil];
-        Ok((!report.list().as_chunks().0.contains(&no_layout)).then(|| name.to_owned()))
+        let report = report.text().and_then(ShardsReply::from_json);
+        Ok(report.is_none_or(|it| it.encoded_layout.is_some()).then(|| name.to_owned()))
     }
 
     /// Tells the node that a backup has been verified and stored, for `INFO` and the console.

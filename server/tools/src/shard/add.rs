@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, SHARDS_MAX};
+use steadfast_status::ShardsReply;
 
 use super::create::{NewShard, connect_all, wait_until_ready};
 use super::deployment::{Deployment, ShardClient};
@@ -36,7 +37,7 @@ pub(super) fn run(
             continue;
         }
         copy_functions(first, shard)?;
-        let ShardReport { name, cluster_id, encoded_nodes, .. } = shard.report();
+        let ShardsReply { name, cluster_id, encoded_nodes, .. } = &**shard.report();
         first.call(&["CLUSTER", "ADDSHARD", name, cluster_id, encoded_nodes])?;
         shard.merge(first.layout())?;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::is_valid_name;
 use steadfast_server::config::{address, parse_address};
+use steadfast_status::ShardsReply;
 
 use super::deployment::{ShardClient, retry_if};
 use super::error::{NodeError, ShardError};
@@ -14,7 +15,7 @@ use super::moves::describe_slots;
 use super::report::{ShardNode, ShardReport};
 use crate::client::args::NodeArgs;
 use crate::cluster::polls;
-use crate::cluster::status::GroupStatus;
+use crate::cluster::status::assess_group;
 
 /// The most problems that an error lists. A wrong secret causes one for every node.
 const LISTED_PROBLEMS_MAX: usize = 6;
@@ -60,7 +61,8 @@ pub(super) fn run(
 
     // A shard whose slots have moved takes only the addresses from this command.
     let mut command = vec!["CLUSTER".to_owned(), "ASSIGN".to_owned()];
-    for (at, ShardReport { name, cluster_id, encoded_nodes, .. }) in reports.iter().enumerate() {
+    for (at, &report) in reports.iter().enumerate() {
+        let ShardsReply { name, cluster_id, encoded_nodes, .. } = &**report;
         let [first, last] = slots(at, shards.len()).map(|slot| slot.to_string());
         command.extend([name.clone(), cluster_id.clone(), first, last, encoded_nodes.clone()]);
     }
@@ -116,7 +118,7 @@ fn connect(
     let args = options.with_address(host, port);
     match retry_if(NodeError::is_loading, timeout, || ShardNode::connect(&args)?.synchronize()) {
         Ok(seed) if seed.report.name == name => Ok(seed),
-        Ok(seed) => Err(ShardError::WrongShard { name, address, found: seed.report.name }),
+        Ok(seed) => Err(ShardError::WrongShard { name, address, found: seed.report.name.clone() }),
         Err(source) => Err(ShardError::Unavailable { name, source }),
     }
 }
@@ -131,17 +133,13 @@ fn slots(at: usize, count: usize) -> [u16; 2] {
 /// Checks that every member of a cluster with data runs with the same `--shard`. Any other member
 /// would stop when the cluster becomes a shard.
 fn check_members(client: &ShardClient) -> Result<(), ShardError> {
-    let group = GroupStatus::take(client.args());
-    let problem_of =
-        |(id, host, port)| match ShardNode::connect(&client.args().with_address(host, port)) {
-            Ok(node) if node.report.name == client.name() => None,
-            Ok(node) => Some(format!("node {id} has --shard {}", node.report.name)),
-            Err(error) => Some(format!("node {id} at {error}")),
-        };
-    let problem = match group.members().next() {
-        Some(_) => group.members().find_map(problem_of),
-        None => Some(group.problems().concat()),
-    };
+    let group = assess_group(client.args());
+    let mut problems = group.nodes.iter().filter_map(|node| {
+        let error = ShardNode::connect_at(&node.address, client.name(), client.args()).err()?;
+        Some(format!("node {} at {error}", node.id))
+    });
+    let problem =
+        if group.nodes.is_empty() { Some(group.problems.concat()) } else { problems.next() };
     let name = client.name().to_owned();
     problem.map_or(Ok(()), |problem| Err(ShardError::MemberNotReady { name, problem }))
 }
@@ -217,7 +215,7 @@ fn find_problems(shards: &mut [ShardClient]) -> Vec<String> {
             return vec![format!("shard {name} does not report its slots and its nodes")];
         };
         for node in own.nodes.iter().filter(|node| node.is_up) {
-            match own.connect_to(node, shard.args()) {
+            match ShardNode::connect_at(&node.address, name, shard.args()) {
                 Ok(connected) => nodes.push(((name, node.id), connected.report)),
                 Err(error) => problems.push(format!("node {} of shard {name}: {error}", node.id)),
             }

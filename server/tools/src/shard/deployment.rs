@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, SlotSet};
 use steadfast_server::resp::Frame;
+use steadfast_status::ListedShard;
 
 use super::error::{NodeError, ShardError};
-use super::report::{ListedShard, ShardNode, ShardReport, node_error};
+use super::report::{ShardNode, ShardReport, node_error};
 use crate::client::args::NodeArgs;
 use crate::cluster::polls;
 
@@ -21,9 +22,9 @@ struct Candidates {
 
 impl Candidates {
     fn add(&mut self, listed: &ListedShard, options: &NodeArgs) {
-        for (host, port) in listed.addresses() {
-            if !self.nodes.iter().any(|known| known.host == host && known.port == port) {
-                self.nodes.push_back(options.with_address(host, port));
+        for node in listed.nodes.iter().filter_map(|node| options.at(&node.address)) {
+            if !self.nodes.iter().any(|known| known.host == node.host && known.port == node.port) {
+                self.nodes.push_back(node);
             }
         }
     }
@@ -188,7 +189,7 @@ impl Deployment {
     ) -> Result<Self, ShardError> {
         let seed = ShardNode::connect(seed).map_err(ShardError::NoShardList)?;
         let Some(first) = seed.report.shards.get(CONFIGURATION_SHARD) else {
-            return Err(ShardError::NoLayout(seed.report.name));
+            return Err(ShardError::NoLayout(seed.report.name.clone()));
         };
         let first = ShardClient::connect(first, &seed, timeout)?;
         let others =

@@ -20,13 +20,13 @@ pub(super) fn run(
 ) -> Result<String, ShardError> {
     let seed = ShardNode::connect(node).map_err(ShardError::NoShardList)?;
     if seed.report.shards.is_empty() {
-        return Err(ShardError::NoLayout(seed.report.name));
+        return Err(ShardError::NoLayout(seed.report.name.clone()));
     }
     let mut targets = Vec::new();
     for shard in &seed.report.shards {
         let unavailable = |source| ShardError::Unavailable { name: shard.name.clone(), source };
         let mut target =
-            shard.connect(&seed).and_then(ShardNode::synchronize).map_err(unavailable)?;
+            seed.connect_to_shard(shard).and_then(ShardNode::synchronize).map_err(unavailable)?;
         // A shard without slots gets the feed together with its first slots.
         let Some(slot) = target.report.layout.owned_slots().iter().next() else { continue };
         // Slots may have moved since the shard got its feed.
@@ -39,7 +39,11 @@ pub(super) fn run(
         let mut command = vec!["FEED", "SET", &key];
         command.extend(definition.iter().map(String::as_str).chain(["LOCAL"]));
         if let Err(source) = target.call(&command) {
-            return Err(ShardError::FeedNotCreated { name: target.report.name, source, created });
+            return Err(ShardError::FeedNotCreated {
+                name: target.report.name.clone(),
+                source,
+                created,
+            });
         }
         created.push(key);
     }

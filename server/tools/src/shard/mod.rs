@@ -13,7 +13,7 @@ mod mover;
 mod moves;
 mod plan;
 pub(crate) mod report;
-mod status;
+pub(crate) mod status;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -129,15 +129,4 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Formats rows as aligned columns.
-fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<_> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let lines = rows.iter().map(|row| {
-        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:<0$}", width(at)));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    });
-    lines.collect::<Vec<_>>().join("\n")
 }

@@ -6,10 +6,10 @@ use std::ops::Range;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{SLOT_BYTES_MAX, SlotSet};
 use steadfast_server::import::report::format_bytes;
+use steadfast_status::ShardMemory;
 
 use super::error::ShardError;
-use super::report::Memory;
-use super::table;
+use crate::progress::table;
 
 /// A rebalance leaves a slot alone if it has more bytes than this, and than [`LARGE_SLOT_FACTOR`]
 /// average slots. Its requests would wait much longer than those of other slots.
@@ -22,7 +22,7 @@ pub(super) struct ShardUsage {
     pub(super) slots: SlotSet,
     /// The slots that hold the stream of a feed. They move only as the last slots of the shard.
     pub(super) feed_slots: SlotSet,
-    pub(super) memory: Memory,
+    pub(super) memory: ShardMemory,
 }
 
 /// Slots that go from one shard to another. Both are positions in [`Usage::shards`].
@@ -225,7 +225,11 @@ mod tests {
             name: name.into(),
             slots: slots(owned),
             feed_slots: SlotSet::default(),
-            memory: Memory { used: 100 * slots(owned).len() as u64, limit: None, evictable: 0 },
+            memory: ShardMemory {
+                used: 100 * slots(owned).len() as u64,
+                limit: None,
+                evictable: 0,
+            },
         });
         Usage { shards: shards.collect(), slot_bytes: vec![100; SLOTS] }
     }
@@ -272,7 +276,7 @@ mod tests {
         let mut usage = usage(&["0-99", "100-16383"]);
         let moves = usage.gather(&slots("100-199"), 0).expect("there are no feeds");
         let mut check = |limit, evictable, may_evict| {
-            usage.shards[0].memory = Memory { used: 10_000, limit: Some(limit), evictable };
+            usage.shards[0].memory = ShardMemory { used: 10_000, limit: Some(limit), evictable };
             match usage.check(&moves, may_evict) {
                 Err(ShardError::NoRoom { fits_by_eviction, .. }) => Some(fits_by_eviction),
                 result => result.map(|()| None).expect("there is no other error"),

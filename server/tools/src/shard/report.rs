@@ -1,51 +1,47 @@
 //! Connects to the nodes of shards, and parses and checks their replies to `INSPECT SHARDS`.
 
 use std::fmt;
+use std::ops::Deref;
 
 use steadfast_core::shard::{Layout, MovePlan, SlotSet};
-use steadfast_server::config::{address, parse_address};
+use steadfast_server::config::address;
 use steadfast_server::resp::Frame;
+use steadfast_status::{ListedShard, ShardsReply};
 
 use super::error::NodeError;
 use crate::client::args::NodeArgs;
 use crate::client::{Connection, io_error_message};
 use crate::cluster::discovery;
 
-/// What one node knows about its own shard and about the others.
+/// A reply to `INSPECT SHARDS`, with its layout and its slots decoded.
 #[derive(Debug)]
 pub(super) struct ShardReport {
-    pub(super) name: String,
-    /// The ID under which the shard has, or will get, its slots.
-    pub(super) cluster_id: String,
-    pub(super) definitions_digest: String,
-    pub(super) definitions_version: i64,
-    /// The shard's nodes, in the form that `CLUSTER ASSIGN` takes.
-    pub(super) encoded_nodes: String,
+    reply: ShardsReply,
     /// Whether the group has data, and has not become a shard yet.
     pub(super) is_unsharded: bool,
     /// It lists no shards until this one has joined a deployment.
     pub(super) layout: Layout,
     /// The slots that hold the stream of a feed.
     pub(super) feed_slots: SlotSet,
-    pub(super) memory: Memory,
-    /// All shards, beginning with the configuration shard. Empty until the slots are assigned.
-    pub(super) shards: Vec<ListedShard>,
 }
 
-/// The memory for the keys of a shard, in bytes.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Memory {
-    pub(super) used: u64,
-    pub(super) limit: Option<u64>,
-    /// The keys that the eviction policy covers.
-    pub(super) evictable: u64,
+impl ShardReport {
+    fn parse(reply: &Frame) -> Option<Self> {
+        let reply = ShardsReply::from_json(reply.text()?)?;
+        Some(Self {
+            is_unsharded: reply.encoded_layout.is_none(),
+            layout: Layout::decode(reply.encoded_layout.as_deref().unwrap_or_default())?,
+            feed_slots: SlotSet::parse(&reply.encoded_feed_slots)?,
+            reply,
+        })
+    }
 }
 
-impl Memory {
-    /// Estimates how many of `bytes` of this shard's keys cannot be evicted.
-    pub(super) fn kept_of(self, bytes: u64) -> u64 {
-        let kept = u128::from(self.used.saturating_sub(self.evictable));
-        (u128::from(bytes) * kept / u128::from(self.used.max(1))) as u64
+impl Deref for ShardReport {
+    type Target = ShardsReply;
+
+    fn deref(&self) -> &ShardsReply {
+        &self.reply
     }
 }
 
@@ -98,163 +94,6 @@ impl fmt::Display for MoveState<'_> {
     }
 }
 
-/// A shard of the layout.
-#[derive(Debug)]
-pub(super) struct ListedShard {
-    pub(super) name: String,
-    /// The ID of the Raft group to which the slots were assigned.
-    pub(super) cluster_id: String,
-    /// The first and the last slot of each range.
-    pub(super) slots: Vec<[u16; 2]>,
-    /// `None` if the reporting node is connected to no node of this shard.
-    definitions_version: Option<i64>,
-    pub(super) nodes: Vec<ListedNode>,
-}
-
-/// A node of a listed shard.
-#[derive(Debug)]
-pub(super) struct ListedNode {
-    pub(super) id: u64,
-    /// The client address, or `None` if the node has not announced one.
-    host_port: Option<(String, u16)>,
-    pub(super) is_leader: bool,
-    /// Whether the node's own shard reports that it is up.
-    pub(super) is_up: bool,
-    /// Whether the reporting node's link to this node is up.
-    pub(super) is_linked: bool,
-}
-
-impl ShardReport {
-    fn parse(reply: &Frame) -> Option<Self> {
-        let name = field(reply, "name")?.lossy_text();
-        let shards = parse_each(field(reply, "shards")?, ListedShard::parse)?;
-        let encoded = field(reply, "layout")?.text();
-        let layout = Layout::decode(encoded.unwrap_or_default())?;
-        // `steadfast recover` gives a group a new ID, but keeps its layout.
-        let assigned_id = layout.local_index().map(|at| layout.shards()[at].cluster_id.clone());
-        Some(Self {
-            name,
-            cluster_id: assigned_id.unwrap_or(field(reply, "cluster-id")?.lossy_text()),
-            definitions_digest: field(reply, "definitions-digest")?.lossy_text(),
-            definitions_version: number(field(reply, "definitions-version")?)?,
-            encoded_nodes: field(reply, "nodes")?.lossy_text(),
-            is_unsharded: encoded.is_none(),
-            layout,
-            feed_slots: SlotSet::parse(&field(reply, "feed-slots")?.lossy_text())?,
-            memory: Memory {
-                used: number(field(reply, "used-bytes")?)?,
-                limit: number(field(reply, "limit-bytes")?),
-                evictable: number(field(reply, "evictable-bytes")?)?,
-            },
-            shards,
-        })
-    }
-
-    pub(super) fn shard(&self, name: &str) -> Option<&ListedShard> {
-        self.shards.iter().find(|shard| shard.name == name)
-    }
-
-    /// Describes the links to `others` that the reporting node lacks. Each of `others` is the name
-    /// of a shard and the ID of a node that is running.
-    pub(super) fn missing_links(&self, others: &[(&str, u64)]) -> Option<String> {
-        let is_linked = |name: &str, id: u64| {
-            let mut nodes = self.shard(name).into_iter().flat_map(|shard| &shard.nodes);
-            name == self.name || nodes.any(|node| node.id == id && node.is_linked)
-        };
-        let missing = others.iter().filter(|(name, id)| !is_linked(name, *id));
-        let missing: Vec<_> =
-            missing.map(|(name, id)| format!("node {id} of shard {name}")).collect();
-        (!missing.is_empty()).then(|| {
-            format!(
-                "no link to {}. Check that all shards have the same shard secret, and can reach \
-                 each other's cluster-port. The node's log gives the reason",
-                missing.join(", ")
-            )
-        })
-    }
-
-    /// Describes the difference if the reporting node's definitions do not have this version.
-    pub(super) fn other_definitions(&self, version: i64) -> Option<String> {
-        (self.definitions_version != version).then(|| {
-            format!(
-                "its users, settings and queue rules have version {}, and those of the \
-                 configuration shard have version {version}",
-                self.definitions_version
-            )
-        })
-    }
-}
-
-impl ListedShard {
-    fn parse(reply: &Frame) -> Option<Self> {
-        Some(Self {
-            name: field(reply, "name")?.lossy_text(),
-            cluster_id: field(reply, "cluster-id")?.lossy_text(),
-            slots: parse_each(field(reply, "slots")?, number)?.as_chunks().0.to_vec(),
-            definitions_version: number(field(reply, "definitions-version")?),
-            nodes: parse_each(field(reply, "nodes")?, ListedNode::parse)?,
-        })
-    }
-
-    /// Formats the slots, such as `0-99,200`, or `none`.
-    pub(super) fn slot_ranges(&self) -> String {
-        let slots: SlotSet = self.slots.iter().map(|[first, last]| *first..last + 1).collect();
-        if slots.is_empty() { "none".to_owned() } else { slots.to_string() }
-    }
-
-    /// Returns the announced host and port of each node.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = (String, u16)> {
-        self.nodes.iter().filter_map(|node| node.host_port.clone())
-    }
-
-    /// Connects to any node of this shard. `seed` is the node that has sent the list, and is used
-    /// for its own shard, because the announced addresses may be unreachable from here.
-    pub(super) fn connect(&self, seed: &ShardNode) -> Result<ShardNode, NodeError> {
-        if seed.report.name == self.name {
-            return ShardNode::connect(&seed.args);
-        }
-        let mut nodes: Vec<_> = self.nodes.iter().collect();
-        nodes.sort_by_key(|node| (!node.is_up, !node.is_leader));
-        let mut first_error = None;
-        for node in nodes {
-            match self.connect_to(node, &seed.args) {
-                Ok(connected) => return Ok(connected),
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
-        }
-        Err(first_error.unwrap_or_else(NodeError::no_address))
-    }
-
-    /// Connects to one node of this shard at its announced address, and checks that the address
-    /// leads to this shard.
-    pub(super) fn connect_to(
-        &self,
-        node: &ListedNode,
-        options: &NodeArgs,
-    ) -> Result<ShardNode, NodeError> {
-        let (host, port) = node.host_port.clone().ok_or_else(NodeError::no_address)?;
-        let connected = ShardNode::connect(&options.with_address(host, port))?;
-        if connected.report.name != self.name {
-            let reason = format!("this address belongs to shard {}", connected.report.name);
-            return Err(node_error(&connected.args, reason));
-        }
-        Ok(connected)
-    }
-}
-
-impl ListedNode {
-    fn parse(reply: &Frame) -> Option<Self> {
-        let flag = |name| Some(*field(reply, name)? == Frame::Int(1));
-        Some(Self {
-            id: number(field(reply, "id")?)?,
-            host_port: parse_address(&field(reply, "address")?.lossy_text()),
-            is_leader: flag("leader")?,
-            is_up: flag("up")?,
-            is_linked: flag("linked")?,
-        })
-    }
-}
-
 /// A connection to a node of a shard, and the node's latest report.
 #[derive(Debug)]
 pub(crate) struct ShardNode {
@@ -273,6 +112,38 @@ impl ShardNode {
         Ok(Self { args: args.clone(), report, connection })
     }
 
+    /// Connects to any node of a shard that this node lists. Uses this node for its own shard, because
+    /// the announced addresses may be unreachable from here.
+    pub(super) fn connect_to_shard(&self, shard: &ListedShard) -> Result<Self, NodeError> {
+        if self.report.name == shard.name {
+            return Self::connect(&self.args);
+        }
+        let mut nodes: Vec<_> = shard.nodes.iter().collect();
+        nodes.sort_by_key(|node| (!node.is_up, !node.is_leader));
+        let mut first_error = None;
+        for node in nodes {
+            match Self::connect_at(&node.address, &shard.name, &self.args) {
+                Ok(connected) => return Ok(connected),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(NodeError::no_address))
+    }
+
+    /// Connects to an announced address, and checks that it leads to the shard with this name.
+    pub(super) fn connect_at(
+        address: &str,
+        shard: &str,
+        options: &NodeArgs,
+    ) -> Result<Self, NodeError> {
+        let connected = Self::connect(&options.at(address).ok_or_else(NodeError::no_address)?)?;
+        if connected.report.name != shard {
+            let reason = format!("this address belongs to shard {}", connected.report.name);
+            return Err(node_error(&connected.args, reason));
+        }
+        Ok(connected)
+    }
+
     /// Fetches a report that includes all writes that the shard has acknowledged. Fails if the shard
     /// has no quorum.
     pub(super) fn synchronize(mut self) -> Result<Self, NodeError> {
@@ -289,7 +160,10 @@ impl ShardNode {
 
     /// Returns the estimated bytes of one or more slots, beginning with `first`.
     pub(super) fn slot_sizes(&mut self, first: u16) -> Result<Vec<u64>, NodeError> {
-        let sizes = parse_each(&self.call(&["INSPECT", "SLOTS", &first.to_string()])?, number);
+        let reply = self.call(&["INSPECT", "SLOTS", &first.to_string()])?;
+        let size =
+            |it: &Frame| if let Frame::Int(bytes) = it { u64::try_from(*bytes).ok() } else { None };
+        let sizes: Option<Vec<u64>> = reply.list().iter().map(size).collect();
         let unexpected = || node_error(&self.args, "unexpected reply to INSPECT SLOTS".to_owned());
         sizes.filter(|sizes| !sizes.is_empty()).ok_or_else(unexpected)
     }
@@ -306,7 +180,7 @@ impl ShardNode {
     pub(crate) fn unavailable_shard(&self) -> Option<&str> {
         let is_unavailable = |shard: &&ListedShard| {
             shard.definitions_version.is_none()
-                || shard.connect(self).is_ok_and(|node| node.synchronize().is_err())
+                || self.connect_to_shard(shard).is_ok_and(|node| node.synchronize().is_err())
         };
         self.report.shards.iter().find(is_unavailable).map(|shard| &*shard.name)
     }
@@ -341,12 +215,4 @@ pub(super) fn node_error(args: &NodeArgs, reason: String) -> NodeError {
 fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
     let mut pairs = map.list().as_chunks().0.iter();
     pairs.find(|[key, _]| key.text() == Some(name.as_bytes())).map(|[_, value]| value)
-}
-
-fn number<T: TryFrom<i64>>(reply: &Frame) -> Option<T> {
-    if let Frame::Int(number) = reply { T::try_from(*number).ok() } else { None }
-}
-
-fn parse_each<T>(array: &Frame, parse: fn(&Frame) -> Option<T>) -> Option<Vec<T>> {
-    array.list().iter().map(parse).collect()
 }

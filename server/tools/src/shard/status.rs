@@ -6,30 +6,34 @@ use std::thread;
 
 use serde_json::{Value, json};
 use steadfast_console::Info;
-use steadfast_server::config::address;
 use steadfast_server::import::report::format_bytes;
+use steadfast_status::{Assessment, Health, ListedShard, list_once};
 
-use super::report::{ListedShard, MoveState, ShardNode, ShardReport};
-use super::table;
+use super::report::{MoveState, ShardNode, ShardReport};
 use crate::client::args::NodeArgs;
-use crate::cluster::status::{GroupStatus, Health};
-use crate::progress::print_result;
-
-/// The health problems that moves and recoveries cause, and the health of a shard that has one.
-const SLOT_PROBLEMS: [(&str, Health); 2] =
-    [("shard-move-delayed", Health::Degraded), ("shard-recovering", Health::Critical)];
+use crate::cluster::status::{self as group_status, assess_group, print_backup, print_health};
+use crate::progress::{print_result, table};
 
 /// The state of one shard.
 struct ShardStatus<'a> {
     listed: &'a ListedShard,
-    health: Health,
-    problems: Vec<String>,
-    /// `None` if no node of the shard responds.
-    group: Option<GroupStatus>,
+    /// Includes the problems between this shard and the others.
+    group: Assessment,
     /// The ID and the report of each node that responds.
     reports: Vec<(u64, ShardReport)>,
     /// The `memory` and `keyspace` sections of one node's `INFO`.
     info: Option<Info>,
+}
+
+/// Runs `steadfast status`, which covers all shards if the node belongs to one, and otherwise its cluster.
+pub(crate) fn run_for_any_node(node: &NodeArgs, as_json: bool) -> ExitCode {
+    let group = assess_group(node);
+    let is_shard = group.statuses().any(|status| status.shard.is_some());
+    match is_shard.then(|| ShardNode::connect(node)) {
+        Some(Ok(seed)) if !seed.report.is_unsharded => run(node, as_json),
+        Some(Err(_)) if group.health == Health::Healthy => run(node, as_json),
+        _ => group_status::print(&group, as_json),
+    }
 }
 
 /// Prints the status and returns the health as an exit code.
@@ -54,28 +58,39 @@ pub(super) fn run(node: &NodeArgs, as_json: bool) -> ExitCode {
             (Health::Critical, vec![problem])
         }
         Ok(_) => {
-            let health = shards.iter().map(|it| it.health).fold(Health::Healthy, Health::worse);
-            (health, shards.iter().flat_map(ShardStatus::named_problems).collect())
+            let health =
+                shards.iter().map(|it| it.group.health).fold(Health::Healthy, Health::worse);
+            (health, list(&shards, |group| &group.problems))
         }
     };
+    let notes = list(&shards, |group| &group.notes);
     if as_json {
         let shards: Vec<_> = shards.iter().map(ShardStatus::to_json).collect();
-        print_result(json!({ "health": health.name(), "problems": problems, "shards": shards }));
+        print_result(
+            json!({ "health": health.name(), "problems": problems, "notes": notes, "shards": shards }),
+        );
     } else {
         if !shards.is_empty() {
             let header =
                 ["shard", "slots", "health", "leader", "nodes", "keys", "memory", "definitions"];
             print_result(table(header, shards.iter().map(ShardStatus::to_row)));
+            print_backup(shards.iter().map(|shard| shard.group.last_backup_ms()).min().flatten());
         }
         for shard in &shards {
             if let Some(state) = shard.unfinished_move() {
                 print_result(format_args!("shard {}: {state}", shard.listed.name));
             }
         }
-        print_result(format_args!("health: {}", health.name()));
-        problems.iter().for_each(print_result);
+        print_health(health, &problems, &notes);
     }
     ExitCode::from(health as u8)
+}
+
+fn list(shards: &[ShardStatus<'_>], texts: fn(&Assessment) -> &Vec<String>) -> Vec<String> {
+    list_once(
+        "shard",
+        shards.iter().flat_map(|it| texts(&it.group).iter().map(|text| (&it.listed.name, text))),
+    )
 }
 
 fn assess(seed: &ShardNode) -> Vec<ShardStatus<'_>> {
@@ -91,28 +106,30 @@ fn assess(seed: &ShardNode) -> Vec<ShardStatus<'_>> {
     }
     let version = shards.first().and_then(ShardStatus::definitions_version);
     for shard in &mut shards {
-        for (id, report) in &shard.reports {
-            let other_definitions = || report.other_definitions(version?);
-            if let Some(problem) = report.missing_links(&running).or_else(other_definitions) {
-                shard.problems.push(format!("node {id}: {problem}"));
-                shard.health = shard.health.worse(Health::Degraded);
-            }
-        }
+        let problems = shard.reports.iter().filter_map(|(id, report)| {
+            Some((
+                id,
+                report.missing_links(&running).or_else(|| report.other_definitions(version?))?,
+            ))
+        });
+        shard.group.add((Health::Degraded, list_once("node", problems)));
     }
     shards
 }
 
 impl<'a> ShardStatus<'a> {
     fn take(listed: &'a ListedShard, seed: &ShardNode) -> Self {
-        let failed = |health, problem| {
-            let (problems, reports) = (vec![problem], Vec::new());
-            Self { listed, health, problems, group: None, reports, info: None }
+        let failed = |health, problem| Self {
+            listed,
+            group: Assessment::without_nodes(health, problem),
+            reports: Vec::new(),
+            info: None,
         };
-        let mut node = match listed.connect(seed) {
+        let mut node = match seed.connect_to_shard(listed) {
             Ok(node) => node,
             Err(error) if listed.nodes.iter().any(|node| node.is_linked) => {
                 let problem = format!("it is running, but is unreachable from here at {error}");
-                return failed(Health::Unknown, problem);
+                return failed(listed.health().worse(Health::Unknown), problem);
             }
             Err(error) => return failed(Health::Critical, format!("no node responds: {error}")),
         };
@@ -126,29 +143,17 @@ impl<'a> ShardStatus<'a> {
             return failed(Health::Critical, problem.to_owned());
         }
         let info = node.call(&["INFO", "memory", "keyspace"]).ok();
-        let group = GroupStatus::take(&node.args);
-        let report = |(id, host, port)| {
-            Some((id, ShardNode::connect(&node.args.with_address(host, port)).ok()?.report))
-        };
-        let (mut health, mut problems) = (group.health(), group.problems().to_vec());
-        for (name, level) in SLOT_PROBLEMS {
-            if let Some(message) = group.reported_problem(name) {
-                problems.push(message.to_owned());
-                health = health.worse(level);
-            }
-        }
+        let mut group = assess_group(&node.args);
+        group.add(group.shard_problems(true));
+        let reports = group.nodes.iter().filter(|it| it.has_replied).filter_map(|it| {
+            Some((it.id, ShardNode::connect_at(&it.address, &listed.name, &node.args).ok()?.report))
+        });
         Self {
             listed,
-            health,
-            problems,
-            reports: group.responding().filter_map(report).collect(),
-            group: Some(group),
+            reports: reports.collect(),
+            group,
             info: info.map(|reply| Info::parse(&reply.lossy_text())),
         }
-    }
-
-    fn leader(&self) -> Option<u64> {
-        self.group.as_ref()?.leader()
     }
 
     fn keys(&self) -> Option<u64> {
@@ -159,20 +164,17 @@ impl<'a> ShardStatus<'a> {
         Some(self.info.as_ref()?.number("used_memory"))
     }
 
-    fn definitions_version(&self) -> Option<i64> {
+    fn definitions_version(&self) -> Option<u64> {
         self.reports.iter().map(|(_, report)| report.definitions_version).max()
     }
 
     /// Returns the shard's last move, unless all its slots have moved.
     fn unfinished_move(&self) -> Option<MoveState<'_>> {
-        let (_, report) = self.reports.iter().max_by_key(|(id, _)| Some(*id) == self.leader())?;
+        let (_, report) =
+            self.reports.iter().max_by_key(|(id, _)| Some(*id) == self.group.leader)?;
         let state = MoveState::of(&report.layout)?;
         let has_failed = !state.plan.error.is_empty() || !state.plan.skipped.is_empty();
         (state.is_open || has_failed && !state.remaining.is_empty()).then_some(state)
-    }
-
-    fn named_problems(&self) -> impl Iterator<Item = String> {
-        self.problems.iter().map(|problem| format!("shard {}: {problem}", self.listed.name))
     }
 
     fn to_json(&self) -> Value {
@@ -185,29 +187,23 @@ impl<'a> ShardStatus<'a> {
                 "message": state.to_string(),
             })
         });
-        json!({
-            "name": self.listed.name,
-            "slots": self.listed.slots,
-            "health": self.health.name(),
-            "leader": self.leader(),
-            "keys": self.keys(),
-            "used_memory": self.used_memory(),
-            "definitions_version": self.definitions_version(),
-            "move": unfinished_move,
-            "problems": self.problems,
-            "nodes": self.group.as_ref().map(GroupStatus::nodes_to_json).unwrap_or_default(),
-        })
+        let mut object = group_status::to_json(&self.group);
+        object["name"] = json!(self.listed.name);
+        object["slots"] = json!(self.listed.slots);
+        object["keys"] = self.keys().into();
+        object["used_memory"] = self.used_memory().into();
+        object["definitions_version"] = self.definitions_version().into();
+        object["move"] = unfinished_move.into();
+        object
     }
 
     fn to_row(&self) -> [String; 8] {
-        let mut responding = self.group.iter().flat_map(GroupStatus::responding);
-        let leader = responding.find(|(id, ..)| Some(*id) == self.leader());
-        let leader = leader.map(|(_, host, port)| address(&host, port));
+        let leader = self.group.nodes.iter().find(|node| Some(node.id) == self.group.leader);
         let cells = [
             Some(self.listed.name.clone()),
             Some(self.listed.slot_ranges()),
-            Some(self.health.name().to_owned()),
-            leader.or_else(|| self.leader().map(|id| format!("node {id}"))),
+            Some(self.group.health.name().to_owned()),
+            leader.map(|node| node.address.clone()),
             Some(format!("{}/{}", self.reports.len(), self.listed.nodes.len())),
             self.keys().map(|keys| keys.to_string()),
             self.used_memory().map(format_bytes),

@@ -1,7 +1,7 @@
 //! Flow control from a node to a client. The turmoil network accepts any amount of data, whereas
 //! real TCP blocks the writer once the socket buffers on both sides are full.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use turmoil::net::TcpStream;
 
 use super::CLIENT_PORT;
@@ -20,6 +20,7 @@ pub(super) const WINDOW_BYTES: usize = 256 << 10;
 thread_local! {
     /// The open windows by client address. A run uses only one thread.
     static WINDOWS: RefCell<BTreeMap<SocketAddr, SendWindow>> = const { RefCell::new(BTreeMap::new()) };
+    static LOGIN: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// The send window of one client stream. Clones share the same state.
@@ -87,15 +88,29 @@ pub struct ClientStream {
 }
 
 impl ClientStream {
+    /// Sets the arguments of the `AUTH` command with which all connections of this run begin.
+    pub fn set_login(arguments: Option<&'static str>) {
+        LOGIN.set(arguments);
+    }
+
     /// Connects to the client port of `node`.
     ///
     /// # Errors
-    /// Returns any network error.
+    /// The network fails, or the node does not accept the login.
     pub async fn connect(node: u64) -> io::Result<Self> {
         let stream = TcpStream::connect((format!("n{node}"), CLIENT_PORT)).await?;
         let address = stream.local_addr()?;
         let window = WINDOWS.with_borrow(|windows| windows.get(&address).cloned());
-        Ok(Self { stream, address, window })
+        let mut connected = Self { stream, address, window };
+        if let Some(arguments) = LOGIN.get() {
+            let mut reply = [0; 5];
+            connected.write_all(format!("AUTH {arguments}\r\n").as_bytes()).await?;
+            connected.read_exact(&mut reply).await?;
+            if reply != *b"+OK\r\n" {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+        }
+        Ok(connected)
     }
 }
 

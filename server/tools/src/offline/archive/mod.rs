@@ -167,6 +167,7 @@ impl Archiver<'_> {
                 Ok(updated) => {
                     archive = Some(updated);
                     self.schedule.record_success(started_ms);
+                    self.source.set_archived(!target.has_lost_files());
                     self.is_last_update = !self.schedule.wait();
                 }
                 Err(error) if matches!(error.downcast_ref(), Some(ArchiveError::OtherNode)) => {
@@ -183,6 +184,7 @@ impl Archiver<'_> {
             return Err(error);
         }
         self.schedule.record_failure(&error);
+        self.source.set_archived(false);
         self.is_last_update = !self.schedule.wait();
         // The directory may have been deleted and created again.
         if error.is::<HistoryError>()

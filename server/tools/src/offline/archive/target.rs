@@ -26,6 +26,11 @@ impl Target {
         }
     }
 
+    /// Returns whether another process has deleted a file of a local archive.
+    pub(super) fn has_lost_files(&self) -> bool {
+        matches!(self, Self::Local(disk) if disk.missing_file().is_some())
+    }
+
     /// Opens the archive and finds its end. An upload that seemed to fail may have moved that end.
     pub(super) fn open(&self) -> Result<Archive<'_>, Failure> {
         let Self::Bucket(disk) = self else { return Ok(Archive::open(self.disk())?) };

@@ -1,0 +1,94 @@
+//! Reads the files that configure this process: config files, the ACL file, secrets and certificates.
+//!
+//! The paths are recorded, so that the checks of startup can be repeated when a file changes. So are
+//! the contents that may not be readable again: those of a pipe, and whatever root has read before the
+//! process dropped its rights.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::process::geteuid;
+
+/// The files that this process has tried to read, with any contents that it keeps.
+type Files = BTreeMap<PathBuf, Option<(FileVersion, Vec<u8>)>>;
+
+fn files() -> MutexGuard<'static, Files> {
+    static FILES: Mutex<Files> = Mutex::new(BTreeMap::new());
+    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// File metadata that changes when the file is modified or replaced, or gets other permissions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FileVersion {
+    file: (u64, u64),
+    bytes: u64,
+    changed: (i64, i64),
+}
+
+impl FileVersion {
+    /// Returns `None` if the file is missing or cannot be reached.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        fs::metadata(path).ok().as_ref().map(Self::new)
+    }
+
+    fn new(metadata: &Metadata) -> Self {
+        Self {
+            file: (metadata.dev(), metadata.ino()),
+            bytes: metadata.len(),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
+        }
+    }
+}
+
+/// Returns the contents of a file.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let (metadata, kept) =
+        (fs::metadata(path).ok(), files().entry(path.into()).or_default().clone());
+    let (version, is_pipe) =
+        (metadata.as_ref().map(FileVersion::new), metadata.is_some_and(|it| !it.is_file()));
+    if is_pipe && let Some((_, bytes)) = kept {
+        return Ok(bytes);
+    }
+    match (fs::read(path), kept) {
+        (Ok(bytes), _) if is_pipe || geteuid().is_root() => {
+            files().insert(path.into(), version.map(|version| (version, bytes.clone())));
+            Ok(bytes)
+        }
+        (Err(error), Some((kept_version, bytes)))
+            if error.kind() == ErrorKind::PermissionDenied
+                && version.is_none_or(|it| it == kept_version) =>
+        {
+            Ok(bytes)
+        }
+        (result, _) => result,
+    }
+}
+
+/// Returns the contents of a file that must be UTF-8.
+pub(super) fn read_text(path: &Path) -> io::Result<String> {
+    String::from_utf8(read(path)?).map_err(|_| io::Error::other("it is not UTF-8"))
+}
+
+/// Adds a directory to [`versions`], because a new file in it may be included.
+pub(super) fn watch_directory(path: &Path) {
+    files().entry(path.into()).or_default();
+}
+
+/// Returns the current versions of all files that this process has tried to read.
+pub(crate) fn versions() -> Vec<Option<FileVersion>> {
+    let paths: Vec<PathBuf> = files().keys().cloned().collect();
+    paths.iter().map(|path| FileVersion::of(path)).collect()
+}
+
+/// Returns whether a file that this process read as root has changed, and only root can read it.
+pub(crate) fn needs_root() -> bool {
+    let paths: Vec<_> =
+        files().iter().filter(|(_, kept)| kept.is_some()).map(|(path, _)| path.clone()).collect();
+    paths
+        .iter()
+        .any(|path| read(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied))
+}
