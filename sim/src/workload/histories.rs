@@ -11,9 +11,9 @@ use crate::plan::WorkloadKind;
 
 const HISTORY_BYTES: usize = 24 << 10;
 const PAGE_BYTES: usize = 16 << 10;
-/// A hash with a field of this size needs more memory than a full node has free, but not all of the
-/// unprotected keys.
-const LARGE_VALUE_BYTES: usize = 3600 << 10;
+/// `HSET` needs four times the size of its value. That must exceed the 16 MiB that a full node has free,
+/// but leave room for the hot keys.
+const LARGE_VALUE_BYTES: usize = 4600 << 10;
 const HOT_KEYS: usize = 8;
 
 pub(super) async fn write_histories(client: &mut WorkloadClient) {
