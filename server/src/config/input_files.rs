@@ -11,7 +11,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::{Access, access};
 use rustix::process::geteuid;
+
+use crate::private_files::parent_of;
 
 /// The files that this process has tried to read, with any contents that it keeps.
 type Files = BTreeMap<PathBuf, Option<(FileVersion, Vec<u8>)>>;
@@ -86,9 +89,20 @@ pub(crate) fn versions() -> Vec<Option<FileVersion>> {
 
 /// Returns whether a file that this process read as root has changed, and only root can read it.
 pub(crate) fn needs_root() -> bool {
-    let paths: Vec<_> =
-        files().iter().filter(|(_, kept)| kept.is_some()).map(|(path, _)| path.clone()).collect();
-    paths
-        .iter()
-        .any(|path| read(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied))
+    kept_paths().iter().any(|path| is_denied(read(path)))
+}
+
+/// Returns the files that this process read as root from directories that only root can list, sorted by path.
+pub(crate) fn unlisted_files() -> impl Iterator<Item = PathBuf> {
+    kept_paths()
+        .into_iter()
+        .filter(|path| is_denied(access(parent_of(path), Access::READ_OK).map_err(io::Error::from)))
+}
+
+fn kept_paths() -> Vec<PathBuf> {
+    files().iter().filter(|(_, kept)| kept.is_some()).map(|(path, _)| path.clone()).collect()
+}
+
+fn is_denied<T>(result: io::Result<T>) -> bool {
+    result.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }

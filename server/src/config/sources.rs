@@ -178,8 +178,14 @@ fn glob_paths(pattern: &str) -> Vec<PathBuf> {
         pattern = pattern.replace("**", "*");
     }
     Path::new(&pattern).parent().into_iter().for_each(input_files::watch_directory);
-    let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
-    glob::glob_with(&pattern, options).into_iter().flatten().flatten().collect()
+    let options = MatchOptions {
+        require_literal_leading_dot: true,
+        require_literal_separator: true,
+        case_sensitive: true,
+    };
+    let unlisted = input_files::unlisted_files()
+        .filter(|path| Pattern::new(&pattern).is_ok_and(|it| it.matches_path_with(path, options)));
+    glob::glob_with(&pattern, options).into_iter().flatten().flatten().chain(unlisted).collect()
 }
 
 fn unreadable(path: &str, source: io::Error) -> ConfigError {

@@ -20,7 +20,7 @@ use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{DirWatcher, GRACE};
 use super::{SystemClock, fill_entropy, platform, sync_thread};
-use crate::private_files::{DIRECTORY_MODE, inherit_owner, private_file};
+use crate::private_files::{DIRECTORY_MODE, inherit_owner, parent_of, private_file};
 
 /// A data directory on the file system.
 #[derive(Debug)]
@@ -88,9 +88,14 @@ impl FileDisk {
         let path = Path::new(directory);
         let to_error = |source| DirectoryError::Unwritable { dir: directory.to_owned(), source };
         create_dir_durably(path, DIRECTORY_MODE).map_err(to_error)?;
-        let lock = private_file().create(true).truncate(false).open(path.join(LOCK_FILE));
+        let lock_path = path.join(LOCK_FILE);
+        let lock = match private_file().create_new(true).open(&lock_path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                private_file().open(&lock_path)
+            }
+            created => created.inspect(|_| inherit_owner(&lock_path)),
+        };
         let lock = lock.map_err(to_error)?;
-        inherit_owner(&path.join(LOCK_FILE));
         Self::locked(path, Some(lock), true, to_error)
     }
 
@@ -217,8 +222,7 @@ pub(super) fn create_dir_durably(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let parent = path.parent().filter(|parent_dir| !parent_dir.as_os_str().is_empty());
-    let parent_dir = parent.unwrap_or_else(|| Path::new("."));
+    let parent_dir = parent_of(path);
     create_dir_durably(parent_dir, 0o777)?;
     match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),

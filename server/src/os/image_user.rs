@@ -57,8 +57,9 @@ pub fn drop_root() -> Result<(), DropRootError> {
 
 fn change_owners(config: &Config) -> io::Result<()> {
     let (path, names) = (Path::new(&config.dir), config.file_names());
-    if !config.persistence.is_off() && path.parent().is_some_and(|parent| open_path(parent).is_ok())
-    {
+    // After `..`, the rest of the path could lead through a link.
+    let existing = path.ancestors().find(|it| it.ends_with("..") || it.symlink_metadata().is_ok());
+    if !config.persistence.is_off() && existing.is_some_and(|it| open_path(it).is_ok()) {
         create_dir_durably(path, DIRECTORY_MODE)?;
     }
     if !path.exists() {
@@ -71,7 +72,10 @@ fn change_owners(config: &Config) -> io::Result<()> {
     let dir = open_path(path)?;
     let outputs = [&config.logs.file, &config.pidfile, &config.unixsocket, &config.aclfile];
     let outputs: Vec<_> = outputs.into_iter().flat_map(std::path::absolute).collect();
+    let is_inside = Path::new(&names.aof_dir).file_name().is_some_and(|it| *it == *names.aof_dir);
     let append_only = open_directory(&dir, names.aof_dir.as_ref())
+        .ok()
+        .filter(|_| is_inside)
         .map_or(Ok(()), |inner| change_owners_in(&inner, |name| name.starts_with(&names.aof)));
     let is_selected = |name: &str| {
         let original = name.trim_end_matches(REPLACED_SUFFIX);

@@ -569,7 +569,7 @@ def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(pa
     expect(page.locator("#status")).to_have_text("Degraded")
     expect(page.locator(f"#node-{second_id}")).to_contain_text("Down")
     expect(page.locator("#tolerated")).to_have_text("0")
-    # Both remaining nodes have this warning, although the console reaches only one of them.
+    # Both remaining nodes have this warning, and the console lists it once.
     expect(page.locator("#problems p", has_text="Start the nodes that are down")).to_have_count(1)
     expect(page.locator(".events li").first).to_contain_text(f"Node {leader} leads term")
 

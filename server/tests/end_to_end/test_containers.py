@@ -62,7 +62,7 @@ command: >
 """
 UPGRADE = """\
 export COMPOSE_PROJECT_NAME=ai-launchpad COMPOSE_FILE=docker-compose.cluster.yml
-for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node || break; done
+(for node in redis-1 redis-2 redis-3; do docker compose up --detach --no-deps --wait $node || exit; done)
 """
 
 
@@ -262,6 +262,7 @@ def assert_configured_and_running_as(container, user_id):
         pytest.param("--read-only", "redis-server --maxclients 77", id="read_only_root"),
         pytest.param("", "sh -c 'redis-server --maxclients 77'", id="shell"),
         pytest.param("-v $(pwd)/new:/data", "sh -c 'redis-server --maxclients 77; exit'", id="new_host_directory"),
+        pytest.param("", "--dir /var/lib/redis/new --maxclients 77", id="missing_directories"),
         pytest.param("--cap-drop ALL --user 999:1000", "--maxclients 77", id="no_capabilities"),
         pytest.param("--cap-drop ALL --cap-add SETUID --cap-add SETGID --cap-add DAC_OVERRIDE", "--maxclients 77", id="no_chown"),
         pytest.param("", "sh -c 'echo maxclients 77 > /etc/redis.conf; exec redis-server /etc/redis.conf'", id="file_of_root"),
@@ -296,10 +297,18 @@ def test_only_the_files_of_redis_get_a_new_owner(tools, require):
     assert {path.stat().st_uid for path in others} == {0}
 
 
+@pytest.mark.parametrize("name", ["..", "/etc"])
+def test_append_only_directory_outside_the_data_directory_keeps_its_owner(name):
+    container = start_container("", f"--appenddirname {name}")
+    assert shell(f"docker exec {container} stat -c %u / /etc").split() == ["0", "0"]
+
+
 def test_secrets_are_read_before_the_rights_are_dropped():
     shell("umask 077; mkdir secrets; cd secrets; echo hunter2 > password; openssl req -x509 -nodes -subj /CN=a -keyout key -out crt")
-    tls = "--tls-port 6380 --tls-cert-file /secrets/crt --tls-key-file /secrets/key --tls-auth-clients no"
-    container = start_container("-v $(pwd)/secrets:/secrets:ro -e REDIS_PASSWORD_FILE=/secrets/password", f"--maxclients 77 {tls}")
+    tls = "--tls-port 6380 --tls-cert-file /secrets/crt --tls-key-file /secrets/key --tls-auth-clients optional"
+    shell("cd secrets; mkdir ca; cp crt ca; echo maxclients 77 > limits.conf")
+    directories = "--tls-ca-cert-dir /secrets/ca --include '/secrets/*.conf'"
+    container = start_container("-v $(pwd)/secrets:/secrets:ro -e REDIS_PASSWORD_FILE=/secrets/password", f"{tls} {directories}")
     assert_configured_and_running_as(container, 999)
     assert "NOAUTH" in output_of(f"docker exec -e REDIS_PASSWORD_FILE= {container} redis-cli -p 6380 --tls --insecure get key")
 

@@ -215,6 +215,11 @@ fn files_in(directory: &str) -> std::io::Result<Vec<PathBuf>> {
     if directory.is_empty() {
         return Ok(Vec::new());
     }
+    let is_inside = |path: &PathBuf| path.parent() == Some(directory.as_ref());
+    let unlisted: Vec<_> = input_files::unlisted_files().filter(is_inside).collect();
+    if !unlisted.is_empty() {
+        return Ok(unlisted);
+    }
     let all = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
     let mut files: Vec<PathBuf> =
         all.into_iter().map(|entry| entry.path()).filter(|path| path.is_file()).collect();

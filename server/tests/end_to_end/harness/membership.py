@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import random
+import re
 import subprocess
 import threading
 import time
@@ -101,8 +102,8 @@ class ChangingCluster:
         """Runs `steadfast cluster` against the node `via` or a member that stays. Returns the exit status and the output."""
         argv = [self._binary, "cluster", "-p", (via or self.staying()[-1]).port, *arguments]
         result = subprocess.run(list(map(str, argv)), capture_output=True, text=True, timeout=60, check=False)
-        # After a success, standard error has only the progress.
-        return result.returncode, (result.stdout + (result.stderr if result.returncode else "")).strip()
+        errors = re.sub(r"(?m)^.*node \d+ is (a member\. Waiting until|catching up).*\n", "", result.stderr)  # without the progress
+        return result.returncode, (result.stdout + errors).strip()
 
     def assert_accepted(self, *arguments, via=None):
         """Asserts that the tool succeeds. Returns its output."""

@@ -2,8 +2,8 @@
 
 import binascii
 import contextlib
-import json
 import itertools
+import json
 import string
 import subprocess
 

@@ -105,12 +105,13 @@ fn add_learner(args: &NodeArgs, new: &Member, options: &[&str]) -> Result<(), Cl
 fn wait_until_serving(args: &NodeArgs, id: u64, is_learner: bool) -> Result<String, ClusterError> {
     let progress =
         Progress::start(&format!("node {id} is catching up"), Unit::Items("entries"), None);
-    progress
-        .notice(format_args!("node {id} was added as a learner. Waiting until it serves clients"));
+    progress.notice(format_args!("node {id} is a member. Waiting until it serves clients"));
     let mut reason = String::new();
     for () in polls(CATCH_UP_TIMEOUT) {
         reason = match discovery::leader(args).map(|leader| leader.report) {
             Err(error) => error.to_string(),
+            // A new leader may not have applied the addition yet.
+            Ok(report) if is_removed(&report, id) => "the leader does not list it".to_owned(),
             Ok(report) => {
                 let status = report.status_of(id);
                 progress.set_total(report.node.applied);
