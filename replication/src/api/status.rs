@@ -28,6 +28,7 @@ pub struct Status {
     last_index: AtomicU64,
     snapshot_index: AtomicU64,
     snapshot_bytes: AtomicU64,
+    incoming_snapshot_percent: AtomicU64,
     log_bytes: AtomicU64,
     last_save_ms: AtomicU64,
     checked_index: AtomicU64,
@@ -101,6 +102,8 @@ impl Status {
         snapshot_index, set_snapshot_index;
         /// Size of the newest durable snapshot, in bytes.
         snapshot_bytes, set_snapshot_bytes;
+        /// How much of a peer's snapshot has arrived, from 1 to 100; 0 if none is being received.
+        incoming_snapshot_percent, set_incoming_snapshot_percent;
         /// Bytes of the log since the last snapshot.
         log_bytes, set_log_bytes;
         /// Unix time in milliseconds at which the last snapshot became durable; 0 if none was saved

@@ -55,6 +55,7 @@ impl RunningDriver {
         status.set_last_index(raft.last_index());
         status.set_snapshot_index(raft.snapshot_index());
         status.set_snapshot_bytes(raft.snapshot_bytes());
+        status.set_incoming_snapshot_percent(self.links.incoming_snapshot_percent());
         status.set_log_bytes(node.log_bytes());
         status.set_checked_index(node.checked_index());
         status.set_saving(node.is_taking_snapshot());

@@ -61,7 +61,7 @@ pub(super) fn with_extra_flags(
 ) -> Result<Vec<ConfigLine>, ConfigError> {
     for variable in FLAG_VARIABLES {
         let mut extra = flags_in(variable, config_file, environment)?;
-        extra.retain(|line| !flags.iter().any(|flag| has_same_subject(line, flag)));
+        extra.retain(|line| !flags.iter().any(|flag| replaces(flag, line)));
         flags.splice(..0, extra);
     }
     Ok(flags)
@@ -72,9 +72,13 @@ pub(super) fn is_extra_flag(line: &ConfigLine) -> bool {
     FLAG_VARIABLES.iter().any(|variable| line.location.starts_with(variable))
 }
 
-/// Returns whether two lines have the same name and first argument, such as the name of a user.
-fn has_same_subject(one: &ConfigLine, other: &ConfigLine) -> bool {
-    one.name == other.name && one.args.first() == other.args.first()
+/// Returns whether `flag` has the name and the first argument of `line`, such as the name of a user. A shell
+/// may have changed the other arguments, but it does not add `nopass`.
+fn replaces(flag: &ConfigLine, line: &ConfigLine) -> bool {
+    let is_open = |it: &ConfigLine| it.args.iter().any(|arg| arg.to_lowercase().contains("nopass"));
+    flag.name == line.name
+        && flag.args.first() == line.args.first()
+        && (is_open(line) || !is_open(flag))
 }
 
 /// Returns the password that the environment gives a node, which is empty if there is none.
@@ -169,6 +173,13 @@ mod tests {
         let other_user = load(&[("REDIS_ARGS", flags)], "/dev/null --user ann on");
         assert_eq!(other_user.unwrap().user_lines.len(), 2);
         assert!(load(&[("REDIS_ARGS", flags)], "").unwrap_err().contains("REDIS_ARGS"));
+    }
+
+    #[test]
+    fn command_line_cannot_remove_the_password_of_a_user_in_a_variable() {
+        let variables = [("REDIS_ARGS", "--user default on '>secret'")];
+        assert!(load(&variables, "--user default on >secret").is_ok());
+        assert!(load(&variables, "--user default on nopass").is_err());
     }
 
     #[test]

@@ -116,6 +116,10 @@ pub enum ValidationError {
     ClusterWithoutNodeId,
     #[error("--node-id needs --cluster: a standalone node always has id 1")]
     NodeIdWithoutCluster,
+    #[error(
+        "maxmemory must be 0 or at least 100k on a cluster member, but is {0} bytes. Check the unit"
+    )]
+    MaxmemoryTooSmall(u64),
     #[error("--cluster lists the same node id twice")]
     DuplicateId,
     #[error("--cluster lists the same address twice")]

@@ -14,6 +14,9 @@ use super::secret::Secret;
 use super::sources::{DirectiveCollector, absolute};
 use super::{Config, ConfigSources, cluster_secret, fsync};
 
+/// A smaller `maxmemory`, in bytes, would let a missing unit on one member empty the whole cache.
+const MEMBER_MAXMEMORY_MIN: u64 = 100_000;
+
 /// The result of loading the configuration.
 #[derive(Debug)]
 pub struct LoadedConfig {
@@ -88,6 +91,10 @@ impl Config {
         }
         if config.members.is_empty() && config.node_id != 1 {
             return Err(ValidationError::NodeIdWithoutCluster.into());
+        }
+        let maxmemory = config.replicated_settings().maxmemory();
+        if !config.members.is_empty() && (1..MEMBER_MAXMEMORY_MIN).contains(&maxmemory) {
+            return Err(ValidationError::MaxmemoryTooSmall(maxmemory).into());
         }
         config.persistence.decide(!config.members.is_empty());
         config.cluster_secret = cluster_secret::read(

@@ -529,6 +529,14 @@ mod tests {
         }
     }
 
+    #[test]
+    fn member_refuses_a_maxmemory_that_lacks_its_unit() {
+        let args =
+            ["--maxmemory", "256", "--node-id", "1", "--cluster", "1=a:1"].map(str::to_owned);
+        assert!(Config::load(&args, &|_| None).unwrap_err().to_string().contains("Check the unit"));
+        assert!(Config::load(&args[..2], &|_| None).is_ok());
+    }
+
     /// An empty record is distinct from a missing record.
     #[test]
     fn record_round_trips() {

@@ -65,7 +65,21 @@ pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
         _ if !lifecycle.has_started() && !waiting.is_empty() => {
             Severity::Error.problem("waiting", waiting)
         }
-        StateHealth::Healthy => return progress_problem(node).or_else(|| routine_step(node)),
+        StateHealth::Healthy => {
+            let problem = progress_problem(node).or_else(|| routine_step(node))?;
+            snapshot_transfer(node).unwrap_or(problem)
+        }
+    })
+}
+
+/// Describes the snapshot that this node is receiving, unless it has another reason to be behind.
+fn snapshot_transfer(node: NodeView<'_>) -> Option<Problem> {
+    let (percent, progress) = (node.status().incoming_snapshot_percent(), node.status().progress());
+    let is_only_behind =
+        progress.unavailability.map_or(!progress.awaits_disk, |it| it == Unavailability::Behind);
+    (percent > 0 && is_only_behind).then(|| {
+        let message = format!("this node has received {percent}% of a snapshot from another node");
+        Severity::Notice.problem("loading", message)
     })
 }
 

@@ -169,14 +169,7 @@ impl Startup {
     /// starts serving the importer. The start record is not updated yet, because the flags must be
     /// applied again after the import to override any settings and users from the imported file.
     fn prepare_import(&mut self, replica: &mut Replica, front: &mut Frontend) {
-        let previous = start_record_of(replica, replica.node_id());
-        let (configured, kind) = (front.env.configured(), start_kind(front, previous.is_some()));
-        let mut changes = configured.changes(
-            &kind,
-            &previous.unwrap_or_default(),
-            &other_records(replica),
-            &replicated_values(replica),
-        );
+        let mut changes = due_changes(replica, front);
         changes.retain(|name, _| AclPart::from_name(name.as_bytes()).is_none());
         // Propose at most one request. `databases` keeps its old value if a higher-numbered
         // database holds keys, so retrying would loop forever.
@@ -197,12 +190,7 @@ impl Startup {
             Some(previous) => *previous == record,
             None => front.env.config().members.is_empty() && record.is_empty(),
         };
-        let mut changes = configured.changes(
-            &kind,
-            &previous.unwrap_or_default(),
-            &other_records(replica),
-            &replicated_values(replica),
-        );
+        let mut changes = due_changes(replica, front);
         if self.shared_changes == SharedChanges::Applied {
             changes.clear(); // any difference comes from a later change
         }
@@ -287,9 +275,14 @@ fn start_kind(front: &Frontend, has_record: bool) -> StartKind {
     }
 }
 
-fn other_records(replica: &Replica) -> Vec<StartRecord> {
+/// Returns the values of the flags and files that this start applies.
+fn due_changes(replica: &Replica, front: &Frontend) -> ReplicatedValues {
+    let previous = start_record_of(replica, replica.node_id());
+    let kind = start_kind(front, previous.is_some());
     let others = replica.status().members().into_iter().filter(|it| it.id != replica.node_id());
-    others.filter_map(|member| start_record_of(replica, member.id)).collect()
+    let others: Vec<_> = others.filter_map(|member| start_record_of(replica, member.id)).collect();
+    let current = replicated_values(replica);
+    front.env.configured().changes(&kind, &previous.unwrap_or_default(), &others, &current)
 }
 
 fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {

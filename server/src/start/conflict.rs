@@ -47,7 +47,8 @@ pub(super) fn replacement_files(
     let may_be_archived = |path: &PathBuf| {
         origin != Origin::Original && (status.is_some() || File::open(path).is_ok_and(is_from_save))
     };
-    let foreign = rdb.as_ref().filter(|path| is_unknown && !may_be_archived(path));
+    let foreign =
+        rdb.as_ref().filter(|path| is_unknown && has_content(path) && !may_be_archived(path));
     let append_only = newer_append_only(config, known);
     if let Some(path) =
         foreign.filter(|path| append_only.is_none() && will_set_aside(config, disk, path))
@@ -80,6 +81,11 @@ pub(super) fn replacement_files(
     }
     record_skipped(config, known);
     Ok(None)
+}
+
+/// A shell creates an empty file before the backup that is redirected to it has begun.
+fn has_content(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0)
 }
 
 fn replaces_data(config: &Config) -> bool {
@@ -117,7 +123,7 @@ pub(super) fn next_conflict(
 ) -> Option<String> {
     let name = config.persistence.rdb_name();
     let path = known.dir().join(name);
-    let is_conflict = path.is_file()
+    let is_conflict = has_content(&path)
         && matches!(known.rdb_status(name), None | Some(FileStatus::Replaced))
         && config.import_redis != ImportMode::No
         && !will_set_aside(config, disk, &path);
@@ -191,7 +197,7 @@ pub(super) fn unimported_files(
     let is_new = |(_, status): &(PathBuf, Option<FileStatus>)| {
         matches!(status, None | Some(FileStatus::Pending))
     };
-    match (rdb.is_file() && !is_imported, known.append_only_files(names).iter().any(is_new)) {
+    match (has_content(&rdb) && !is_imported, known.append_only_files(names).iter().any(is_new)) {
         (true, false) => Ok(Some(RedisFiles::rdb(&rdb))),
         (false, true) => RedisFiles::append_only(known.dir(), names),
         _ => RedisFiles::find_in(known.dir(), names),

@@ -156,7 +156,7 @@ impl Monitor {
         check_secret("shard", &now.shard.secret, &next.shard.secret)?;
         let conflict = self
             .rdb_directory
-            .with_known_files(|known| conflict::next_conflict(&next, disk, known));
+            .read_known_files(|known| conflict::next_conflict(&next, disk, known));
         conflict.filter(|_| !inputs.is_importing).map_or(Ok(()), |text| Err(text.into()))
     }
 }

@@ -107,6 +107,16 @@ impl SnapshotReceiver {
         self.sink.as_ref().map(|sink| sink.partial.clone())
     }
 
+    fn percent(&self) -> u64 {
+        match &self.sink {
+            _ if !self.is_open => 0,
+            Some(SnapshotSink { partial, .. }) => {
+                (100 * partial.received_bytes / partial.bytes.max(1)).clamp(1, 100)
+            }
+            None => 100, // the log writer is verifying it
+        }
+    }
+
     /// Resumes or starts a transfer from the leader of `term`. Returns the stream's number and, for
     /// a new transfer, the request for the log writer.
     fn open(
@@ -234,6 +244,11 @@ impl Links {
         });
         transfers.newest.insert(to, task).iter().for_each(AbortHandle::abort);
         true
+    }
+
+    /// Returns how much of a snapshot has arrived, from 1 to 100, or 0 if none is being received.
+    pub fn incoming_snapshot_percent(&self) -> u64 {
+        self.shared.incoming_snapshot.borrow().percent()
     }
 
     /// Discards a partial snapshot that the local commit index has made obsolete.
@@ -452,4 +467,22 @@ async fn transfer(
         return Err(invalid("the peer received all of it, but it does not match its checksum"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_open_stream_has_a_percentage() {
+        let mut receiver = SnapshotReceiver::default();
+        let meta = SnapshotMeta { bytes: 8, ..SnapshotMeta::default() };
+        let (stream, _incoming) = receiver.open(1, &meta, 0).unwrap();
+        assert_eq!(receiver.percent(), 1);
+        let parts = receiver.sink(stream).unwrap().channel_if_incomplete().unwrap();
+        receiver.add(stream, parts.try_reserve().unwrap(), Bytes::from_static(b"ab")).unwrap();
+        assert_eq!(receiver.percent(), 25);
+        receiver.close(stream);
+        assert_eq!(receiver.percent(), 0);
+    }
 }

@@ -42,7 +42,12 @@ fn restored_dump_requires_operator_decision() {
     for (file, value) in [(earlier, "earlier"), (bare_rdb(&one), &*one), (bare_rdb(&two), &*two)] {
         node.kill();
         write_with_mtime(&dump, &file, yesterday());
-        if value != "earlier" {
+        if value == "earlier" {
+            node.restart();
+            assert_replies(&mut node.client(), &[("GET key", "damaged")]);
+            node.kill();
+            fs::rename(dir.path().join("dump.rdb.not-loaded-1"), &dump).expect("it was set aside");
+        } else {
             let error = node.restart_error();
             for part in ["dump.rdb", "--import-redis newer", "--import-redis no"] {
                 assert!(error.contains(part), "{error}");

@@ -151,3 +151,43 @@ fn member_that_restarts_alone_is_critical() {
     cluster.nodes[0].restart();
     wait_for_status(&cluster.nodes[0], &["-a", "secret"], 2, "Start the nodes that are down");
 }
+
+#[test]
+fn flags_for_one_start_are_noted() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--reapply-config", "--import-redis", "newer"]);
+    for flag in ["--reapply-config", "--import-redis newer"] {
+        wait_for_status(&node, &[], 0, &format!("{flag} turns off a safety check"));
+    }
+}
+
+#[test]
+fn incomplete_growth_is_noted() {
+    let dir = TempDir::new();
+    let secret = dir.path().join("secret").display().to_string();
+    fs::write(&secret, "the secret of this cluster").unwrap();
+    let [first, second] = [1, 2].map(|id| format!("{id}=127.0.0.1:{}", free_port()));
+    let start = |id: &str, flags: &[&str]| {
+        let common = ["--node-id", id, "--cluster-secret-file", &secret];
+        Node::start(&dir.path().join(id), &[&common, flags].concat())
+    };
+    let nodes = [start("1", &["--cluster", &first]), start("2", &["--cluster", &second, "--join"])];
+    wait_until_healthy(&nodes[0]);
+    let added = steadfast(&["cluster", "add", &second, "-p", &nodes[0].port.to_string()]).output();
+    assert!(added.unwrap().status.success());
+    for note in ["--cluster does not list all members", "a cluster with two voters"] {
+        wait_for_status(&nodes[0], &[], 0, note);
+    }
+}
+
+/// `redis-cli --rdb - > dump.rdb` leaves such a file if it fails.
+#[test]
+fn empty_dump_does_not_stop_a_restart() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    query(&mut node.client(), "SET key kept");
+    fs::write(dir.path().join("dump.rdb"), "").unwrap();
+    node.kill_and_restart_with(&[]);
+    assert_eq!(query(&mut node.client(), "GET key"), "kept");
+    wait_until_healthy(&node);
+}

@@ -24,7 +24,11 @@ const SYNC_EVERY_BYTES: usize = 1 << 20;
 /// The directory that holds RDB files. The initial import and all saves use clones of the same
 /// handle.
 #[derive(Debug, Clone)]
-pub struct RdbDirectory(Arc<Mutex<DirectoryState>>);
+pub struct RdbDirectory {
+    state: Arc<Mutex<DirectoryState>>,
+    /// Serializes changes to the files, such as saves. Lock it before `state`.
+    writing: Arc<Mutex<()>>,
+}
 
 #[derive(Debug)]
 struct DirectoryState {
@@ -92,16 +96,23 @@ impl RdbDirectory {
     /// a node without persistence.
     pub fn new(dir: &str, handle: Option<File>) -> Self {
         let known = KnownFiles::read(Path::new(dir), handle);
-        Self(Arc::new(Mutex::new(DirectoryState { known, last_saved: None })))
+        let state = Arc::new(Mutex::new(DirectoryState { known, last_saved: None }));
+        Self { state, writing: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, DirectoryState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `work` with the list of known files.
+    /// Calls `work` with the list of known files, once no save is running.
     pub(crate) fn with_known_files<T>(&self, work: impl FnOnce(&mut KnownFiles) -> T) -> T {
+        let _writing = self.writing.lock();
         work(&mut self.lock().known)
+    }
+
+    /// Calls `work` with the list of known files, even during a save.
+    pub(crate) fn read_known_files<T>(&self, work: impl FnOnce(&KnownFiles) -> T) -> T {
+        work(&self.lock().known)
     }
 
     /// Returns the version of the file `name`, unless it is missing or this process has saved it.
@@ -119,13 +130,14 @@ impl RdbDirectory {
         request: &SaveRequest,
         snapshot: mpsc::Receiver<Bytes>,
     ) -> Result<(), SaveError> {
-        let mut directory = self.lock();
-        let dir = directory.known.dir().to_owned();
-        directory.suffix_for_copy(request)?; // fails before any work is done
+        let _writing = self.writing.lock();
+        let dir = self.lock().known.dir().to_owned();
+        self.lock().suffix_for_copy(request)?; // fails before any work is done
         create_private_directory(&dir)?; // a node without persistence has not created it
         // Files that end in `.part` are removed at startup.
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {
+            let mut directory = self.lock();
             if let Some(suffix) = directory.suffix_for_copy(request)? {
                 let path = dir.join(&request.name);
                 let preserved = preserve_file(&path, suffix)?;
@@ -236,5 +248,33 @@ impl Write for SyncingWriter {
     fn flush(&mut self) -> io::Result<()> {
         self.unsynced = 0;
         self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_can_be_checked_during_a_save() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = RdbDirectory::new(dir.path().to_str().unwrap(), None);
+        let request = SaveRequest {
+            name: "dump.rdb".to_owned(),
+            compatibility: RdbCompatibility::Redis74,
+            free_bytes_min: 0,
+            keeps_unknown_file: false,
+        };
+        std::thread::scope(|scope| {
+            let (chunks, snapshot) = mpsc::channel(1);
+            let save = scope.spawn(|| directory.save(&request, snapshot));
+            while fs::read_dir(&dir).unwrap().next().is_none() {
+                assert!(!save.is_finished());
+                std::thread::yield_now();
+            }
+            assert!(directory.state.try_lock().is_ok());
+            drop(chunks);
+            assert!(save.join().unwrap().is_err());
+        });
     }
 }
