@@ -9,6 +9,7 @@ use nix::unistd::{setgid, setuid};
 use rustix::fs::{
     AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fchown, fstat, openat, statat,
 };
+use rustix::process::umask;
 
 use super::disk::create_dir_durably;
 use super::error::DropRootError;
@@ -60,7 +61,11 @@ fn change_owners(config: &Config) -> io::Result<()> {
     // After `..`, the rest of the path could lead through a link.
     let existing = path.ancestors().find(|it| it.ends_with("..") || it.symlink_metadata().is_ok());
     if !config.persistence.is_off() && existing.is_some_and(|it| open_path(it).is_ok()) {
-        create_dir_durably(path, DIRECTORY_MODE)?;
+        // The entry point's umask would keep the user out of the new parents.
+        let private = umask(Mode::WGRP | Mode::WOTH);
+        let created = create_dir_durably(path, DIRECTORY_MODE);
+        umask(private);
+        created?;
     }
     if !path.exists() {
         return Ok(());

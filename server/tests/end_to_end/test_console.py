@@ -312,7 +312,7 @@ def test_locks_queues_and_consumer_groups(page, console):
         client.xadd("orders", {"n": 1})
     client.xreadgroup("billing", "one", {"orders": ">"}, count=2)
     open_console(page, f"{console.url}/locks")
-    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1", "Release"])
+    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1", ""])  # read-only
     expect(cells(page, "jobs:mail")).to_have_text(["3", "0", "1", "2"])
     expect(cells(page, "jobs:empty")).to_have_text(["0", "1", "0", "0"])
     expect(cells(page, "orders")).to_have_text(["billing", "3", "1", "0", "2"])
