@@ -122,7 +122,9 @@ class Move:
         def ended():
             with contextlib.suppress(ConnectionError):
                 source = Progress(self._source.leader())
-                return not source.is_moving and source
+                # A new leader may not have applied the start of the move yet.
+                has_outcome = source.error or self._slot not in slots_between(source.bounds)
+                return not source.is_moving and has_outcome and source
             return None
 
         source = wait_until("the move has ended", ended, interval=0.05)
