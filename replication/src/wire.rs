@@ -254,6 +254,7 @@ pub struct NodeSummary {
 
 /// The state of a node, which it sends to all peers several times a second.
 #[derive(Clone, PartialEq, prost::Message)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct ProgressReport {
     /// How long the sender has been running, in milliseconds.
     #[prost(uint64, tag = "1")]
@@ -282,6 +283,9 @@ pub struct ProgressReport {
     /// The last index that the sender has applied.
     #[prost(uint64, tag = "9")]
     pub applied_index: u64,
+    /// Whether the sender's disk is full.
+    #[prost(bool, tag = "10")]
+    pub is_disk_full: bool,
 }
 
 /// Confirms the latest `ProgressReport` of a node, and tells it which of its proposals are committed.

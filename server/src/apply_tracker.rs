@@ -1,9 +1,10 @@
-//! Records which request the event loop is applying, and which results clients may have seen.
+//! Records which request the event loop is applying, and proves that no client has seen its result.
 //!
 //! The record is a few atomic words that outlive the process (`os/apply_record.rs`). The watchdog
 //! thread reads them to report a request that does not finish. The next process reads them to
 //! recover from a request that kills the node (docs/decisions/crash-loops.md), and to tell its
-//! downtime from a step of the wall clock. A process can be killed between any two stores.
+//! downtime from a step of the wall clock. A process can be killed between any two stores, and each
+//! store since the last sync can be lost.
 
 use std::cell::Cell;
 use std::fmt;
@@ -28,20 +29,26 @@ const USER_BYTES_MAX: usize = 64;
 /// Likewise, a request number of 0 means no request, and a user length of 0 means no user. The file
 /// has the same layout, with each word in little-endian order.
 const INDEX: usize = 0;
+/// The request's number in the lower half, and its mark or 0 in the upper half.
 const REQUEST: usize = 1;
-const USER_LENGTH: usize = 2;
-const COMMAND: usize = 3;
+/// The seed of a mark. It depends on the run, and on whether the node applies the entry for the first time.
+const MARK_SEED: usize = 2;
+/// The number of repeated deaths since the node last served.
+const REPEATED_DEATHS: usize = 3;
+const USER_LENGTH: usize = 4;
+const COMMAND: usize = 5;
 const USER: usize = COMMAND + name::ENCODED_BYTES / 8;
 /// The index and number of the last request in which a process has died since the node last served.
 const DIED_IN: usize = USER + USER_BYTES_MAX / 8;
-/// The index and number of the first request whose result no client has seen, apart from the
-/// results of the entry that is being applied.
+/// Until the node serves, the index and number of the request that its last serving process left marked.
 const UNSEEN_FROM: usize = DIED_IN + 2;
-/// The checksum of `UNSEEN_FROM`. It also tells whether the process was serving clients.
+/// The checksum of `UNSEEN_FROM`.
 const CHECKSUM: usize = UNSEEN_FROM + 2;
 /// The three fields of a [`LogTimeReading`], and their checksum.
 const LOG_TIME: usize = CHECKSUM + 1;
 const WORDS: usize = LOG_TIME + 4;
+const NUMBER_MASK: u64 = u32::MAX as u64;
+const NO_REQUEST: RequestPosition = RequestPosition { index: 0, number: 0 };
 
 /// The shortest time between two stored readings of log time.
 const READING_INTERVAL_MS: u64 = 100;
@@ -63,7 +70,7 @@ impl ApplyRecord {
     }
 
     fn request_at(&self, word: usize) -> Option<RequestPosition> {
-        let (index, number) = (self.get(word), self.get(word + 1));
+        let (index, number) = (self.get(word), self.get(word + 1) & NUMBER_MASK);
         (index > 0 && number > 0).then_some(RequestPosition { index, number })
     }
 
@@ -92,6 +99,26 @@ impl ApplyRecord {
         self.set(USER_LENGTH, length as u64);
     }
 
+    /// Returns the request that is running, if there is one.
+    pub(crate) fn running_request(&self) -> Option<RequestPosition> {
+        self.request_at(INDEX)
+    }
+
+    /// Marks the running request as unanswered, because it may kill the process. Only a marked request
+    /// can be cancelled, and it costs a sync if it finishes. Any thread or signal handler may call this.
+    pub fn mark(&self) {
+        let Some(request) = self.running_request() else { return };
+        let (old, new) = (request.number.to_le(), marked(self.get(MARK_SEED), request).to_le());
+        // This fails if the request has finished, or already has a mark.
+        let _ = self.0[REQUEST].compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed);
+    }
+
+    /// Sets the number of the running request. Returns whether the previous one had a mark.
+    #[inline]
+    fn replace_request(&self, number: u64) -> bool {
+        u64::from_le(self.0[REQUEST].swap(number.to_le(), Ordering::AcqRel)) > NUMBER_MASK
+    }
+
     /// Returns the request in which the last two processes have ended, according to a stored record.
     pub(crate) fn repeated_death(stored: &[u8]) -> Option<RequestPosition> {
         let record = Self::default();
@@ -104,6 +131,17 @@ impl ApplyRecord {
         let words = (0..WORDS).map(|word| self.get(word));
         ApplyPosition::decode(&words.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
     }
+}
+
+/// Returns the word `REQUEST` of a marked request. The mark is a checksum, so it fits no other request.
+fn marked(seed: u64, RequestPosition { index, number }: RequestPosition) -> u64 {
+    (xxh3_64([seed, index, number].map(u64::to_le_bytes).as_flattened()) | 1) << 32 | number
+}
+
+/// The real or simulated file that holds an [`ApplyRecord`].
+pub trait RecordFile: Deref<Target = ApplyRecord> {
+    /// Makes the record durable. Ends the process if that fails.
+    fn sync(&self);
 }
 
 /// An entry that is being applied, and the request in it.
@@ -129,7 +167,7 @@ impl ApplyPosition {
         let number = |word| Some(u64::from_le_bytes(*from(word)?.first_chunk()?));
         let user = from(USER)?.get(..usize::try_from(number(USER_LENGTH)?).ok()?)?;
         let request = RunningRequest {
-            number: number(REQUEST)?,
+            number: number(REQUEST)? & NUMBER_MASK,
             command: name::decode(from(COMMAND)?.first_chunk()?).to_ascii_uppercase(),
             user: if user.is_empty() { DEFAULT } else { user }.to_vec(),
         };
@@ -183,7 +221,8 @@ pub struct ApplyTracker<R> {
     dir: PathBuf,
     /// The number of times that the node has started.
     run: Cell<u64>,
-    is_serving: Cell<bool>,
+    /// The `MARK_SEED` of new entries, once the node serves clients.
+    serving_seed: Cell<Option<u64>>,
     /// The highest index that the state has reached in this process.
     applied: Cell<u64>,
     /// The number of requests in the current entry that have started.
@@ -194,21 +233,17 @@ pub struct ApplyTracker<R> {
     ended_at: Cell<Option<ApplyPosition>>,
 }
 
-impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
+impl<R: RecordFile> ApplyTracker<R> {
     /// Creates a tracker for the data directory `dir`. `identity` must differ from that of the
-    /// previous process if the record may have lost any of that process's writes. If it is `None`,
-    /// no request is ever cancelled.
+    /// previous process if the file is a copy or the machine has restarted. If it is `None`, no request
+    /// is ever cancelled.
     pub fn new(record: R, identity: Option<u64>, dir: PathBuf) -> Self {
         Self {
             record,
-            identity: if is_injected(Canary::ApplyRecordAlwaysTrusted) {
-                Some(0)
-            } else {
-                identity
-            },
+            identity,
             dir,
             run: Cell::new(0),
-            is_serving: Cell::new(false),
+            serving_seed: Cell::new(None),
             applied: Cell::new(0),
             requests: Cell::new(0),
             next_reading_ms: Cell::new(0),
@@ -236,37 +271,49 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
             .then_some(LogTimeReading { monotonic_ms, log_time_ms, slack_ms })
     }
 
-    fn set_unseen_from(&self, request: RequestPosition) {
-        let words = [self.is_serving.get().into(), request.index, request.number];
-        let checksum = self.checksum(self.run.get(), words);
-        self.record.set_request(UNSEEN_FROM, request);
+    fn serving_seed_of(&self, run: u64) -> Option<u64> {
+        self.checksum(run, [0; 3])
+    }
+
+    fn unseen_checksum(&self, run: u64, request: RequestPosition) -> Option<u64> {
+        self.checksum(run, [1, request.index, request.number])
+    }
+
+    /// Passes a proof on to the next process, or withdraws it.
+    fn set_unseen_from(&self, request: Option<RequestPosition>) {
+        let checksum = request.and_then(|it| self.unseen_checksum(self.run.get(), it));
+        self.record.set_request(UNSEEN_FROM, request.unwrap_or(NO_REQUEST));
         self.record.set(CHECKSUM, checksum.unwrap_or(0));
     }
 
     /// Returns the first request whose result no earlier process has shown to a client, or `None` if
-    /// the record cannot be trusted.
+    /// the record does not prove that for any request.
     fn read_unseen_from(&self) -> Option<RequestPosition> {
         let (record, run) = (&self.record, self.run.get().checked_sub(1)?);
-        let stored = record.request_at(UNSEEN_FROM)?;
-        let matches = |is_serving: bool| {
-            let words = [is_serving.into(), stored.index, stored.number];
-            self.checksum(run, words) == Some(record.get(CHECKSUM))
+        let is_passed_on = |it: &_| self.unseen_checksum(run, *it) == Some(record.get(CHECKSUM));
+        let seed = if is_injected(Canary::MarkOfReplayCounts) {
+            record.get(MARK_SEED)
+        } else {
+            self.serving_seed_of(run)?
         };
-        if !matches(true) {
-            return matches(false).then_some(stored);
-        }
-        // During a long script, the replies to the earlier requests of its entry are sent.
-        let after_entry = || RequestPosition::after_entry(record.get(INDEX));
-        Some(stored.max(record.request_at(INDEX).unwrap_or_else(after_entry)))
+        let is_marked = |it: &_| marked(seed, *it) == record.get(REQUEST);
+        let passed_on = record.request_at(UNSEEN_FROM).filter(is_passed_on);
+        passed_on.or_else(|| record.running_request().filter(is_marked))
     }
 
-    /// Records that the state has reached `index`, before any client can read that state.
-    fn advance_to(&self, index: u64) {
-        let before = self.applied.replace(self.applied.get().max(index));
-        let index = if is_injected(Canary::ApplyRecordLags) { before } else { self.applied.get() };
-        if self.is_serving.get() {
-            self.set_unseen_from(RequestPosition::after_entry(index));
+    /// Ends the running request, before any client can see its result, and starts the request `number`.
+    #[inline]
+    fn start_request(&self, number: u64) {
+        if self.record.replace_request(number)
+            && self.serving_seed.get().is_some()
+            && !is_injected(Canary::MarkRemovalNotSynced)
+        {
+            self.record.sync();
         }
+    }
+
+    fn advance_to(&self, index: u64) {
+        self.applied.set(self.applied.get().max(index));
     }
 
     /// Logs where the previous process ended, and what happens next.
@@ -288,28 +335,29 @@ impl<R: Deref<Target = ApplyRecord>> ApplyTracker<R> {
     }
 }
 
-impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
+impl<R: RecordFile> Observer for ApplyTracker<R> {
     fn opened(&self, incarnation: u64) -> EarlierRuns {
         self.incarnation_raised(incarnation);
         let (record, unseen_from) = (&self.record, self.read_unseen_from());
-        let last = record.request_at(INDEX);
+        let last = record.running_request();
+        // Without a mark, the process was killed for another reason than its request.
+        let deaths =
+            last.zip(record.request_at(DIED_IN)).filter(|_| record.get(REQUEST) > NUMBER_MASK);
         // In a pipeline of expensive requests, memory does not always run out in the same one.
-        let deaths = last.zip(record.request_at(DIED_IN));
         let died_in = deaths.map(<[_; 2]>::from).filter(|[last, before]| {
             last == before || unseen_from.is_some_and(|unseen| unseen <= *last.min(before))
         });
         let log_time = self.read_log_time().inspect(|reading| self.set_log_time(*reading));
-        let earlier = EarlierRuns { died_in, unseen_from, log_time };
-        match unseen_from {
-            Some(request) => self.set_unseen_from(request),
-            None => record.set(UNSEEN_FROM, 0),
-        }
+        let holds = record.get(REPEATED_DEATHS);
+        let earlier = EarlierRuns { died_in, unseen_from, holds, log_time };
+        record.set(REPEATED_DEATHS, holds.saturating_add(died_in.is_some().into()));
+        self.set_unseen_from(unseen_from);
         last.into_iter().for_each(|request| record.set_request(DIED_IN, request));
         if let Some(position) = record.position() {
             self.report_end(&position, earlier);
             self.ended_at.set(Some(position));
         }
-        record.set_request(INDEX, RequestPosition { index: 0, number: 0 });
+        record.set_request(INDEX, NO_REQUEST);
         earlier
     }
 
@@ -326,14 +374,17 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
 
     fn applying(&self, index: u64) {
         self.requests.set(0);
+        // Clients may have seen the results of entries that are replayed, at startup or after a repair.
+        let seed = self.serving_seed.get().filter(|_| index > self.applied.get());
+        self.record.set(MARK_SEED, seed.unwrap_or(0));
         self.record.set(INDEX, index);
     }
 
     fn running(&self, request: Option<&Request<'_>>) {
         let record = &*self.record;
-        let Some(request) = request else { return record.set(REQUEST, 0) };
+        let Some(request) = request else { return self.start_request(0) };
         self.requests.set(self.requests.get() + 1);
-        record.set(REQUEST, self.requests.get());
+        self.start_request(self.requests.get());
         record.set_bytes(COMMAND, &name::encode(request));
         match &request.principal {
             None => record.set(USER_LENGTH, 0),
@@ -342,6 +393,7 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
     }
 
     fn applied(&self, index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {
+        self.start_request(0);
         self.advance_to(index);
         self.record.set(INDEX, 0);
     }
@@ -361,12 +413,15 @@ impl<R: Deref<Target = ApplyRecord>> Observer for ApplyTracker<R> {
     }
 
     fn serving(&self) {
-        if self.is_serving.replace(true) {
+        if self.serving_seed.get().is_some() {
             return;
         }
         // The registration follows every entry that an earlier process may have applied.
-        self.advance_to(0);
+        self.serving_seed.set(Some(self.serving_seed_of(self.run.get()).unwrap_or(0)));
+        self.set_unseen_from(None);
         self.record.set(DIED_IN, 0);
+        self.record.set(REPEATED_DEATHS, 0);
+        self.record.sync();
         if let Some(ApplyPosition { index, .. }) = self.ended_at.take() {
             tracing::warn!("the node got past log entry {index} this time: do not skip it");
         }
@@ -380,12 +435,53 @@ mod tests {
 
     use super::*;
 
-    type Tracker<'a> = ApplyTracker<&'a ApplyRecord>;
+    /// A record, and the version of it that is on the disk.
+    #[derive(Default)]
+    struct Pages {
+        cached: ApplyRecord,
+        durable: std::cell::RefCell<ApplyRecord>,
+        syncs: Cell<u64>,
+    }
 
-    fn start(record: &ApplyRecord, run: u64, identity: u64) -> (Tracker<'_>, EarlierRuns) {
-        let tracker = ApplyTracker::new(record, Some(identity), PathBuf::new());
+    impl Pages {
+        fn write_back(&self) {
+            self.durable.replace(self.cached.clone());
+        }
+
+        fn lose_unsynced(&self) {
+            (0..WORDS).for_each(|word| self.cached.set(word, self.durable.borrow().get(word)));
+        }
+    }
+
+    struct TestFile<'a>(&'a Pages);
+
+    impl Deref for TestFile<'_> {
+        type Target = ApplyRecord;
+
+        fn deref(&self) -> &ApplyRecord {
+            &self.0.cached
+        }
+    }
+
+    impl RecordFile for TestFile<'_> {
+        fn sync(&self) {
+            self.0.write_back();
+            self.0.syncs.set(self.0.syncs.get() + 1);
+        }
+    }
+
+    type Tracker<'a> = ApplyTracker<TestFile<'a>>;
+
+    fn start(pages: &Pages, run: u64, identity: u64) -> (Tracker<'_>, EarlierRuns) {
+        let tracker = ApplyTracker::new(TestFile(pages), Some(identity), PathBuf::new());
         let earlier = tracker.opened(run << 32);
         (tracker, earlier)
+    }
+
+    fn serve(pages: &Pages, run: u64) -> Tracker<'_> {
+        let (tracker, _) = start(pages, run, 7);
+        tracker.serving();
+        tracker
     }
 
     /// Applies the log up to the start of a request.
@@ -398,13 +494,16 @@ mod tests {
         (0..number).for_each(|_| tracker.running(request.as_ref()));
     }
 
-    /// Returns the record of a first run that was killed while it served clients.
-    fn killed_in(index: u64, number: u64) -> ApplyRecord {
-        let record = ApplyRecord::default();
-        let (tracker, _) = start(&record, 1, 7);
-        tracker.serving();
-        run_to(&tracker, index, number);
-        record
+    fn mark(tracker: &Tracker<'_>, index: u64, number: u64) {
+        run_to(tracker, index, number);
+        tracker.record.mark();
+    }
+
+    /// Returns the record of a first run that died in a marked request while it served clients.
+    fn killed_in(index: u64, number: u64) -> Pages {
+        let pages = Pages::default();
+        mark(&serve(&pages, 1), index, number);
+        pages
     }
 
     const fn at(index: u64, number: u64) -> RequestPosition {
@@ -414,45 +513,79 @@ mod tests {
     #[test]
     fn second_death_counts_unless_it_is_in_another_request_that_a_client_has_seen() {
         for (second, counts) in [(at(9, 3), true), (at(12, 1), true), (at(9, 2), false)] {
-            let died_in = counts.then_some([second, at(9, 3)]);
-            let (record, unseen_from) = (killed_in(9, 3), Some(at(9, 3)));
-            let (tracker, earlier) = start(&record, 2, 7);
-            assert_eq!(earlier, EarlierRuns { died_in: None, unseen_from, log_time: None });
-            run_to(&tracker, second.index, second.number);
-            assert_eq!(
-                start(&record, 3, 7).1,
-                EarlierRuns { died_in, unseen_from, log_time: None }
-            );
-            assert_eq!(start(&record, 4, 7).1.died_in, None, "a restart ends a hold");
+            let (pages, died_in) = (killed_in(9, 3), counts.then_some([second, at(9, 3)]));
+            let proof = EarlierRuns { unseen_from: Some(at(9, 3)), ..EarlierRuns::default() };
+            let (tracker, earlier) = start(&pages, 2, 7);
+            assert_eq!(earlier, proof);
+            mark(&tracker, second.index, second.number);
+            assert_eq!(start(&pages, 3, 7).1, EarlierRuns { died_in, ..proof });
+            let after_hold = EarlierRuns { holds: counts.into(), ..proof };
+            assert_eq!(start(&pages, 4, 7).1, after_hold, "a restart ends a hold");
         }
     }
 
     #[test]
+    fn ordinary_request_costs_no_sync_and_causes_no_hold() {
+        let pages = Pages::default();
+        run_to(&serve(&pages, 1), 9, 3);
+        run_to(&start(&pages, 2, 7).0, 9, 3);
+        assert_eq!((start(&pages, 3, 7).1, pages.syncs.get()), (EarlierRuns::default(), 1));
+    }
+
+    #[test]
+    fn lost_writes_do_not_bring_back_a_mark_or_a_proof() {
+        let pages = Pages::default();
+        let tracker = serve(&pages, 1);
+        mark(&tracker, 9, 3);
+        pages.write_back();
+        tracker.running(None);
+        pages.lose_unsynced();
+        assert_eq!(start(&pages, 2, 7).1.unseen_from, None);
+
+        let pages = killed_in(9, 3);
+        let (tracker, _) = start(&pages, 2, 7);
+        pages.write_back();
+        tracker.serving();
+        pages.lose_unsynced();
+        assert_eq!(start(&pages, 3, 7).1.unseen_from, None);
+    }
+
+    #[test]
+    fn mark_in_a_replay_proves_nothing() {
+        let pages = Pages::default();
+        mark(&start(&pages, 1, 7).0, 9, 3);
+        assert_eq!(start(&pages, 2, 7).1.unseen_from, None);
+        let repaired = serve(&pages, 3);
+        run_to(&repaired, 20, 1);
+        mark(&repaired, 9, 3);
+        assert_eq!(start(&pages, 4, 7).1.unseen_from, None);
+    }
+
+    #[test]
     fn log_time_is_passed_on_until_the_machine_restarts() {
-        let record = ApplyRecord::default();
+        let pages = Pages::default();
         let reading = LogTimeReading { monotonic_ms: 1, log_time_ms: 2, slack_ms: 3 };
-        start(&record, 1, 7).0.log_time_read(reading);
-        let found =
-            [(2, 7), (3, 7), (4, 8)].map(|(run, boot)| start(&record, run, boot).1.log_time);
+        start(&pages, 1, 7).0.log_time_read(reading);
+        let found = [(2, 7), (3, 7), (4, 8)].map(|(run, boot)| start(&pages, run, boot).1.log_time);
         assert_eq!(found, [Some(reading), Some(reading), None]);
     }
 
     #[test]
-    fn entry_counts_as_seen_after_a_death_between_its_requests() {
-        assert_eq!(start(&killed_in(9, 0), 2, 7).1.unseen_from, Some(at(10, 1)));
+    fn death_between_requests_proves_nothing() {
+        assert_eq!(start(&killed_in(9, 0), 2, 7).1.unseen_from, None);
     }
 
     #[test]
-    fn record_is_not_trusted_after_a_reboot_a_missed_run_or_damage() {
+    fn mark_is_not_trusted_in_a_copy_after_a_missed_run_or_after_damage() {
         for (run, identity, stored_index) in [(2, 8, 9), (3, 7, 9), (2, 7, 8)] {
-            let record = killed_in(9, 3);
-            record.set(UNSEEN_FROM, stored_index);
-            assert_eq!(start(&record, run, identity).1.unseen_from, None);
-            let (tracker, earlier) = start(&record, run + 1, identity);
+            let pages = killed_in(9, 3);
+            pages.cached.set(INDEX, stored_index);
+            assert_eq!(start(&pages, run, identity).1.unseen_from, None);
+            let (tracker, earlier) = start(&pages, run + 1, identity);
             assert_eq!(earlier.unseen_from, None);
             tracker.serving();
-            run_to(&tracker, 20, 1);
-            assert_eq!(start(&record, run + 2, identity).1.unseen_from, Some(at(20, 1)));
+            mark(&tracker, 20, 1);
+            assert_eq!(start(&pages, run + 2, identity).1.unseen_from, Some(at(20, 1)));
         }
     }
 }

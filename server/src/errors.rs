@@ -290,6 +290,12 @@ pub(crate) fn loading_because(reason: &str) -> ReplyError {
     ))
 }
 
+/// A large request does not fit on the disk.
+pub(crate) const NO_DISK_SPACE: ReplyError = ReplyError::from_static(
+    "TRYAGAIN the disk has no space for a request of this size; the command was not applied. Free \
+     disk space and try again, or send smaller requests",
+);
+
 /// The disk is full.
 pub(crate) const DISK_FULL: ReplyError = ReplyError::from_static(
     "TRYAGAIN the disk is full; the command was not applied, and no acknowledged write was \
@@ -305,6 +311,7 @@ mod tests {
         let definite = [
             ("LOADING ", loading_because("it waits for node 2")),
             ("TRYAGAIN ", DISK_FULL),
+            ("TRYAGAIN ", NO_DISK_SPACE),
             ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),
             ("ERR ", TRANSACTION_TOO_LARGE),
             ("OOM ", NO_MEMORY_FOR_REQUEST),

@@ -36,7 +36,7 @@ pub(crate) enum FatalError {
     Apply { index: u64, source: EntryError },
     #[error(
         "log entry {index} cancels requests that this node has run while it was starting. No client \
-         has seen their results, and nothing was lost. Restart this node to rebuild its state."
+         has seen their results, and nothing was lost. This node must restart to rebuild its state."
     )]
     RanCancelledRequests { index: u64 },
     #[error(

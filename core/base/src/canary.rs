@@ -117,10 +117,12 @@ pub enum Canary {
     OldHoldReportCounts,
     /// A node on hold registers, and so serves clients.
     NodeOnHoldRegisters,
-    /// A node trusts its apply record after a power failure.
-    ApplyRecordAlwaysTrusted,
-    /// The apply record covers an entry only after the entry's replies have been sent.
-    ApplyRecordLags,
+    /// A node answers a marked request before the removal of the mark is durable.
+    MarkRemovalNotSynced,
+    /// A member with a full disk keeps its clients, although the other members can write.
+    FullMemberKeepsClients,
+    /// The mark of a replayed request counts as proof that no client has seen its result.
+    MarkOfReplayCounts,
     /// The replay at startup runs cancelled requests.
     ReplayIgnoresCancellation,
     /// A member whose new disk was registered keeps the incarnation of a first start.

@@ -118,6 +118,13 @@ pub enum DriverRequest {
     SetSessionTimeout(Duration),
     /// Changes the limits of the retained history.
     SetHistoryLimits(HistoryLimits),
+    /// Allocates space in this node's log. `DriverEvent::SpaceReserved` has the result.
+    ReserveSpace {
+        /// Identifies the request in the result.
+        ticket: u64,
+        /// The total size of the proposals that will be logged.
+        bytes: u64,
+    },
     /// Removes the history, takes a snapshot, and removes all older snapshots and entries.
     PurgeHistory {
         /// Becomes `Status::purged_ticket` once the files are gone.
@@ -227,6 +234,13 @@ pub enum DriverEvent {
     SnapshotRead(Option<SnapshotStream>),
     /// The role, the leader or the disk state in `Status` has changed.
     StatusChanged,
+    /// The result of `DriverRequest::ReserveSpace`.
+    SpaceReserved {
+        /// The ticket of the request.
+        ticket: u64,
+        /// Whether the disk had the space.
+        fits: bool,
+    },
     /// This node must stop.
     Fatal(FatalError),
     /// The response to `DriverRequest::Shutdown`. The log is synced and closed.

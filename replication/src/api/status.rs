@@ -58,6 +58,7 @@ pub struct Status {
     /// lease.
     lease_until_us: AtomicU64,
     disk_full: AtomicBool,
+    lacks_disk_space: AtomicBool,
     disk_space_low: AtomicBool,
     progress: Mutex<Progress>,
     last_leader_id: AtomicU64,
@@ -291,9 +292,14 @@ impl Status {
         self.lease_until_us.store(micros, Ordering::Release);
     }
 
-    /// Whether client writes are rejected because the disk has no free space beyond the reserve.
+    /// Whether this node's disk has no free space beyond the reserve.
     pub fn disk_full(&self) -> bool {
         self.disk_full.load(Ordering::Acquire)
+    }
+
+    /// Whether client writes are rejected, because no majority of the nodes has disk space.
+    pub fn lacks_disk_space(&self) -> bool {
+        self.lacks_disk_space.load(Ordering::Acquire)
     }
 
     /// Sets whether the disk is full.
@@ -318,6 +324,7 @@ impl Status {
     /// Publishes the progress. Returns whether this node's unavailability has changed.
     pub fn set_progress(&self, progress: Progress) -> bool {
         let unavailability = progress.unavailability;
+        self.lacks_disk_space.store(progress.lacks_disk_space, Ordering::Release);
         std::mem::replace(&mut *lock(&self.progress), progress).unavailability != unavailability
     }
 

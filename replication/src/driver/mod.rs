@@ -452,6 +452,9 @@ impl RunningDriver {
                 self.history.limits = limits;
                 self.trim_history()?;
             }
+            DriverRequest::ReserveSpace { ticket, bytes } => {
+                self.log.submit(LogRequest::ReserveSpace { ticket, bytes })?;
+            }
             DriverRequest::PurgeHistory { ticket } => {
                 self.log.submit(LogRequest::PurgeHistory { ticket })?;
             }
@@ -515,6 +518,9 @@ impl RunningDriver {
                 self.step(Input::Persisted { number });
             }
             LogEvent::SnapshotsReplaced(snapshot) => self.snapshots_replaced(snapshot),
+            LogEvent::SpaceReserved { ticket, fits } => {
+                self.emit(DriverEvent::SpaceReserved { ticket, fits });
+            }
             LogEvent::NoSpace => self.set_disk_full(true),
             LogEvent::SpaceAvailable => self.set_disk_full(false),
             LogEvent::SnapshotSaved { meta, compacted_to, free_bytes } => {
@@ -568,15 +574,13 @@ impl RunningDriver {
 
     fn set_disk_full(&mut self, is_full: bool) {
         if is_full {
-            tracing::error!(
-                "the disk is full: writes are rejected until space is freed; reads are still \
-                 served"
-            );
+            tracing::error!("the disk is full: this node accepts no writes until space is freed");
         } else {
             tracing::info!("the disk has free space again: accepting writes");
         }
         self.status.set_disk_full(is_full);
         self.step(Input::NoSpace(is_full));
+        self.publish_progress();
         self.emit(DriverEvent::StatusChanged);
     }
 

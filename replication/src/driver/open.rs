@@ -21,8 +21,8 @@ use crate::storage::{
     NodeMeta, Recovered, RejoinState, StorageWorkers, StoreError, WorkerHandle, write_loop,
 };
 use crate::types::{
-    Checkpoint, EarlierRuns, HardState, Hold, LogDigests, LogEntry, LogTimeReading,
-    RecordedDigests, SnapshotMeta, stamp_of,
+    Checkpoint, EarlierRuns, HardState, Hold, LogDigests, LogEntry, RecordedDigests, SnapshotMeta,
+    stamp_of,
 };
 
 /// An error that prevents a node from starting.
@@ -97,7 +97,7 @@ pub struct RecoveredNode {
     cancellations: Cancellations,
     digests: RecordedDigests,
     hold: Option<Hold>,
-    earlier_log_time: Option<LogTimeReading>,
+    earlier: EarlierRuns,
 }
 
 /// Information that is needed from the log before it is applied.
@@ -207,7 +207,7 @@ async fn recover_node(
         cancellations,
         digests,
         hold: None,
-        earlier_log_time: None,
+        earlier: EarlierRuns::default(),
     })
 }
 
@@ -404,7 +404,7 @@ impl RecoveredNode {
         });
         let from = died_in.chain(uncommitted).min();
         self.hold = from.map(|from| Hold { from, unseen_from: earlier.unseen_from });
-        self.earlier_log_time = earlier.log_time;
+        self.earlier = earlier;
         (self.cancellations.clone(), from)
     }
 
@@ -440,7 +440,8 @@ impl RecoveredNode {
             replayed,
             entries: self.entries,
             hold: self.hold,
-            earlier_log_time: self.earlier_log_time,
+            earlier_holds: self.earlier.holds,
+            earlier_log_time: self.earlier.log_time,
             cancelled_at: self.cancellations.last_index(),
             ..InitialState::default()
         };

@@ -123,6 +123,8 @@ pub struct InitialState {
     pub winning_checkpoint: Option<Checkpoint>,
     /// Set if the node starts on hold, because it cannot apply a request.
     pub hold: Option<Hold>,
+    /// The number of earlier holds since the node last served.
+    pub earlier_holds: u64,
     /// The index of the last committed cancellation in the log, or 0 if there is none.
     pub cancelled_at: u64,
     /// An earlier process's last reading of log time, unless the machine has restarted since then.

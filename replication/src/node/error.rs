@@ -45,7 +45,7 @@ pub enum NodeError {
     /// The node was on hold at this request for too long.
     #[error(
         "request {0} was not cancelled, and no other node has sent a snapshot that includes it. Nothing was lost. \
-         Start this node again, with more memory if possible: it will try the request again."
+         When this node restarts, it will try the request again. Give it more memory if possible."
     )]
     HoldTimedOut(RequestPosition),
 }

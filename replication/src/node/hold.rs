@@ -30,12 +30,9 @@ use crate::types::{Checkpoint, Hold, HoldReport};
 const REPORT_TICKS: u64 = 4;
 /// A member whose last report is this many ticks old no longer counts as on hold.
 const REPORT_EXPIRY_TICKS: u64 = 10 * REPORT_TICKS;
-/// If the request cannot be cancelled, a node stays on hold for this many session timeouts, or two
-/// minutes by default.
-const WAIT_SESSIONS_MAX: u32 = 6;
-/// The limit while a member is missing, or 15 minutes by default. That member may have to restart
-/// twice, and Kubernetes delays each restart by up to five minutes.
-const MISSING_MEMBER_SESSIONS_MAX: u32 = 45;
+/// The timeouts of successive holds. The request may be harmless, so the first is short. The last
+/// lets another member restart twice, even if Kubernetes delays each restart by five minutes.
+const WAIT_SECONDS: [u64; 4] = [10, 60, 300, 900];
 
 /// Why the requests cannot be cancelled.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,16 +57,17 @@ pub(super) struct Holds {
     reports: BTreeMap<u64, (HoldReport, u64)>,
     /// The checkpoint of a voter that has got past this node's hold.
     peer_checkpoint: Option<Checkpoint>,
-    /// The time for which this node has waited without a leader that could repair it. Each tick is
-    /// divided by the number of session timeouts that was allowed then.
+    /// The time for which this node has waited without a leader that could repair it.
     waited: Duration,
+    wait_max: Duration,
     /// The index of the last committed cancellation, or 0.
     cancelled_at: u64,
 }
 
 impl Holds {
-    pub(super) fn new(own: Option<Hold>, cancelled_at: u64) -> Self {
-        Self { own, cancelled_at, ..Self::default() }
+    pub(super) fn new(own: Option<Hold>, earlier_holds: u64, cancelled_at: u64) -> Self {
+        let seconds = WAIT_SECONDS[earlier_holds.min(WAIT_SECONDS.len() as u64 - 1) as usize];
+        Self { own, wait_max: Duration::from_secs(seconds), cancelled_at, ..Self::default() }
     }
 
     /// Returns whether this node may register, which lets it serve clients.
@@ -212,14 +210,10 @@ impl Holds {
         let leader = raft.leader_id();
         let expects_repair = leader != 0 && !self.reports.contains_key(&leader);
         let is_waiting = !expects_repair && raft.applied_index() == raft.delivered();
-        let sessions_max = match self.obstacle(raft, proposals) {
-            None | Some(Obstacle::NotOnHold(_)) => MISSING_MEMBER_SESSIONS_MAX,
-            Some(_) => WAIT_SESSIONS_MAX,
-        };
         if is_waiting {
-            self.waited += raft.config().tick / sessions_max;
+            self.waited += raft.config().tick;
         }
-        if self.waited > raft.config().session_time {
+        if self.waited > self.wait_max {
             raft.fatal(NodeError::HoldTimedOut(hold.from));
         }
     }

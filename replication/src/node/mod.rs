@@ -153,7 +153,7 @@ impl Node {
             empty_disks: EmptyDisks::default(),
             checkpoints: Checkpoints::default(),
             repair: Repair::new(start.winning_checkpoint),
-            holds: Holds::new(start.hold, start.cancelled_at),
+            holds: Holds::new(start.hold, start.earlier_holds, start.cancelled_at),
             raft,
         };
         if node.raft.is_sole_voter() && !node.raft.is_rejoining() {
@@ -222,7 +222,7 @@ impl Node {
                 peers.on_connected(peer, incarnation, level);
             }
             Input::Persisted { number } => self.persisted(now, number),
-            Input::NoSpace(is_full) => self.set_disk_full(is_full),
+            Input::NoSpace(is_full) => self.set_disk_full(now, is_full),
             Input::FreeBytes(bytes) => compaction.set_free_bytes(bytes),
             Input::SessionTime(time) => raft.set_session_time(time),
             Input::TransferLeadership { to } => self.transfer_leadership(to),
@@ -306,6 +306,7 @@ impl Node {
         has_state
             && !self.raft.is_rejoining()
             && !self.repair.is_unfit_to_lead(&self.raft)
+            && !self.elections.is_unfit_to_lead(&self.raft)
             && !self.progress.is_disk_stalled()
     }
 

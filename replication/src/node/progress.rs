@@ -30,6 +30,8 @@ const SERVING_TIMEOUT: Duration = UNAVAILABLE_AFTER;
 /// A peer that has missed two reports may have closed connections that it could not report.
 const REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_mul(3);
 const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// Equal disks fill, and get their space back, at almost the same time. That must close no connections.
+const FULL_ALONE_AFTER: Duration = Duration::from_secs(1);
 /// How long an election may take. On slow disks, it needs several syncs.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 /// A longer gap between ticks means that this process was paused, which says nothing about its
@@ -49,6 +51,7 @@ struct LocalState {
     disk_wait: Duration,
     /// Whether the node declines entries until it has applied earlier ones.
     is_backlogged: bool,
+    is_disk_full: bool,
 }
 
 /// The latest report of a peer.
@@ -86,6 +89,9 @@ pub(super) struct ProgressTracker {
     /// When this node was last in contact with a leader, or last lacked a quorum to elect one.
     leader_contact_at: Duration,
     has_closed_clients: bool,
+    lacks_disk_space: bool,
+    /// Set while this node's disk is full. Holds the time since which a majority can write without it.
+    full_since: Option<Duration>,
     unavailability: Option<Unavailability>,
 }
 
@@ -159,7 +165,8 @@ impl ProgressTracker {
 
     /// Returns whether a leader should now try to transfer its leadership because of its disk.
     pub(super) fn take_transfer_attempt(&mut self) -> bool {
-        let is_due = self.is_disk_stalled() && self.now >= self.next_transfer;
+        let is_full = self.unavailability == Some(Unavailability::DiskFull);
+        let is_due = (is_full || self.is_disk_stalled()) && self.now >= self.next_transfer;
         if is_due {
             self.next_transfer = self.now + TRANSFER_INTERVAL;
         }
@@ -185,8 +192,8 @@ impl ProgressTracker {
         self.peers.retain(|_, peer| self.now < peer.received_at + CONTACT_TIMEOUT);
         self.observe_disk(own);
         let served = self.serves_clients();
-        let stall = self.check_stall(own, is_quorum);
-        self.unavailability = self.check_contact(own, is_quorum).or(stall);
+        let (space, stall) = (self.check_space(own, is_quorum), self.check_stall(own, is_quorum));
+        self.unavailability = self.check_contact(own, is_quorum).or(space).or(stall);
         // An unavailable node reports at every tick, so that it notices a repaired link quickly.
         let is_due = self.now >= self.next_report
             || self.unavailability.is_some()
@@ -236,6 +243,30 @@ impl ProgressTracker {
             return Some(Unavailability::CutOff);
         }
         (self.now >= self.leader_contact_at + ELECTION_MAX).then_some(Unavailability::NoLeader)
+    }
+
+    /// Clients leave a node with a full disk only if they can write elsewhere. Otherwise all nodes
+    /// keep serving reads and deletes.
+    fn check_space(
+        &mut self,
+        own: &LocalState,
+        is_quorum: &dyn Fn(&[u64]) -> bool,
+    ) -> Option<Unavailability> {
+        if own.is_disk_full != self.full_since.is_some() {
+            (self.full_since, self.next_report) = (own.is_disk_full.then_some(self.now), self.now);
+        }
+        let with_space = self.contacts().filter(|(_, it)| !it.report.is_disk_full);
+        let available = with_space.filter(|(_, it)| !it.report.is_unavailable).map(|it| it.0);
+        let writable: Vec<u64> = available.chain((!own.is_disk_full).then_some(own.id)).collect();
+        let full = self.contacts().filter(|(_, it)| it.report.is_disk_full).map(|it| it.0);
+        let full: Vec<u64> = full.chain(own.is_disk_full.then_some(own.id)).collect();
+        let can_write = is_quorum(&writable)
+            && !(own.is_disk_full && is_injected(Canary::FullMemberKeepsClients));
+        self.lacks_disk_space = !can_write && is_quorum(&[writable, full].concat());
+        if !can_write {
+            self.full_since = self.full_since.map(|_| self.now);
+        }
+        (self.now >= self.full_since? + FULL_ALONE_AFTER).then_some(Unavailability::DiskFull)
     }
 
     fn check_stall(
@@ -305,6 +336,7 @@ impl ProgressTracker {
         let awaits_disk = !writes.disk_wait(raft).is_zero() && !writes.is_disk_full();
         Progress {
             unavailability: self.unavailability,
+            lacks_disk_space: self.lacks_disk_space,
             awaits_disk,
             peers_have_faster_disks: awaits_disk
                 && !raft.is_sole_voter()
@@ -337,13 +369,14 @@ impl ProgressTracker {
             persisted_index: raft.log().persisted,
             disk_wait: writes.disk_wait(raft),
             is_backlogged: raft.is_backlogged(),
+            is_disk_full: writes.is_disk_full(),
         };
         if self.update(now, &own, &|ids| raft.is_quorum(ids)) && !raft.is_single_node() {
-            raft.emit(Output::SendProgressReport(self.report(raft, proposals)));
+            raft.emit(Output::SendProgressReport(self.report(raft, proposals, writes)));
         }
     }
 
-    fn report(&self, raft: &Consensus, proposals: &Proposals) -> ProgressReport {
+    fn report(&self, raft: &Consensus, proposals: &Proposals, writes: &Writes) -> ProgressReport {
         let echo = |(&node, peer): (&u64, &PeerProgress)| {
             let registered = proposals.committed().and_then(|it| it.incarnation_of(node));
             let incarnation = registered.unwrap_or(0);
@@ -367,6 +400,7 @@ impl ProgressTracker {
             echoes: self.peers.iter().map(echo).collect(),
             was_paused: self.was_paused,
             applied_index: raft.applied_index(),
+            is_disk_full: writes.is_disk_full(),
         }
     }
 }
@@ -389,6 +423,7 @@ mod tests {
                 persisted_index: at,
                 disk_wait: Duration::ZERO,
                 is_backlogged: false,
+                is_disk_full: false,
             };
             let echo =
                 ProgressEcho { node: 1, sent_ms: at.saturating_sub(250), ..Default::default() };
@@ -443,6 +478,36 @@ mod tests {
         assert_eq!(lagging(|committed| committed / 2), [3]);
         assert!(lagging(|committed| committed.saturating_sub(10)).is_empty());
         assert!(lagging(|committed| committed.min(1000) / 2).is_empty());
+    }
+
+    #[test]
+    fn full_disk_makes_a_node_unavailable_only_if_a_majority_can_write() {
+        for (full, down, expected) in [
+            (&[1][..], 0, (Some(Unavailability::DiskFull), false)),
+            (&[3], 0, (None, false)),
+            (&[1, 3], 0, (None, true)),
+            (&[2, 3], 0, (None, true)),
+            (&[1], 3, (None, true)),
+        ] {
+            let tracker = after(5000, |_, own, reports| {
+                own.is_disk_full = full.contains(&1);
+                reports.remove(&down);
+                reports.iter_mut().for_each(|(id, report)| report.is_disk_full = full.contains(id));
+            });
+            assert_eq!((tracker.unavailability, tracker.lacks_disk_space), expected, "{full:?}");
+        }
+    }
+
+    #[test]
+    fn disks_that_fill_together_make_no_node_unavailable() {
+        for ms in (0..4000).step_by(100) {
+            let tracker = after(ms, |since, own, reports| {
+                own.is_disk_full = since.as_millis() < 3000;
+                let are_full = (500..2500).contains(&since.as_millis());
+                reports.values_mut().for_each(|report| report.is_disk_full = are_full);
+            });
+            assert_eq!(tracker.unavailability, None);
+        }
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Leadership transfer (Raft thesis, section 3.10). A leader transfers leadership at an operator's
 //! request, or when its disk is full or stalled (`progress.rs`).
 
+use std::time::Duration;
+
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 
@@ -17,8 +19,10 @@ pub(super) struct TransferBackoff {
 
 impl Node {
     /// Records whether the disk is full. A leader that cannot append transfers leadership.
-    pub(super) fn set_disk_full(&mut self, is_full: bool) {
+    pub(super) fn set_disk_full(&mut self, now: Duration, is_full: bool) {
         self.writes.set_disk_full(is_full);
+        // Until the next tick, writes could use up the space that is left for deletes.
+        self.progress.tick(&mut self.raft, &self.proposals, &self.writes, now);
         if is_full {
             self.transfer_leadership(None);
         }

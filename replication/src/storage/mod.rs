@@ -50,7 +50,10 @@
 //!
 //! A *copy* of a directory is recognized by the creation times that its files record. It may have
 //! been taken while the log was written, so there a run of zeroes is not damage
-//! (`recovery/scan.rs`).
+//! (`recovery/scan.rs`), unless the copy records a clean stop.
+//!
+//! Damage is skipped if the snapshot covers it, and a later record has the hard state
+//! (`recovery/covered_damage.rs`).
 //!
 //! # Adding a stored field
 //!

@@ -8,8 +8,10 @@ pub struct EarlierRuns {
     /// If they have died twice without serving in between, the requests in which they have died.
     pub died_in: Option<[RequestPosition; 2]>,
     /// They have shown no client the result of this request or of a later one. `None` if the node
-    /// cannot tell, for example after a power failure.
+    /// cannot prove that, for example after a power failure.
     pub unseen_from: Option<RequestPosition>,
+    /// How many of them have started on hold since the node last served.
+    pub holds: u64,
     /// Their last reading of log time. `None` if the machine has restarted since then.
     pub log_time: Option<LogTimeReading>,
 }

@@ -16,15 +16,20 @@ pub enum Unavailability {
     CutOff,
     /// The node's disk has not stored entries that a majority has.
     DiskStalled,
+    /// The node's disk is full, and a majority can write without it.
+    DiskFull,
     /// The node has not received entries that a majority has stored.
     Behind,
 }
 
 /// The progress of a node and its peers, as of the last tick.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Progress {
     /// The reason why this node cannot serve clients, if there is one.
     pub unavailability: Option<Unavailability>,
+    /// Whether a majority is reachable, but too few of its nodes have disk space.
+    pub lacks_disk_space: bool,
     /// Whether a write to this node's log has been pending for at least a tick.
     pub awaits_disk: bool,
     /// Whether the oldest pending write has taken much longer than the writes of the other nodes.

@@ -24,6 +24,8 @@ struct TimedCluster {
     sync_times: BTreeMap<u64, u64>,
     /// The node whose messages are lost.
     silent: Option<u64>,
+    /// The node whose links close, and open again, whenever it sends entries.
+    behind_firewall: Option<u64>,
 }
 
 impl TimedCluster {
@@ -81,6 +83,11 @@ impl TimedCluster {
                     let sync_time = self.sync_times.get(&id).copied().unwrap_or(1);
                     self.schedule(sync_time, id, Input::Persisted { number });
                 }
+                Output::Send { message, .. }
+                    if self.behind_firewall == Some(id) && !message.entries.is_empty() =>
+                {
+                    self.schedule(self.latency, id, Input::Unreachable { peer: message.to });
+                }
                 Output::Send { message, time_sample } if self.silent != Some(id) => {
                     self.schedule(self.latency, message.to, Input::Peer { message, time_sample });
                 }
@@ -130,6 +137,18 @@ fn killed_leader_is_replaced_as_soon_as_its_lease_has_ended() {
         assert!(cluster.nodes.values().all(|node| node.raft().leader_id() == leader));
         cluster.run(TICK_MS + 10);
         assert_eq!(cluster.leader_term(), Some(2));
+    }
+}
+
+#[test]
+fn leader_whose_links_carry_only_heartbeats_is_replaced() {
+    for (mut cluster, leader) in clusters() {
+        cluster.behind_firewall = Some(leader);
+        cluster.step(leader, Input::TickRequested);
+        cluster.run(2500);
+        assert_eq!(cluster.leader(), Some((leader, 1)));
+        cluster.run(2500);
+        assert!(cluster.leader().is_some_and(|(id, _)| id != leader));
     }
 }
 

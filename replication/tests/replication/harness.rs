@@ -714,7 +714,9 @@ async fn serve(
                 chunks.try_send(chunk).expect("channel should have capacity for the first chunk");
             }
             DriverEvent::MatchIndexes { match_indexes, .. } => state.match_indexes = match_indexes,
-            DriverEvent::StatusChanged | DriverEvent::SnapshotRead(_) => {}
+            DriverEvent::StatusChanged
+            | DriverEvent::SpaceReserved { .. }
+            | DriverEvent::SnapshotRead(_) => {}
             DriverEvent::Fatal(error) => state.exit_result = Some(Err(error.to_string())),
             DriverEvent::Stopped => state.exit_result = Some(Ok(())),
         }

@@ -94,6 +94,10 @@ fn holds_data(name: &str) -> bool {
     !["spare", "end-of-log"].contains(&name)
 }
 
+fn has_lost_history(recovered: &Recovered) -> bool {
+    recovered.notes.iter().any(|note| note.contains("only history was lost"))
+}
+
 fn damage_at(outcome: Result<Recovered, StoreError>) -> Result<Recovered, (String, u64)> {
     outcome.map_err(|error| match error {
         StoreError::Damaged { file, offset, reason } => {
@@ -123,7 +127,7 @@ fn closed_log_recovers_completely() {
     });
 }
 
-/// Any truncation of a file is rejected, because a segment is fully preallocated before it is used.
+/// Any truncation of a needed file is rejected, because a segment is fully preallocated before it is used.
 #[test]
 fn truncated_file_is_rejected() {
     run(async {
@@ -137,7 +141,7 @@ fn truncated_file_is_rejected() {
                 let is_placeholder = cut <= 8 && name.starts_with("log-");
                 match damage_at(recover_from_bytes(files)) {
                     Err(_) if is_placeholder => {}
-                    Ok(recovered) if is_placeholder => {
+                    Ok(recovered) if is_placeholder || has_lost_history(&recovered) => {
                         harness.check(&recovered, harness.states.len() - 1);
                     }
                     Err((file, offset)) => {
@@ -174,7 +178,10 @@ fn oversized_file_is_rejected() {
                     assert!(!at_end || offset == length as u64, "{name} at {offset}");
                 }
                 Ok(recovered) => {
-                    assert!(name.starts_with("snapshot-"), "{name}");
+                    assert!(
+                        name.starts_with("snapshot-") || has_lost_history(&recovered),
+                        "{name}"
+                    );
                     harness.check(&recovered, harness.states.len() - 1);
                 }
             }

@@ -99,6 +99,12 @@ pub(crate) fn unlisted_files() -> impl Iterator<Item = PathBuf> {
         .filter(|path| is_denied(access(parent_of(path), Access::READ_OK).map_err(io::Error::from)))
 }
 
+/// Returns whether a new process with the rights of this one could read all files again.
+pub(crate) fn can_be_read_again() -> bool {
+    let is_readable = |path: &PathBuf| path.is_file() && access(path, Access::READ_OK).is_ok();
+    kept_paths().iter().all(is_readable) && unlisted_files().next().is_none()
+}
+
 fn kept_paths() -> Vec<PathBuf> {
     files().iter().filter(|(_, kept)| kept.is_some()).map(|(path, _)| path.clone()).collect()
 }

@@ -59,6 +59,9 @@ impl EventLoop {
             DriverEvent::MatchIndexes { query_id, match_indexes } => {
                 self.deferred_commands.record_match_indexes(query_id, match_indexes);
             }
+            DriverEvent::SpaceReserved { ticket, fits } => {
+                self.replica.finish_reservation(&mut self.front, ticket, fits);
+            }
             DriverEvent::StatusChanged => {
                 self.replica.update_availability(&self.front);
                 self.update_listeners();

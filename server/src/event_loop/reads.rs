@@ -66,7 +66,7 @@ impl EventLoop {
         self.machine().settings().notifies_misses()
             && consistency == Consistency::Linearizable
             && !self.replica.is_unavailable()
-            && !self.replica.status().disk_full()
+            && !self.replica.status().lacks_disk_space()
     }
 
     /// Runs a read immediately if possible, and queues it otherwise. This is the hot path, so it

@@ -105,12 +105,18 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
             "disk-stalled",
             "the disk of this node has not stored entries that the other nodes have. Check the disk",
         ),
+        Some(Unavailability::DiskFull) => (
+            "disk-full",
+            "the disk of this node is full, so clients must use the other nodes. Free some disk space",
+        ),
         Some(Unavailability::Behind) => (
             "behind",
             "this node has not received entries that the other nodes have stored. If it does not \
              catch up, check the network",
         ),
-        None if status.leader_id() == 0 && !node.replica.is_unavailable() || status.disk_full() => {
+        None if status.leader_id() == 0 && !node.replica.is_unavailable()
+            || status.lacks_disk_space() =>
+        {
             return None;
         }
         None if waited >= UNAVAILABLE_AFTER && progress.awaits_disk => {
@@ -171,7 +177,14 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
     if status.disk_full() {
-        warn("disk-full", "the disk is full, so writes are refused. Free some disk space");
+        if progress.unavailability != Some(Unavailability::DiskFull) {
+            warn("disk-full", "the disk is full, so writes are refused. Free some disk space");
+        }
+    } else if progress.lacks_disk_space {
+        warn(
+            "disk-full",
+            "the disks of other nodes are full, so writes are refused. Free some space",
+        );
     } else if status.is_disk_space_low() {
         warn("disk-space-low", "the disk may be too full for the next snapshot. Free some space");
     }

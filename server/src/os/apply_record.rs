@@ -1,32 +1,76 @@
-//! Keeps the [`ApplyRecord`] in a memory-mapped file in the data directory. The file is never
-//! synced. The kernel preserves its contents when the process is killed, but not when the machine
-//! fails.
+//! Keeps the [`ApplyRecord`] in a memory-mapped file in the data directory. The kernel preserves its
+//! contents when the process is killed. If the machine or the volume fails, only a sync does.
 #![allow(unsafe_code)] // maps a file into memory
 
 use std::io::{self, Write};
+use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::{fs, ptr};
 
-use rustix::mm::{MapFlags, ProtFlags, mmap};
+use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, mmap_anonymous, msync};
 use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::entry::cancel::RequestPosition;
 
 use super::platform;
-use crate::apply_tracker::ApplyRecord;
+use crate::apply_tracker::{ApplyRecord, RecordFile};
 use crate::private_files::private_file;
 
 /// The name of the mapped file.
 pub(super) const FILE_NAME: &str = "apply-position";
 const FILE_BYTES: usize = size_of::<ApplyRecord>();
 /// The minimum free disk space required to map the file. On a full copy-on-write file system,
-/// writing to the mapping can raise SIGBUS.
+/// the sync at startup could fail.
 const FREE_BYTES_MIN: u64 = 4 << 20;
+
+/// The address of the mapping and its file. Unset if the record is only in memory.
+static MAPPING: OnceLock<(usize, fs::File)> = OnceLock::new();
+
+/// The apply record of this process.
+pub struct MappedRecord {
+    record: &'static ApplyRecord,
+}
+
+impl MappedRecord {
+    /// Returns the record for other threads.
+    pub const fn shared(&self) -> &'static ApplyRecord {
+        self.record
+    }
+}
+
+impl Deref for MappedRecord {
+    type Target = ApplyRecord;
+
+    #[inline]
+    fn deref(&self) -> &ApplyRecord {
+        self.record
+    }
+}
+
+impl RecordFile for MappedRecord {
+    fn sync(&self) {
+        let Some((_, file)) = MAPPING.get() else { return };
+        let address = ptr::from_ref(self.record).cast_mut().cast();
+        // Linux needs only the second step. On macOS, only that step flushes the disk's cache.
+        let flags = if cfg!(target_os = "linux") { MsyncFlags::ASYNC } else { MsyncFlags::SYNC };
+        // SAFETY: this is the range of the mapping, and the call does not change its contents.
+        let written = unsafe { msync(address, FILE_BYTES, flags) };
+        if let Err(error) = written.map_err(io::Error::from).and_then(|()| file.sync_data()) {
+            tracing::error!(
+                "cannot sync the file {FILE_NAME}: {error}. The node stops, and no acknowledged write \
+                 is lost. Check the disk, and start the node again"
+            );
+            super::logging::flush();
+            std::process::exit(1);
+        }
+    }
+}
 
 /// Returns the record of the locked data directory `dir`, with the identity that
 /// [`crate::apply_tracker::ApplyTracker::new`] needs. Without a directory, or if the file cannot be
-/// mapped, the record is in memory. It lasts until the process ends.
-pub fn open_apply_record(dir: Option<&Path>) -> (&'static ApplyRecord, Option<u64>) {
+/// mapped, the record is in memory. It lasts until the process ends. Call this once.
+pub fn open_apply_record(dir: Option<&Path>) -> (MappedRecord, Option<u64>) {
     if let Some(dir) = dir {
         let path = dir.join(FILE_NAME);
         match map(dir, &path) {
@@ -38,7 +82,7 @@ pub fn open_apply_record(dir: Option<&Path>) -> (&'static ApplyRecord, Option<u6
             ),
         }
     }
-    (Box::leak(Box::default()), None)
+    (MappedRecord { record: Box::leak(Box::default()) }, None)
 }
 
 /// Returns the request in which the stopped node of `dir` has died twice in a row, if there is one.
@@ -46,7 +90,7 @@ pub fn read_repeated_death(dir: &Path) -> Option<RequestPosition> {
     ApplyRecord::repeated_death(&fs::read(dir.join(FILE_NAME)).ok()?)
 }
 
-fn map(dir: &Path, path: &Path) -> io::Result<&'static ApplyRecord> {
+fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {
     let disk = rustix::fs::statvfs(dir)?;
     if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
         return Err(io::ErrorKind::StorageFull.into());
@@ -54,10 +98,7 @@ fn map(dir: &Path, path: &Path) -> io::Result<&'static ApplyRecord> {
     let mut file = private_file().read(true).create(true).truncate(false).open(path)?;
     if file.metadata()?.len() != FILE_BYTES as u64 {
         file.set_len(0)?;
-        // Makes Btrfs overwrite the file in place. Other file systems reject the flag.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::ioctl_getflags(&file)
-            .and_then(|flags| rustix::fs::ioctl_setflags(&file, flags | rustix::fs::IFlags::NOCOW));
+        platform::disable_copy_on_write(&file);
         file.write_all(&[0; FILE_BYTES])?;
     }
     let access = ProtFlags::READ | ProtFlags::WRITE;
@@ -68,7 +109,23 @@ fn map(dir: &Path, path: &Path) -> io::Result<&'static ApplyRecord> {
         let address = mmap(ptr::null_mut(), FILE_BYTES, access, MapFlags::SHARED, &file, 0)?;
         &*address.cast::<ApplyRecord>()
     };
-    Ok(record)
+    MAPPING.get_or_init(|| (ptr::from_ref(record).expose_provenance(), file));
+    Ok(MappedRecord { record })
+}
+
+/// Handles a SIGBUS at `address`, which a full Btrfs or a truncated file causes. If the address is in the
+/// record, moves the record into ordinary memory and returns true. Makes only system calls.
+pub(super) fn detach_after_fault(address: usize) -> bool {
+    let is_inside = |(start, _): &&(usize, _)| address.wrapping_sub(*start) < FILE_BYTES;
+    let Some((start, file)) = MAPPING.get().filter(is_inside) else { return false };
+    // The file may have a mark, which this process could no longer remove.
+    if file.set_len(0).and_then(|()| file.sync_all()).is_err() {
+        return false;
+    }
+    let (start, flags) =
+        (ptr::with_exposed_provenance_mut(*start), MapFlags::PRIVATE | MapFlags::FIXED);
+    // SAFETY: this replaces only the record's mapping, and zeroes are a valid record.
+    unsafe { mmap_anonymous(start, FILE_BYTES, ProtFlags::READ | ProtFlags::WRITE, flags) }.is_ok()
 }
 
 /// Returns a value that changes when the machine restarts or the file is copied.

@@ -209,7 +209,7 @@ impl FileDisk {
         self.directory.join(name)
     }
 
-    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<Box<dyn ports::File>> {
+    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<Box<DiskFile>> {
         let file = Arc::new(options.open(self.path(name))?);
         self.record_use(name);
         Ok(Box::new(DiskFile { file, tracks_latency: !name.starts_with(SNAPSHOT_PREFIX) }))
@@ -254,12 +254,13 @@ pub(super) fn random_id() -> u128 {
 
 impl ports::Disk for FileDisk {
     fn open(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
-        self.open_with(name, OpenOptions::new().read(true).write(self.is_writable))
+        Ok(self.open_with(name, OpenOptions::new().read(true).write(self.is_writable))?)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn ports::File>> {
         let file = self.open_with(name, private_file().read(true).create_new(true))?;
         inherit_owner(&self.path(name));
+        platform::disable_copy_on_write(&file.file);
         Ok(file)
     }
 

@@ -13,11 +13,12 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use rustix::process::{WaitOptions, wait};
+use rustix::process::{WaitOptions, getpid, getsid, setsid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::DaemonError;
 use super::title::set_process_title;
+use super::watchdog::STOP_CAUSE;
 use crate::config::Config;
 
 /// Set in the environment of the background process.
@@ -44,7 +45,10 @@ pub fn daemonize(
         return Ok(false);
     }
     if env::var_os(IS_DAEMON).is_some() {
-        rustix::process::setsid().map_err(io::Error::from)?;
+        // After `restart_process`, the daemon already leads its session.
+        if getsid(None) != Ok(getpid()) {
+            setsid().map_err(io::Error::from)?;
+        }
         if config.pidfile.is_empty() {
             DEFAULT_PID_FILE.clone_into(&mut config.pidfile);
         }
@@ -60,13 +64,25 @@ pub fn daemonize(
     }
 }
 
+fn server_command(arguments: &[String]) -> io::Result<Command> {
+    let mut command = Command::new(env::current_exe()?);
+    // Under the name `redis-server`, the argument `server` would be treated as a config file.
+    command.arg0("steadfast").arg("server").args(arguments);
+    Ok(command)
+}
+
+/// Replaces this process with a new server that has these arguments. Returns only if that fails, or if
+/// a signal has asked the process to stop.
+pub(crate) fn restart_process(arguments: &[String]) -> io::Error {
+    if STOP_CAUSE.get().is_some() {
+        return io::ErrorKind::Interrupted.into();
+    }
+    server_command(arguments).map_or_else(|error| error, |mut command| command.exec())
+}
+
 fn spawn_daemon(arguments: &[String], stdin: &str) -> io::Result<String> {
     let (mut parent_end, daemon_end) = UnixStream::pair()?;
-    // Under the name `redis-server`, the argument `server` would be treated as a config file.
-    Command::new(env::current_exe()?)
-        .arg0("steadfast")
-        .arg("server")
-        .args(arguments)
+    server_command(arguments)?
         .env(IS_DAEMON, "1")
         .stdin(OwnedFd::from(daemon_end))
         .stdout(Stdio::null())

@@ -24,6 +24,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap};
 
 use super::allocator::release_memory;
+use super::request_marks::count_allocation;
 
 /// The minimum number of bytes that a thread allocates between two measurements of resident memory.
 const MEASURE_INTERVAL_BYTES: usize = 128 << 10;
@@ -142,6 +143,7 @@ impl SpillingAllocator {
     /// Returns the file-backed heap if an allocation of `bytes` does not fit in memory.
     #[inline]
     fn spill_for(&self, bytes: usize) -> Option<&SpillHeap> {
+        count_allocation(bytes);
         if use_credit(&MEMORY_CREDIT, bytes) {
             None
         } else {
@@ -274,6 +276,7 @@ unsafe impl GlobalAlloc for SpillingAllocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let new_layout = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         if let Some(spill) = self.spill_of(block) {
+            count_allocation(size.saturating_sub(layout.size()));
             let new = unsafe { spill.heap().realloc(block, layout.size(), layout.align(), size) };
             if new.is_null() {
                 return unsafe { self.relocate(block, layout, System.alloc(new_layout), size) };

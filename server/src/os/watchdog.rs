@@ -17,6 +17,8 @@ use crate::ports::StopCause;
 /// The watchdog counts its own ticks instead of reading a clock, so that it ignores time during
 /// which the whole process was paused.
 const TICK: Duration = Duration::from_secs(1);
+/// The running request is marked at each tick once its entry has run for this long.
+const MARK_TICKS: u64 = 2;
 /// An entry is logged once it has run for `SLOW_TICKS`, and then every `REPEAT_TICKS`.
 const SLOW_TICKS: u64 = 3;
 const REPEAT_TICKS: u64 = 60;
@@ -88,6 +90,9 @@ async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRec
         }
         let position = record.position();
         entry.tick(position.as_ref(), &dir);
+        if entry.ticks >= MARK_TICKS {
+            record.mark();
+        }
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
         if let Some(position) = position.filter(|_| ticks_since_signal >= Some(exit_ticks)) {

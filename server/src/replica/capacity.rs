@@ -67,7 +67,7 @@ impl Replica {
     /// Returns whether the next waiting request must wait until the leader has made room for it.
     pub(super) fn next_request_awaits_room(&mut self, env: &Env) -> bool {
         let bytes = self.memory_of_next_request().room_bytes;
-        if bytes == 0 || bytes > self.machine.free_bytes_max() || self.status().disk_full() {
+        if bytes == 0 || bytes > self.machine.free_bytes_max() || self.status().lacks_disk_space() {
             return false;
         }
         let room = self.room();
@@ -116,7 +116,7 @@ impl Replica {
         self.may_send_proposals(front)
             && (!front.lifecycle.is_closing() || self.proposals.has_waiting())
             && !front.lifecycle.is_importing()
-            && !self.status().disk_full()
+            && !self.status().lacks_disk_space()
             && self.check_health().is_ok()
     }
 

@@ -33,6 +33,10 @@ pub(crate) struct Proposals<O> {
     waiting: VecDeque<WaitingRequest<O>>,
     /// The result of [`Self::memory_of_first`].
     first_memory: Option<RequestMemory>,
+    /// The disk space of the oldest waiting request.
+    reservation: Reservation,
+    /// The ticket of the last request for disk space.
+    reservation_ticket: u64,
     numbered: VecDeque<NumberedBatch<O>>,
     /// The number of proposals in `numbered`.
     inflight: usize,
@@ -42,6 +46,13 @@ pub(crate) struct Proposals<O> {
     applied_sequence: u64,
     /// The number of requests in `numbered`.
     requests_inflight: usize,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Reservation {
+    None,
+    Requested,
+    Granted,
 }
 
 #[derive(Debug)]
@@ -79,6 +90,8 @@ impl<O> Proposals<O> {
             start: 0,
             waiting: VecDeque::new(),
             first_memory: None,
+            reservation: Reservation::None,
+            reservation_ticket: 0,
             numbered: VecDeque::new(),
             inflight: 0,
             bytes_inflight: 0,
@@ -166,6 +179,41 @@ impl<O> Proposals<O> {
         })
     }
 
+    /// Returns whether the oldest waiting request must wait for disk space, because it has several
+    /// parts and takes the bytes in flight above `unreserved_max`. `reserve` gets a ticket and that total,
+    /// once for each such request.
+    pub(super) fn first_awaits_disk_space(
+        &mut self,
+        unreserved_max: u64,
+        reserve: impl FnOnce(u64, u64),
+    ) -> bool {
+        let bytes = self.waiting.front().map_or(0, |request| request.bytes);
+        let total = (self.bytes_inflight + bytes) as u64;
+        if bytes <= PROPOSAL_BYTES_MAX || total <= unreserved_max {
+            return false;
+        }
+        if self.reservation == Reservation::None {
+            self.reservation = Reservation::Requested;
+            self.reservation_ticket += 1;
+            reserve(self.reservation_ticket, total);
+        }
+        self.reservation == Reservation::Requested
+    }
+
+    /// Records the result of a reservation. Removes a request that does not fit, and returns its owner.
+    pub(super) fn finish_reservation(&mut self, ticket: u64, fits: bool) -> Option<O> {
+        if self.reservation != Reservation::Requested || ticket != self.reservation_ticket {
+            return None; // the request is no longer waiting
+        }
+        if fits {
+            self.reservation = Reservation::Granted;
+            return None;
+        }
+        let refused = self.waiting.pop_front()?;
+        self.discard_front(refused.bytes);
+        Some(refused.owner)
+    }
+
     /// Returns the total of [`Self::memory_of_first`] for the requests in flight.
     pub(super) fn memory_inflight(&self) -> RequestMemory {
         self.numbered.iter().fold(RequestMemory::default(), |sum, batch| RequestMemory {
@@ -243,7 +291,9 @@ impl<O> Proposals<O> {
     /// quadratic time.
     fn discard_front(&mut self, bytes: usize) {
         self.start += bytes;
-        self.first_memory.take_if(|_| bytes > 0);
+        if bytes > 0 {
+            (self.first_memory, self.reservation) = (None, Reservation::None);
+        }
         assert_eq!(
             self.waiting.is_empty(),
             self.start == self.open.len(),
@@ -452,6 +502,24 @@ mod tests {
         assert_eq!(batches.proposals_inflight(), 2, "proposals are in flight until applied");
         batches.mark_applied(2, |owner| panic!("{owner} has already expired"));
         assert!(batches.is_empty());
+    }
+
+    #[test]
+    fn large_request_waits_for_its_own_reservation() {
+        let (mut batches, mut tickets) = (Proposals::new(), Vec::new());
+        (1..=3).for_each(|owner| push(&mut batches, owner.into(), owner, 2 * PROPOSAL_BYTES_MAX));
+        let mut waits = |batches: &mut Proposals<u32>| {
+            batches.first_awaits_disk_space(0, |ticket, _| tickets.push(ticket))
+        };
+        assert!(waits(&mut batches) && waits(&mut batches));
+        batches.expire_waiting(at(1), drop);
+        assert!(waits(&mut batches));
+        assert_eq!(batches.finish_reservation(1, true), None);
+        assert_eq!(batches.finish_reservation(2, false), Some(2));
+        assert!(waits(&mut batches));
+        assert_eq!(batches.finish_reservation(3, true), None);
+        assert!(!waits(&mut batches));
+        assert_eq!(tickets, [1, 2, 3]);
     }
 
     /// Otherwise a newer request would wait for an older request's deadline.

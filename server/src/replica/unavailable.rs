@@ -168,13 +168,13 @@ impl Replica {
     pub(crate) fn update_availability(&mut self, front: &Frontend) {
         let has_timed_out =
             self.has_timed_out(&front.env) && self.progress.stalled_for >= UNAVAILABLE_AFTER;
-        // A single node with a full disk still serves reads, and its clients have no other node.
+        // Without disk space, a node still serves reads, and no other node could do more.
         let is_unavailable = self.is_too_small()
             || front.lifecycle.is_serving()
                 && !self.is_sole_voter()
                 && !is_injected(Canary::ConnectionsStayOpen)
                 && (self.status().progress().unavailability.is_some()
-                    || has_timed_out && !self.status().disk_full());
+                    || has_timed_out && !self.status().lacks_disk_space());
         let recovering = || Availability::Recovering {
             last_sequence: self.proposals.last_sequence(),
             first_client: front.clients.allocate_id(),
@@ -252,12 +252,8 @@ impl Replica {
             if is_cleanup(to.ticket) {
                 return cleanups.push(to);
             }
-            if to.client.block_state.blocking_ticket() == Some(to.ticket) {
-                to.client.block_state.unblock_from_keys(); // it will never be applied
-            }
             coverage::reached(if no_leader { Mark::RejectedNoQuorum } else { Mark::RejectedBusy });
-            front.stats.counters.add(Counter::Refused, 1);
-            fail(front, &to, error);
+            reject_unsent(front, &to, error);
         });
         if !front.lifecycle.is_closing() {
             // Disconnected clients must not stay in the state, so cleanup requests are never
@@ -265,6 +261,15 @@ impl Replica {
             cleanups.into_iter().for_each(|to| self.propose_cleanup(&front.env, to));
         }
     }
+}
+
+/// Ends a write that has not left this node, like [`fail`].
+pub(super) fn reject_unsent(front: &mut Frontend, to: &ReplyTo, error: Option<&ReplyError>) {
+    if to.client.block_state.blocking_ticket() == Some(to.ticket) {
+        to.client.block_state.unblock_from_keys(); // it will never be applied
+    }
+    front.stats.counters.add(Counter::Refused, 1);
+    fail(front, to, error);
 }
 
 /// Replies with `error`. If there is none, closes the connection instead.

@@ -17,6 +17,7 @@ use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
 use tokio::sync::oneshot;
 
 use super::Replica;
+use super::unavailable::reject_unsent;
 use crate::client::{Client, ReplySlot, ReplyTo, WaitingRead};
 use crate::config::Config;
 use crate::env::Env;
@@ -70,11 +71,11 @@ fn encode_read(
 }
 
 impl Replica {
-    /// Rejects a write if the disk is full.
+    /// Rejects a write if no majority of the nodes has disk space.
     pub(crate) fn admit_write(&self, flags: Flags) -> Result<(), ReplyError> {
         let frees_space =
             || flags.contains(Flags::ONLY_DELETES) && !is_injected(Canary::DeletesNeedDiskSpace);
-        if self.status().disk_full() && !frees_space() {
+        if self.status().lacks_disk_space() && !frees_space() {
             coverage::reached(Mark::RejectedDiskFull);
             return Err(errors::DISK_FULL);
         }
@@ -235,6 +236,7 @@ impl Replica {
             && self.proposals.has_waiting()
             && self.proposals.proposals_inflight() < inflight_max
             && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
+            && !self.next_request_awaits_disk_space(env)
             && !self.next_request_awaits_room(env)
         {
             let deadlines = self.deadlines_by_size(env);
@@ -251,6 +253,27 @@ impl Replica {
             });
         }
         is_sent
+    }
+
+    /// A numbered request cannot be withdrawn, so it needs its space in this node's log first. A disk
+    /// counts as full while half a segment is left, which covers the small requests in flight.
+    fn next_request_awaits_disk_space(&mut self, env: &Env) -> bool {
+        let unreserved_max =
+            if self.status().disk_full() { 0 } else { env.config().segment_bytes / 4 };
+        self.proposals.first_awaits_disk_space(unreserved_max, |ticket, bytes| {
+            self.raft.send(DriverRequest::ReserveSpace { ticket, bytes });
+        })
+    }
+
+    /// Handles the result of `DriverRequest::ReserveSpace`, and rejects a request that does not fit.
+    pub(crate) fn finish_reservation(&mut self, front: &mut Frontend, ticket: u64, fits: bool) {
+        if let Some(to) = self.proposals.finish_reservation(ticket, fits) {
+            coverage::reached(Mark::RejectedDiskFull);
+            // This node is about to become unavailable, and the client can use another one.
+            let is_full_alone = self.status().disk_full() && !self.status().lacks_disk_space();
+            reject_unsent(front, &to, (!is_full_alone).then_some(&errors::NO_DISK_SPACE));
+        }
+        front.env.request_flush();
     }
 
     /// Returns the bytes that can be added before the queue is full.

@@ -16,6 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use steadfast_replication::api;
+use steadfast_replication::node::NodeError;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::check_directory_format;
 use tokio::runtime::{Builder, LocalOptions};
@@ -26,15 +28,18 @@ pub use first_start::MARKER_FILE;
 use error::StartError;
 
 use crate::apply_tracker::ApplyTracker;
-use crate::config::{Config, ConsoleAccess, LoadedConfig, LogFormat, MemoryPlan};
+use crate::config::{Config, ConsoleAccess, LoadedConfig, LogFormat, MemoryPlan, input_files};
+use crate::errors::RunError;
 use crate::event_loop::listeners::bind;
 use crate::http::{self, HttpRequests};
 use crate::import::InitialImport;
+use crate::lifecycle::FatalError;
 use crate::os::{
     ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator, SystemClock,
     SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, drop_root, listen_tcp,
-    logging, notify_parent, open_apply_record, prepare_as_root, random_seed, reap_orphans,
-    set_process_title, set_up_allocator, spawn_http_server, stop_signal,
+    logging, mark_unusual_requests, notify_parent, open_apply_record, prepare_as_root, random_seed,
+    reap_orphans, restart_process, set_process_title, set_up_allocator, spawn_http_server,
+    stop_signal,
 };
 use crate::private_files::make_directory_private;
 use crate::replica::rdb_save::RdbDirectory;
@@ -103,6 +108,12 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
         // machine-readable.
         let logs_to_console = config.logs.file.is_empty() && config.logs.format == LogFormat::Text;
         start(config, allocator).inspect_err(|error| {
+            // A node without a supervisor would stay down. Some inputs can be read only once.
+            if needs_new_replay(&**error) && stdin.is_empty() && input_files::can_be_read_again() {
+                tracing::warn!("this node restarts now: {error}");
+                logging::flush();
+                tracing::error!("cannot restart: {}", restart_process(args));
+            }
             if !logs_to_console {
                 tracing::error!("{error}");
             }
@@ -116,6 +127,18 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Returns whether the node has stopped only because it must apply its log again.
+fn needs_new_replay(error: &(dyn Error + 'static)) -> bool {
+    let Some(RunError::Fatal(fatal)) = error.downcast_ref() else { return false };
+    matches!(
+        fatal.downcast_ref(),
+        Some(
+            FatalError::RanCancelledRequests { .. }
+                | FatalError::Replication(api::FatalError::Node(NodeError::HoldTimedOut(_)))
+        )
+    )
 }
 
 fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dyn Error>> {
@@ -175,7 +198,8 @@ fn run_on(
     let seed = random_seed();
     let dir = Path::new(&config.dir);
     let (record, identity) = open_apply_record((!config.persistence.is_off()).then_some(dir));
-    let stop = stop_signal(dir.into(), record);
+    let stop = stop_signal(dir.into(), record.shared());
+    mark_unusual_requests(record.shared());
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),
         peers: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),

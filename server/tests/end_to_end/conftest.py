@@ -29,6 +29,7 @@ ENVIRONMENTS = {
     "test_client_cache.py": ["latest"],
     "test_console.py": ["browser"],
     "test_document.py": ["base", "frameworks"],
+    "test_file_systems.py": ["latest"],
     "test_frameworks.py": ["frameworks"],
     "test_job_queue_failover.py": ["latest"],
     "test_kubernetes.py": ["kubernetes"],

@@ -9,7 +9,6 @@ use super::CanarySpec;
 const FIRST_SEEDS: &[(&str, u64)] = &[
     ("reply-before-apply", 76),
     ("ghost-waiters", 11),
-    ("apply-record-lags", 27),
     ("replay-ignores-cancellation", 64),
     ("cancellation-ignores-learners", 30),
     ("old-hold-report-counts", 15),

@@ -217,6 +217,7 @@ pub const ALL: &[CanarySpec] = &[
     unavailable::SLOW_LEADER_STAYS,
     unavailable::CONNECTIONS_STAY_OPEN,
     unavailable::READY_WITHOUT_PROGRESS,
+    unavailable::FULL_MEMBER_KEEPS_CLIENTS,
     unavailable::STALL_IGNORES_COMMIT_INDEX,
     unavailable::STALLED_NODE_REACHABLE,
     unavailable::WRITE_WITHOUT_DEADLINE,
@@ -288,8 +289,8 @@ pub const ALL: &[CanarySpec] = &[
     poison::CANCELLATION_IGNORES_LEARNERS,
     poison::OLD_HOLD_REPORT_COUNTS,
     poison::NODE_ON_HOLD_REGISTERS,
-    poison::APPLY_RECORD_ALWAYS_TRUSTED,
-    poison::APPLY_RECORD_LAGS,
+    poison::MARK_REMOVAL_NOT_SYNCED,
+    poison::MARK_OF_REPLAY_COUNTS,
     poison::REPLAY_IGNORES_CANCELLATION,
     CanarySpec::new(
         "cluster-secret-not-stored",

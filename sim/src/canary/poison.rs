@@ -36,18 +36,18 @@ pub(super) const NODE_ON_HOLD_REGISTERS: CanarySpec = CanarySpec::new(
 )
 .found_in("poison-request", 200);
 
-pub(super) const APPLY_RECORD_ALWAYS_TRUSTED: CanarySpec = CanarySpec::new(
-    "apply-record-always-trusted",
-    InjectedBug::Product(Canary::ApplyRecordAlwaysTrusted),
-    "a node trusts its apply record after a power cut",
+pub(super) const MARK_REMOVAL_NOT_SYNCED: CanarySpec = CanarySpec::new(
+    "mark-removal-not-synced",
+    InjectedBug::Product(Canary::MarkRemovalNotSynced),
+    "a marked request is answered before the removal of its mark is durable",
     &["durability"],
 )
 .found_in("poison-request", 200);
 
-pub(super) const APPLY_RECORD_LAGS: CanarySpec = CanarySpec::new(
-    "apply-record-lags",
-    InjectedBug::Product(Canary::ApplyRecordLags),
-    "the apply record covers an entry only after its replies have been sent",
+pub(super) const MARK_OF_REPLAY_COUNTS: CanarySpec = CanarySpec::new(
+    "mark-of-replay-counts",
+    InjectedBug::Product(Canary::MarkOfReplayCounts),
+    "a mark from a replay counts as proof that no client has seen the result",
     &["durability"],
 )
 .found_in("poison-request", 200);

@@ -54,3 +54,11 @@ pub(super) const SLOW_LEADER_STAYS: CanarySpec = CanarySpec::new(
     &["stability"],
 )
 .found_in("slow-leader", 20);
+
+pub(super) const FULL_MEMBER_KEEPS_CLIENTS: CanarySpec = CanarySpec::new(
+    "full-member-keeps-clients",
+    InjectedBug::Product(Canary::FullMemberKeepsClients),
+    "a member with a full disk stays ready, although the other members can write",
+    &["readiness", "client-progress"],
+)
+.found_in("full-members", 40);

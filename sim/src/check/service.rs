@@ -42,7 +42,7 @@ pub struct NodeSample {
     /// Whether `/readyz` succeeds.
     pub is_ready: bool,
     /// Whether the node can do nothing for its clients, because it is not running, they cannot
-    /// reach it, its disk is full, full disks leave no majority, or most disks are very slow.
+    /// reach it, full disks leave no majority, or most disks are very slow.
     pub is_exempt: bool,
     /// Whether the node belongs to the cluster once the requested changes of membership are complete.
     pub is_member: bool,

@@ -248,7 +248,7 @@ pub struct Poison {
     pub after_restart: Vec<u64>,
     /// The nodes that are killed once more, just after they have applied the cancellation.
     pub after_cancellation: Vec<u64>,
-    /// The number of new requests between the start of the fault and the marked request.
+    /// The number of new requests between the start of the fault and the fatal request.
     pub after_requests: u64,
     /// Whether the fault lasts for the rest of the run, even after healing.
     pub is_permanent: bool,

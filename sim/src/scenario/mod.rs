@@ -365,6 +365,11 @@ pub const ALL: &[Scenario] = &[
         plan: full_disk::plan,
     },
     Scenario {
+        name: "full-members",
+        description: "the disks of a minority or a majority are full for ten seconds",
+        plan: production::full_members,
+    },
+    Scenario {
         name: "connection-storms",
         description: "repeated bursts of hundreds of connections, most of them misbehaving, and no other \
              faults",

@@ -8,12 +8,12 @@ use crate::plan::{
 };
 use crate::ports::disk::RestoreMode;
 
-/// The time at which the request is marked.
+/// The time at which the request is chosen.
 const START_MS: u64 = FORMED_MS + 1000;
 /// How long a request stays fatal if it is not permanently so.
 const FATAL_MS: u64 = 8000;
 /// The time after which a node on hold has stopped and restarted by itself.
-const HOLD_MS: u64 = 22_000;
+const HOLD_MS: u64 = 12_000;
 
 pub(super) fn plan(seed: u64) -> Plan {
     let size = [3, 1, 3, 5, 2][(seed / 8 % 5) as usize];
@@ -51,7 +51,7 @@ fn kills(builder: &mut PlanBuilder, nodes: Vec<u64>) -> Poison {
 
 /// Adds a fault that ends after `FATAL_MS`. Usually an operator then restarts the nodes.
 fn add_temporary(builder: &mut PlanBuilder, poison: Poison) {
-    // The hold lasts much longer if a member is missing.
+    // With other faults, a node can start a second hold, which lasts much longer.
     let may_time_out = !poison.after_restart.is_empty();
     let poison = Poison { is_permanent: false, ..poison };
     builder.add(Trigger::At(START_MS), FATAL_MS, Fault::Poison(poison));
@@ -184,7 +184,14 @@ fn one_node_recovers(builder: &mut PlanBuilder) {
     let early = Poison { nodes: vec![1], is_permanent: false, ..poison.clone() };
     let number = builder.add(Trigger::At(START_MS), restart_ms, Fault::Poison(early));
     builder.add(Trigger::At(START_MS), 0, Fault::Poison(poison));
-    builder.add_after(number, 0, restart_ms + serving_ms, Fault::Kill { node: third });
+    // Node 3 must die in the request once, or it could not prove that its clients have not seen it.
+    let away_ms = builder.rng.between(400, 2000);
+    builder.add_after(
+        number,
+        away_ms,
+        restart_ms + serving_ms - away_ms,
+        Fault::Kill { node: third },
+    );
     builder.add_after(number, restart_ms, 10, Fault::Kill { node: first });
     builder.add_after(number, restart_ms + serving_ms, 3500, cut(first, CutDirection::Both));
     builder.header.heal_ms += 2000;

@@ -134,6 +134,20 @@ pub(super) fn small_node(seed: u64) -> Plan {
     plan
 }
 
+/// Returns a plan in which the disks of one, two or all three nodes are full for a long time.
+pub(super) fn full_members(seed: u64) -> Plan {
+    let (mut plan, mut rng) = (full_cluster(seed, 3), SimRng::new(seed, "full-members"));
+    (plan.header.heal_ms, plan.header.request_timeout_ms) = (FORMED_MS + 12_000, 5000);
+    // The rest of such a segment lasts for seconds, so the node does not simply fall behind.
+    plan.header.segment_bytes = rng.pick(&[64 << 10, 4 << 20]);
+    for offset in 0..[1, 1, 2, 3][seed as usize % 4] {
+        let node = Target::Node(1 + (seed + offset) % 3);
+        let full = Fault::DiskFull { node, free_bytes: rng.pick(&[0, 3000]) };
+        plan.add_fault(FORMED_MS + rng.below(1000), 10_000, full);
+    }
+    plan
+}
+
 /// Restarts a node with a memory limit of `bytes`, or without a limit for 0.
 fn restart_with_memory(plan: &mut Plan, at: u64, node: Target, bytes: u64) {
     plan.add_fault(at, 0, Fault::MemoryLimit { node, bytes });

@@ -1,10 +1,10 @@
-//! Kills nodes while they apply a marked request, and simulates the memory-mapped file in which a
+//! Kills nodes while they apply a fatal request, and simulates the memory-mapped file in which a
 //! node records that request.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use steadfast_core::entry::cancel::{RequestPosition, cancelled_from};
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 use steadfast_replication::types::{EarlierRuns, LogTimeReading};
-use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker};
+use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker, RecordFile};
 use steadfast_server::ports::Observer;
 
 use crate::base::heap;
@@ -23,8 +23,8 @@ use crate::check::observer::NodeObserver;
 use crate::plan::Poison;
 use crate::ports::disk::SimDisk;
 
-/// The exit message of a process that a marked request has killed.
-const KILLED_MESSAGE: &str = "killed by a marked request";
+/// The exit message of a process that a fatal request has killed.
+const KILLED_MESSAGE: &str = "killed by a fatal request";
 /// The exit messages of a node that needs a restart to recover from such a request.
 const RECOVERY_MESSAGES: [&str; 2] = ["it will try the request again", "to rebuild its state"];
 /// The simulated kernel writes the mapped file to disk once in this many entries.
@@ -34,27 +34,47 @@ const WRITEBACK_ENTRIES: u64 = 50;
 struct ActivePoison {
     poison: Poison,
     until: Duration,
-    /// The marked request, once it has been chosen.
+    /// The fatal request, once it has been chosen.
     request: Option<RequestPosition>,
+}
+
+/// A memory-mapped file. Its syncs take no time.
+#[derive(Clone, Default)]
+struct MappedFile {
+    cached: Rc<ApplyRecord>,
+    on_disk: Rc<RefCell<ApplyRecord>>,
+}
+
+impl Deref for MappedFile {
+    type Target = ApplyRecord;
+
+    fn deref(&self) -> &ApplyRecord {
+        &self.cached
+    }
+}
+
+impl RecordFile for MappedFile {
+    fn sync(&self) {
+        self.on_disk.borrow_mut().clone_from(&self.cached);
+    }
 }
 
 /// The file with a node's apply record.
 #[derive(Default)]
-struct RecordFile {
-    cached: Rc<ApplyRecord>,
-    on_disk: ApplyRecord,
+struct NodeRecord {
+    mapped: MappedFile,
     identity: u64,
     /// The requests of the last cancellation that the node has applied from its current disk.
     cancelled: Option<Range<RequestPosition>>,
 }
 
-/// The marked requests of a run, and the apply record of each node.
+/// The fatal requests of a run, and the apply record of each node.
 #[derive(Default)]
 pub(super) struct Poisons {
     active: Vec<ActivePoison>,
     /// The last request that any node has started.
     newest: Option<RequestPosition>,
-    files: BTreeMap<u64, RecordFile>,
+    files: BTreeMap<u64, NodeRecord>,
 }
 
 impl Poisons {
@@ -64,15 +84,20 @@ impl Poisons {
         self.active.push(ActivePoison { poison: poison.clone(), until, request: None });
     }
 
-    /// Replaces a node's record with an older one, as a power cut or another disk does.
-    pub(super) fn lose_record(&mut self, node: u64) {
+    /// Loses the unsynced writes to a node's record, as a volume does that drops and is mounted again.
+    pub(super) fn lose_unsynced(&mut self, node: u64) {
         let file = self.files.entry(node).or_default();
-        file.cached = Rc::new(file.on_disk.clone());
-        file.identity += 1;
+        file.mapped.cached = Rc::new(file.mapped.on_disk.borrow().clone());
         file.cancelled = None;
     }
 
-    /// Returns whether a marked request explains an exit with `message`.
+    /// Like [`Self::lose_unsynced`], but the node can notice it, as after a reboot or on another disk.
+    pub(super) fn lose_record(&mut self, node: u64) {
+        self.lose_unsynced(node);
+        self.files.entry(node).or_default().identity += 1;
+    }
+
+    /// Returns whether a fatal request explains an exit with `message`.
     pub(super) fn explains_exit(&self, message: &str) -> bool {
         let is_recovery = RECOVERY_MESSAGES.iter().any(|known| message.contains(known));
         message == KILLED_MESSAGE || is_recovery && !self.active.is_empty()
@@ -123,7 +148,8 @@ enum Death {
 /// The observer of a simulated process. It passes each call to the production tracker and to the
 /// checkers. A killed process runs on until its task yields, but neither of them hears from it.
 pub(super) struct ProcessObserver {
-    tracker: ApplyTracker<Rc<ApplyRecord>>,
+    tracker: ApplyTracker<MappedFile>,
+    record: MappedFile,
     checkers: NodeObserver,
     poisons: Rc<RefCell<Poisons>>,
     disk: SimDisk,
@@ -143,11 +169,8 @@ impl ProcessObserver {
         let files = &mut poisons.borrow_mut().files;
         let file = files.entry(checkers.node).or_default();
         Self {
-            tracker: ApplyTracker::new(
-                Rc::clone(&file.cached),
-                Some(file.identity),
-                PathBuf::new(),
-            ),
+            tracker: ApplyTracker::new(file.mapped.clone(), Some(file.identity), PathBuf::new()),
+            record: file.mapped.clone(),
             checkers,
             poisons: Rc::clone(poisons),
             disk: disk.clone(),
@@ -197,10 +220,8 @@ impl Observer for ProcessObserver {
         if self.death.get() == Some(Death::BeforeNextEntry) {
             self.kill(KILLED_MESSAGE);
         }
-        if index.is_multiple_of(WRITEBACK_ENTRIES)
-            && let Some(file) = self.poisons.borrow_mut().files.get_mut(&self.checkers.node)
-        {
-            file.on_disk.clone_from(&file.cached);
+        if index.is_multiple_of(WRITEBACK_ENTRIES) {
+            self.record.sync();
         }
         self.position.set(RequestPosition { index, number: 1 });
         self.notify(|it| it.applying(index));
@@ -216,7 +237,13 @@ impl Observer for ProcessObserver {
         if self.poisons.borrow().is_cancelled(self.checkers.node, position) {
             return self.kill(&format!("it ran request {position}, which its own log cancels"));
         }
-        match self.poisons.borrow_mut().start_request(self.checkers.node, position) {
+        let death = self.poisons.borrow_mut().start_request(self.checkers.node, position);
+        if death.is_some() {
+            // Such a request takes long, so the kernel writes its mark to the disk.
+            self.record.mark();
+            self.record.sync();
+        }
+        match death {
             Some(Death::Now) => self.kill(KILLED_MESSAGE),
             later => self.death.set(later.or_else(|| self.death.get())),
         }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Weak;
 use std::time::Duration;
 
 use steadfast_core::entry::{self, Op};
@@ -152,22 +153,22 @@ impl World<'_> {
         let files = can_remove_files.then(|| node.image.lock().files());
         let peers = &self.nodes[group.indexes()];
         let slow_disks = peers.iter().filter(|it| it.image.lock().faults.sync_delay >= LONG_DELAY);
-        // A node cannot learn that a hung disk has space again. It serves reads, refuses writes and
-        // reports the full disk (known problem `full-member`).
-        let status = observations.statuses.get(&node.id).cloned();
-        let is_hung_while_full = effects().any(|it| matches!(it, HungDisk(_)))
-            && status.and_then(|it| it.upgrade()).is_some_and(|it| it.disk_full());
-        let is_full = |at| self.faults_of(at).any(|it| matches!(it.effect, DiskFull(..)));
+        // A node cannot learn that a hung disk has space again.
+        let is_full = |at: usize| {
+            let status = observations.statuses.get(&self.nodes[at].id).and_then(Weak::upgrade);
+            self.faults_of(at).any(|it| match it.effect {
+                DiskFull(..) => true,
+                HungDisk(_) => status.as_ref().is_some_and(|it| it.disk_full()),
+                _ => false,
+            })
+        };
         let writable = group.indexes().filter(|at| self.should_serve(*at)).count();
         NodeSample {
             is_ready: node.is_ready.get() == Some(true),
             is_exempt: !is_running
                 || !has_slots
-                || is_hung_while_full
                 || slow_disks.count() * 2 > peers.len()
                 || effects().any(FaultEffect::affects_clients)
-                // Known problem `full-member`.
-                || is_full(index)
                 || group.indexes().any(is_full) && writable * 2 <= peers.len(),
             is_member: self.members.contains(&node.id),
             should_serve: has_slots && self.should_serve(index),

@@ -45,7 +45,8 @@ pub(super) struct PendingShutdown {
 pub(super) enum StopKind {
     /// The process is killed. The machine and its page cache survive.
     Kill,
-    /// The machine loses power, and may lose unsynced data.
+    /// The machine loses power, and may lose unsynced data. For an odd `number`, only its volume does,
+    /// so the next process sees no reboot.
     PowerCut {
         /// The number of the fault.
         number: u32,
@@ -95,7 +96,13 @@ impl World<'_> {
         let mut description = "is killed".to_owned();
         if let StopKind::PowerCut { number, .. } = kind {
             let mut rng = self.fault_rng(number, id);
-            self.poisons.borrow_mut().lose_record(id);
+            let cause = if number.is_multiple_of(2) {
+                self.poisons.borrow_mut().lose_record(id);
+                "power"
+            } else {
+                self.poisons.borrow_mut().lose_unsynced(id);
+                "power to its volume"
+            };
             let lost = image.lock().power_cut(&mut rng);
             let lossy = lost.sectors + lost.directory_ops > 0;
             self.fault_counters.count(fault_counts::POWER_CUTS_LOSSY, u64::from(lossy));
@@ -103,7 +110,7 @@ impl World<'_> {
             self.fault_counters.count(fault_counts::DIRECTORY_OPS_LOST, lost.directory_ops);
             let state = if was_up { "" } else { " while it is down" };
             description = format!(
-                "loses power{state}: sectors_lost {}, names_lost {}",
+                "loses {cause}{state}: sectors_lost {}, names_lost {}",
                 lost.sectors, lost.directory_ops
             );
         }

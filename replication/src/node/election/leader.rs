@@ -1,4 +1,7 @@
-//! A leader's timeouts: it steps down without a quorum, and aborts a transfer that takes too long.
+//! A leader's timeouts: it steps down without a quorum or if it cannot replicate, and aborts a transfer
+//! that takes too long.
+
+use std::collections::BTreeMap;
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole};
@@ -6,6 +9,7 @@ use steadfast_base::coverage::{self, Mark};
 
 use crate::node::NodeConfig;
 use crate::node::consensus::Consensus;
+use crate::node::peers::Peers;
 use crate::node::raft_log::LogView;
 
 /// The longest delay of a new leader's first quorum check, in election timeouts.
@@ -14,6 +18,11 @@ const FIRST_CHECK_DELAY_TIMEOUTS_MAX: u64 = 4;
 const COMMITS_PER_TRANSFER: u64 = 3;
 /// The longest transfer, in election timeouts. The leader accepts no proposal during a transfer.
 const TRANSFER_TIMEOUTS_MAX: u64 = 14;
+
+/// A link that closes this often while one entry waits for its commit does not carry that entry.
+const LINK_FAILURES_MAX: u64 = 2;
+/// The shortest wait for a commit after which a leader gives up, in election timeouts.
+const COMMIT_TIMEOUTS_MIN: u64 = 4;
 
 /// The timers of one term as the leader. All times are in ticks since the election.
 #[derive(Debug, Default)]
@@ -27,6 +36,10 @@ pub(super) struct LeaderTimers {
     timed_entry: Option<(u64, u64)>,
     /// How long the last timed entry took to commit, or the current one if that is longer.
     commit_time: u64,
+    /// The commit index, and the last time at which it advanced or no entry was waiting.
+    last_commit: (u64, u64),
+    /// How often the link to each peer has closed since then.
+    link_failures: BTreeMap<u64, u64>,
 }
 
 impl LeaderTimers {
@@ -54,7 +67,28 @@ impl LeaderTimers {
         }
     }
 
+    pub(super) fn record_link_failure(&mut self, peer: u64) {
+        *self.link_failures.entry(peer).or_default() += 1;
+    }
+
+    /// Returns whether nothing commits because links keep closing, and the peers could elect another
+    /// leader. Heartbeats may still pass on each new connection. Slow disks and networks close no link.
+    pub(super) fn cannot_replicate(&self, raft: &Consensus, peers: &Peers) -> bool {
+        if self.now < self.last_commit.1 + COMMIT_TIMEOUTS_MIN * raft.election_ticks() {
+            return false;
+        }
+        let has_failed = |(id, count): (&u64, &u64)| (*count >= LINK_FAILURES_MAX).then_some(*id);
+        let failing: Vec<u64> = self.link_failures.iter().filter_map(has_failed).collect();
+        let working: Vec<u64> = peers.connected().filter(|id| !failing.contains(id)).collect();
+        !raft.is_quorum(&[&working[..], &[raft.id()]].concat())
+            && raft.is_quorum(&[working, failing].concat())
+    }
+
     fn time_commits(&mut self, committed: u64, last_index: u64) {
+        if committed > self.last_commit.0 || committed == last_index {
+            self.last_commit = (committed, self.now);
+            self.link_failures.clear();
+        }
         match self.timed_entry {
             Some((index, since)) if index <= committed => {
                 (self.commit_time, self.timed_entry) = (self.now - since, None);

@@ -29,6 +29,10 @@ use super::lease::VoteHold;
 use super::peers::Peers;
 use super::writes::Writes;
 
+/// How long a leader that could not replicate does not campaign, in election timeouts. It has the longest
+/// log, so it would win again.
+const CAMPAIGN_PAUSE_TIMEOUTS: u64 = 10;
+
 /// The state of the election timers.
 #[derive(Debug)]
 pub(super) struct Elections {
@@ -38,6 +42,8 @@ pub(super) struct Elections {
     detector: FailureDetector,
     attempt: Attempt,
     leader: LeaderTimers,
+    /// The first tick at which this node may campaign.
+    campaigns_from: u64,
     /// Each peer's newest pre-vote request, if it came while this node still supported a leader.
     early_requests: BTreeMap<u64, Message>,
 }
@@ -67,6 +73,7 @@ impl Elections {
             detector: FailureDetector::default(),
             attempt: Attempt::default(),
             leader: LeaderTimers::default(),
+            campaigns_from: 0,
             early_requests: BTreeMap::new(),
         }
     }
@@ -78,6 +85,24 @@ impl Elections {
     /// Records that the link to a peer has closed or has been established.
     pub(super) fn record_link(&mut self, peer: u64, is_up: bool) {
         self.detector.record_link(peer, is_up);
+        if !is_up {
+            self.leader.record_link_failure(peer);
+        }
+    }
+
+    /// Returns whether this node has just stepped down, because it could not replicate.
+    pub(super) fn is_unfit_to_lead(&self, raft: &Consensus) -> bool {
+        raft.ticks() < self.campaigns_from
+    }
+
+    fn step_down(&mut self, raft: &mut Consensus) {
+        tracing::warn!(
+            "this leader steps down, because its connections to the other nodes keep closing before \
+             they have carried its entries. Check the firewalls and the MTU of its network"
+        );
+        self.campaigns_from = raft.ticks() + CAMPAIGN_PAUSE_TIMEOUTS * raft.election_ticks();
+        let term = raft.term();
+        raft.raw_mut().raft.become_follower(term, INVALID_ID);
     }
 
     /// Records that a progress report has arrived from a peer.
@@ -115,6 +140,9 @@ impl Elections {
         self.detector.tick(raft.config());
         if raft.is_leader() {
             self.leader.tick(raft);
+            if self.leader.cannot_replicate(raft, peers) {
+                self.step_down(raft);
+            }
         } else if raft.leader_id() == INVALID_ID && self.tick_attempt(raft, writes, now) {
             if !may_campaign {
                 coverage::reached(Mark::CampaignSkipped);

@@ -25,6 +25,7 @@ use crate::ports::Disk;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::obsolete::is_local_placeholder;
 use crate::storage::dir::origin::Origin;
+use crate::storage::dir::reserve::rename_with_reserve;
 use crate::storage::error::{IoContext, StoreError};
 use crate::storage::format::envelope::Format;
 use crate::storage::format::headers::AdoptionRecord;
@@ -182,14 +183,16 @@ pub(crate) fn is_adopted(
 
 /// Renames the replaced files so that the next startup removes them. Replaced history is removed
 /// immediately, because nothing would free its space on a full disk.
-pub(crate) fn rename_replaced(disk: &dyn Disk, replaced: &[String]) -> Result<(), StoreError> {
+pub(crate) async fn rename_replaced(
+    disk: &dyn Disk,
+    replaced: &[String],
+) -> Result<(), StoreError> {
     for name in replaced {
         if from_history_name(name).is_some() {
             remove_if_exists(disk, name)?;
             continue;
         }
-        let renamed = disk.rename(name, &replaced_name(name));
-        renamed.context(|| format!("rename {}", disk.describe(name)))?;
+        rename_with_reserve(disk, name, &replaced_name(name)).await?;
     }
     Ok(())
 }

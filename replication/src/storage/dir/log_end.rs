@@ -87,11 +87,14 @@ impl LogEnd {
             newest = newest.max(slot.map(|it| (it.position, it.created_at)));
         }
         let Some((position, created_at)) = newest else { return Ok(None) };
-        let is_copy = created_at != creation_time(disk, LOG_END_NAME)?
-            || read_origin(disk, storage_id, names)? == Origin::Copy;
-        // Without creation times, copies cannot be detected, so any directory whose node did not
-        // shut down cleanly may be a copy.
-        let may_be_ahead = is_copy || created_at == 0 && !position.is_clean_stop;
+        let is_file_copied = created_at != creation_time(disk, LOG_END_NAME)?;
+        let is_log_copied = read_origin(disk, storage_id, names)? == Origin::Copy;
+        let may_be_ahead = if position.is_clean_stop {
+            is_file_copied != is_log_copied // the stop was recorded with another log
+        } else {
+            // Without creation times, copies cannot be detected.
+            is_file_copied || is_log_copied || created_at == 0
+        };
         Ok(Some(Self { position, may_be_ahead }))
     }
 

@@ -9,7 +9,7 @@
 
 use super::files::remove_if_exists;
 use super::meta::write_meta;
-use super::reserve::retry_with_reserve;
+use super::reserve::{rename_with_reserve, retry_with_reserve};
 use crate::ports::Disk;
 use crate::storage::error::{IoContext, StoreError};
 use crate::storage::format::meta::{NodeMeta, RejoinState};
@@ -44,8 +44,7 @@ pub(crate) async fn quarantine(disk: &dyn Disk, meta: &NodeMeta) -> Result<NodeM
         } else if has_quarantined_copy && !is_first {
             remove_if_exists(disk, name)?;
         } else {
-            let renamed = disk.rename(name, &quarantined_name(name));
-            renamed.context(|| format!("rename {}", disk.describe(name)))?;
+            rename_with_reserve(disk, name, &quarantined_name(name)).await?;
         }
     }
     disk.sync_directory().await.context(|| "sync the data directory".to_owned())?;

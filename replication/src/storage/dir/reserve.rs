@@ -1,9 +1,11 @@
 //! Reserves a little disk space for the next startup. To serve reads on a full disk, a node must
-//! still be able to save its metadata.
+//! still be able to save its metadata, and to begin a segment that it has preallocated.
 //!
 //! The file `reserve` only occupies space. When there is no space for the metadata, the file is
-//! shrunk one chunk at a time and refilled afterwards. Releasing it all at once would be unsafe: if
+//! shrunk in small steps and refilled afterwards. Releasing it all at once would be unsafe: if
 //! startup were then interrupted, another process could take the space before the next attempt.
+
+use std::ops::RangeInclusive;
 
 use steadfast_base::coverage::{self, Mark};
 
@@ -12,20 +14,23 @@ use crate::ports::Disk;
 use crate::storage::error::{IoContext, StoreError};
 
 const NAME: &str = "reserve";
-/// The size of the reserve. This is many times the space that `meta` needs on any file system.
-const BYTES: u64 = 64 << 10;
+/// The limits of the reserve's size. XFS needs hundreds of kilobytes free to create even an empty file.
+const BYTES: RangeInclusive<u64> = 64 << 10..=4 << 20;
+/// One step releases this fraction of the reserve, rounded up to whole chunks.
+const STEP_DIVISOR: u64 = 16;
 /// The unit in which the reserve grows and shrinks. On a nearly full disk, a partial reserve is
 /// still useful.
 static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
 
 /// Fills the reserve as far as free space allows. This is best effort: the reserve is needed only
-/// to start on a full disk.
-pub(crate) async fn refill_reserve(disk: &dyn Disk) -> Result<(), StoreError> {
+/// to start on a full disk. Within limits, it is as large as a segment.
+pub(crate) async fn refill_reserve(disk: &dyn Disk, segment_bytes: u64) -> Result<(), StoreError> {
     let operation = || format!("reserve space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME).or_else(|_| disk.create(NAME)) else { return Ok(()) };
     let before = file.len().context(operation)?;
-    let mut reserved = before;
-    while reserved < BYTES && file.write_at(&ZERO_CHUNK, reserved).is_ok() {
+    let bytes = segment_bytes.clamp(*BYTES.start(), *BYTES.end());
+    let mut reserved = if before < bytes && file.allocate(bytes).is_ok() { bytes } else { before };
+    while reserved < bytes && file.write_at(&ZERO_CHUNK, reserved).is_ok() {
         reserved += ZERO_CHUNK.len() as u64;
     }
     if reserved == before {
@@ -43,7 +48,7 @@ pub(crate) async fn refill_reserve(disk: &dyn Disk) -> Result<(), StoreError> {
     disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)
 }
 
-/// Runs `attempt`. Each time it fails for lack of space, releases a chunk of the reserve and
+/// Runs `attempt`. Each time it fails for lack of space, releases a part of the reserve and
 /// retries.
 pub(crate) async fn retry_with_reserve<T>(
     disk: &dyn Disk,
@@ -59,12 +64,23 @@ pub(crate) async fn retry_with_reserve<T>(
     }
 }
 
-/// Releases one chunk. Returns `false` if the reserve is empty.
+/// Renames a file. On XFS, any new name needs free space.
+pub(crate) async fn rename_with_reserve(
+    disk: &dyn Disk,
+    from: &str,
+    to: &str,
+) -> Result<(), StoreError> {
+    let operation = || format!("rename {}", disk.describe(from));
+    retry_with_reserve(disk, async || disk.rename(from, to).context(operation)).await
+}
+
+/// Releases a part of the reserve. Returns `false` if the reserve is empty.
 fn shrink(disk: &dyn Disk) -> Result<bool, StoreError> {
     let operation = || format!("release space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME) else { return Ok(false) };
     let before = file.len().context(operation)?;
-    let after = before.saturating_sub(ZERO_CHUNK.len() as u64);
+    let after = before
+        .saturating_sub((before / STEP_DIVISOR).max(1).next_multiple_of(ZERO_CHUNK.len() as u64));
     file.set_len(after).context(operation)?;
     Ok(after < before)
 }
@@ -84,19 +100,19 @@ mod tests {
     #[tokio::test]
     async fn reserve_is_released_one_chunk_at_a_time() {
         let disk = MemoryDisk::default();
-        refill_reserve(&disk).await.expect("fill reserve");
+        refill_reserve(&disk, 0).await.expect("fill reserve");
         let attempt = async || {
             let operation = || "start".to_owned();
             let mut file = disk.create("part").context(operation)?;
             file.write_at(&[7; 100], 0).context(operation)
         };
-        for starts in 1..=BYTES / ZERO_CHUNK.len() as u64 {
+        for starts in 1..=BYTES.start() / ZERO_CHUNK.len() as u64 {
             disk.set_capacity(Some(used(&disk)));
             retry_with_reserve(&disk, attempt).await.expect("reserve should provide space");
             assert_eq!(disk.files()["part"].len(), 100);
             disk.remove("part").expect("remove file");
             let left = disk.files()[NAME].len() as u64;
-            assert_eq!(left, BYTES - starts * ZERO_CHUNK.len() as u64);
+            assert_eq!(left, BYTES.start() - starts * ZERO_CHUNK.len() as u64);
         }
         disk.set_capacity(Some(used(&disk)));
         let error =

@@ -127,6 +127,25 @@ impl SegmentCursor {
         self.next_group()
     }
 
+    /// Moves to the first intact group at or after `offset` that `is_wanted`, and returns it. Returns
+    /// `None` if there is no such group.
+    pub(crate) fn seek_group(
+        &mut self,
+        offset: u64,
+        is_wanted: impl Fn(&Group) -> bool,
+    ) -> Result<Option<Group>, StoreError> {
+        self.offset = offset.next_multiple_of(ALIGNMENT as u64).max(HEADER_BYTES);
+        while let Some(Region { range, content }) = self.next_region()? {
+            if let Content::Group(group) = content
+                && is_wanted(&group)
+            {
+                (self.offset, self.group) = (range.start, group.number);
+                return Ok(Some(group));
+            }
+        }
+        Ok(None)
+    }
+
     /// After [`Self::next_group`] has returned `None`, returns whether unreadable bytes follow, and
     /// a later record proves that the missing group was durable.
     pub(crate) fn is_at_damage(&mut self) -> Result<bool, StoreError> {

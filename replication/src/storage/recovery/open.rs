@@ -8,6 +8,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::cancel::Cancellations;
 
+use super::covered_damage::ScanStart;
 use super::partial_log::{copy_notice, select_scan};
 use super::scan::{RecoveryScan, add_missing_entries, check_end, scan_segments, snapshot_indexes};
 use super::unused::{check_unused, clear_unused, is_unused_copy};
@@ -173,8 +174,33 @@ pub(crate) fn plan_recovery(
     names: &[String],
 ) -> Result<RecoveryPlan, StoreError> {
     let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
-    let plan = read_directory(disk, config, meta, (recorded_group, end), names);
-    plan.map_err(|error| add_missing_entries(disk, end, names, error))
+    let read = |start| read_directory(disk, config, meta, (recorded_group, end), names, start);
+    let after = |error: &StoreError| ScanStart::after(disk, meta.storage_id, names, error);
+    let first_error = match read(None) {
+        Ok(plan) => return Ok(plan),
+        Err(error) => error,
+    };
+    // A member must read the snapshot's last entry, in case an install has replaced its log.
+    let is_covered = |start: &ScanStart, snapshot: Option<u64>| {
+        Some(start.previous_index.saturating_add(meta.has_peers().into())) <= snapshot
+    };
+    let mut next = after(&first_error);
+    while let Some(start) = next.filter(|it| is_covered(it, snapshot_indexes(names).max())) {
+        match read(Some(start)) {
+            Ok(mut plan)
+                if is_covered(&start, plan.recovered.snapshot.as_ref().map(|it| it.0.index)) =>
+            {
+                plan.recovered.notes.push(format!(
+                    "{first_error}. The snapshot covers that part of the log, so only history was lost. \
+                     Check the disk"
+                ));
+                return Ok(plan);
+            }
+            Ok(_) => break,
+            Err(error) => next = after(&error).filter(|later| *later > start),
+        }
+    }
+    Err(add_missing_entries(disk, end, names, first_error))
 }
 
 fn read_directory(
@@ -183,6 +209,7 @@ fn read_directory(
     meta: &NodeMeta,
     (recorded_group, end): (u64, Option<LogEnd>),
     names: &[String],
+    start: Option<ScanStart>,
 ) -> Result<RecoveryPlan, StoreError> {
     let mut recovered = Recovered { meta: Some(meta.clone()), ..Recovered::default() };
     let origin = check_origin(disk, config, meta, names)?;
@@ -194,7 +221,7 @@ fn read_directory(
     };
     let (placeholders, names): (Vec<_>, Vec<_>) =
         names.into_iter().partition(|name| is_placeholder(disk, name));
-    let scans = scan_segments(disk, meta, &names, is_copy)?;
+    let scans = scan_segments(disk, meta, &names, is_copy, start)?;
     let (snapshot, mut retained) = choose_snapshot(
         disk,
         meta,
@@ -304,7 +331,7 @@ async fn apply_plan(
     for name in leftovers {
         remove_if_exists(&disk, &name)?;
     }
-    rename_replaced(&disk, &replaced)?;
+    rename_replaced(&disk, &replaced).await?;
     let log = RecoveredLog {
         segments: scan.segments.into(),
         group: scan.group,
@@ -315,6 +342,9 @@ async fn apply_plan(
     };
     let mut store = LogStore::new(disk, config, meta, log, retained);
     store.load_history(&scan.stale)?;
+    if scan.starts_after_damage {
+        store.mark_first_segment_corrupted();
+    }
     if scan.must_erase_tail {
         store.wal_mut().zero_tail(scan.end).await?;
     }
@@ -566,6 +596,29 @@ mod tests {
             log[header..SECTOR_BYTES as usize].fill(0);
             assert!(matches!(recover_from_bytes(files), Err(StoreError::Damaged { .. })));
         }
+    }
+
+    /// Each record is damaged in turn.
+    #[test]
+    fn damage_is_tolerated_only_if_the_snapshot_covers_it() {
+        let (intact, mut index) = (files(), 0);
+        for (name, bytes) in intact.iter().filter(|(name, _)| segment_of(name).is_some()) {
+            let is_payload = |at: &usize| bytes[*at..].starts_with(&[7; 40]) && bytes[at - 1] != 7;
+            for offset in (1..bytes.len()).filter(is_payload) {
+                index += 1;
+                let mut files = intact.clone();
+                files.get_mut(name).unwrap()[offset] ^= 1;
+                match recover_from_bytes(files) {
+                    Ok(recovered) if index <= 20 => {
+                        assert!(recovered.entries.iter().map(|entry| entry.index).eq(21..=30));
+                        assert!(recovered.notes.concat().contains("only history was lost"));
+                    }
+                    Ok(_) => assert_eq!(index, 30, "only the last record can be torn"),
+                    Err(error) => assert!(index > 20, "entry {index}: {error}"),
+                }
+            }
+        }
+        assert_eq!(index, 30);
     }
 
     /// After a power failure during compaction, any of the segments that were being deleted may

@@ -37,8 +37,9 @@ pub(super) fn select_scan(mut scans: Vec<RecoveryScan>, snapshot: (u64, u64)) ->
     let at = at.or_else(|| scans.iter().rposition(|scan| scan.has_records)).unwrap_or(0);
     let others = scans.split_off((at + 1).min(scans.len()));
     let mut scan = scans.pop().expect("a log has at least one range");
-    let others = scans.iter().chain(&others).flat_map(|other| &other.segments);
-    scan.stale.extend(others.map(|info| info.segment));
+    for other in scans.into_iter().chain(others) {
+        scan.stale.extend(other.segments.iter().map(|info| info.segment).chain(other.stale));
+    }
     scan
 }
 

@@ -4,6 +4,7 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::cancel::Cancellations;
 
+use super::covered_damage::ScanStart;
 use crate::ports::Disk;
 use crate::storage::dir::log_end::LogEnd;
 use crate::storage::error::StoreError;
@@ -23,6 +24,7 @@ const SEEK_POINT_INTERVAL_BYTES: u64 = 256 << 10;
 
 /// The contents of a contiguous range of segments, in group order.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct RecoveryScan {
     pub(super) segments: Vec<SegmentInfo>,
     /// Obsolete segments, such as those before a missing segment.
@@ -34,6 +36,8 @@ pub(super) struct RecoveryScan {
     pub(super) hard_state: HardState,
     /// Whether any record was found. If so, the hard state is known.
     pub(super) has_records: bool,
+    /// Whether the first segment is damaged before the first scanned record.
+    pub(super) starts_after_damage: bool,
     /// The last index of the log.
     pub(super) last_index: u64,
     /// The last group found.
@@ -71,19 +75,22 @@ pub(super) fn snapshot_indexes(names: &[String]) -> impl Iterator<Item = u64> {
     names.iter().filter_map(|name| snapshot_of(name))
 }
 
-/// Scans the segments into contiguous ranges. Only a copy can yield more than one range.
+/// Scans the segments into contiguous ranges. Only a copy can yield more than one range. Skips
+/// everything before `start`, if that is given.
 pub(super) fn scan_segments(
     disk: &dyn Disk,
     meta: &NodeMeta,
     names: &[String],
     is_copy: bool,
+    start: Option<ScanStart>,
 ) -> Result<Vec<RecoveryScan>, StoreError> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_of(name)).collect();
     numbers.sort_unstable();
     // Compaction removes several segments at once, and any of them may survive a crash. If a
     // required segment is missing, the first record of the next one reveals it.
     let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
-    let used = numbers.split_off(gap.filter(|_| !is_copy).map_or(0, |at| at + 1));
+    let skipped = start.map_or(0, |start| numbers.partition_point(|it| *it < start.segment));
+    let used = numbers.split_off(gap.filter(|_| !is_copy).map_or(0, |at| at + 1).max(skipped));
     let mut scan = RecoveryScan { stale: numbers, ..RecoveryScan::default() };
     let Some(first) = used.first().copied() else {
         let reason = "all log segments (the files log-…) are missing";
@@ -110,8 +117,17 @@ pub(super) fn scan_segments(
         scan.group = header.first_group - 1;
         scan.confirmed_group = scan.group;
         scan.unconfirmed_groups.clear();
+        let start = start.filter(|start| start.segment == segment);
+        if let Some(start) = start {
+            cursor.seek_group(start.offset, |group| group.number == start.group)?;
+            scan.last_index = start.previous_index;
+        }
         scan_segment(&mut scan, &mut cursor, segment, &is_snapshot_missing)?;
         check_tail(&mut scan, &mut cursor, is_copy)?;
+        // Other readers stop at the damage, so new entries go into a new segment.
+        if start.is_some_and(|start| start.offset > HEADER_BYTES) {
+            (scan.starts_after_damage, scan.is_tail_zeroed) = (true, false);
+        }
     }
     scans.push(scan);
     if first != 1 && scans.iter().all(|scan| !scan.has_records) {

@@ -97,6 +97,13 @@ pub enum LogRequest {
         /// Identifies the purge in `LogEvent::Purged`.
         ticket: u64,
     },
+    /// Allocates space for later appends.
+    ReserveSpace {
+        /// Identifies the request in `LogEvent::SpaceReserved`.
+        ticket: u64,
+        /// The total size of the payloads.
+        bytes: u64,
+    },
     /// Syncs the log and stops the writer.
     Close,
 }
@@ -182,6 +189,13 @@ pub enum LogEvent {
     Purged {
         /// The ticket of the latest request.
         ticket: u64,
+    },
+    /// The result of `LogRequest::ReserveSpace`.
+    SpaceReserved {
+        /// The ticket of the request.
+        ticket: u64,
+        /// Whether the disk had the space.
+        fits: bool,
     },
     /// The metadata is durable.
     MetaSaved,

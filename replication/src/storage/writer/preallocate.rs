@@ -55,6 +55,11 @@ impl Preallocation {
         }
     }
 
+    /// Only allocates the space, for a file that a request is waiting for.
+    pub(super) fn without_zeroing(self) -> Self {
+        Self { skip_zeroing: true, ..self }
+    }
+
     /// Writes and syncs the next chunk. Returns whether the file is complete. A sync error is
     /// fatal.
     pub(super) async fn step(&mut self) -> Result<bool, StoreError> {

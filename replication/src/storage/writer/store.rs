@@ -33,6 +33,7 @@ use crate::storage::format::names::{
     SPARE_NAME, from_history_name, history_name, is_log_file, is_quarantined, is_replaced,
     segment_name, segment_of, snapshot_of,
 };
+use crate::storage::format::record::{GROUP_BYTES_MAX, SECTOR_BYTES};
 use crate::storage::history::files::remove_history_files;
 use crate::storage::history::load::load_history;
 use crate::storage::history::retention::{HistoryPolicy, HistorySummary, RetainedFiles};
@@ -42,6 +43,8 @@ use crate::types::{DatabaseSet, EntryRange, HardState, LogEntry, RecordedDigest,
 
 /// The size of the first segment on a full disk. It fits in the space that `reserve` holds.
 const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
+/// The headers of large entries and their records add less than this fraction to the payload.
+const RECORD_OVERHEAD_DIVISOR: u64 = 128;
 
 /// An open write-ahead log, with the snapshots and metadata of its data directory.
 pub struct LogStore {
@@ -222,7 +225,7 @@ impl LogStore {
     /// # Errors
     /// The file's size cannot be read, or the directory cannot be synced.
     pub async fn refill_reserve(&self) -> Result<(), StoreError> {
-        refill_reserve(&*self.disk).await
+        refill_reserve(&*self.disk, self.config.segment_bytes).await
     }
 
     /// Writes one group, which is durable only after `sync`. If there is no space, nothing is
@@ -284,6 +287,48 @@ impl LogStore {
         }
     }
 
+    /// Makes the spare so large that the log can take `bytes` of payload, and still has a quarter of a
+    /// segment for deletes.
+    pub(super) async fn reserve_space(&mut self, bytes: u64) -> Result<(), AppendError> {
+        let (segment, unused) = (self.config.segment_bytes, self.wal.unused_bytes());
+        let needed = bytes + bytes / RECORD_OVERHEAD_DIVISOR + segment / 4;
+        if needed <= unused {
+            return Ok(());
+        }
+        // The end of the active segment may be too short for the next group.
+        let missing = needed - unused.saturating_sub(GROUP_BYTES_MAX as u64);
+        let spare = match self.wal.take_spare(0).await? {
+            Some(spare) if spare.bytes >= missing => spare,
+            smaller => {
+                let bytes = missing.max(segment).next_multiple_of(SECTOR_BYTES);
+                let reused = smaller.as_ref().map_or(0, |spare| spare.bytes);
+                if let Err(error) = self.check_space_for_request(bytes - reused) {
+                    smaller.into_iter().for_each(|spare| self.wal.set_spare(spare));
+                    return Err(error);
+                }
+                drop(smaller);
+                let filled = self.wal.create_spare_file(bytes)?.without_zeroing().run().await;
+                self.wal.preallocated(filled)?
+            }
+        };
+        self.wal.set_spare(spare);
+        Ok(())
+    }
+
+    /// Like [`Self::check_space`], but keeps the history if removing it would not be enough.
+    fn check_space_for_request(&mut self, bytes: u64) -> Result<(), AppendError> {
+        let free = self.disk.free_bytes().unwrap_or(u64::MAX).saturating_add(self.history.bytes());
+        if free < bytes + self.free_bytes_min() {
+            return Err(AppendError::NoSpace);
+        }
+        self.check_space(bytes)
+    }
+
+    /// Returns the space that the log leaves free for the next snapshot.
+    fn free_bytes_min(&self) -> u64 {
+        self.snapshots.newest_bytes() + self.config.reserve_bytes
+    }
+
     /// Returns a task that preallocates the spare in the background, or `None` if the spare is
     /// already ready or being prepared.
     pub(super) fn begin_spare(&mut self) -> Result<Option<SyncerTask>, AppendError> {
@@ -296,16 +341,20 @@ impl LogStore {
 
     /// Creates an empty spare file, if there is space for both the segment and the next snapshot.
     fn create_spare(&mut self, bytes: u64) -> Result<Preallocation, AppendError> {
+        remove_if_exists(&*self.disk, SPARE_NAME)?;
+        self.check_space(bytes)?;
+        Ok(self.wal.create_spare_file(bytes)?)
+    }
+
+    /// Fails unless the log can grow by `bytes`, and leaves space for the next snapshot.
+    fn check_space(&mut self, bytes: u64) -> Result<(), AppendError> {
         let path = self.disk.describe(SPARE_NAME);
         let operation = || format!("prepare the next segment {path}");
-        remove_if_exists(&*self.disk, SPARE_NAME)?;
         self.make_space(bytes.saturating_sub(self.config.segment_bytes))?;
-        let snapshot = self.snapshots.newest_bytes();
-        if self.disk.free_bytes().context(operation)? < bytes + snapshot + self.config.reserve_bytes
-        {
+        if self.disk.free_bytes().context(operation)? < bytes + self.free_bytes_min() {
             return Err(AppendError::NoSpace);
         }
-        Ok(self.wal.create_spare_file(bytes)?)
+        Ok(())
     }
 
     /// Makes a received snapshot the newest one. Syncs the log first, because the snapshot header
@@ -373,6 +422,15 @@ impl LogStore {
             ScrubTarget::Snapshot(index) => self.snapshots.mark_corrupted(index),
             ScrubTarget::Meta => {}
         }
+    }
+
+    /// Records that recovery has skipped damage in the oldest segment.
+    pub(in crate::storage) fn mark_first_segment_corrupted(&mut self) {
+        self.corrupted.extend(self.wal.segments().front().map(|info| info.segment));
+    }
+
+    pub(super) fn has_corrupted_segment(&self) -> bool {
+        !self.corrupted.is_empty()
     }
 
     /// Returns whether a snapshot at `index` covers a corrupted segment and all segments before it.

@@ -4,7 +4,6 @@
 //! active segment is therefore still available for ticks and deletes.
 
 use std::collections::VecDeque;
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +22,7 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::config::Fsync;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::log_end::EndFile;
+use crate::storage::dir::reserve::rename_with_reserve;
 use crate::storage::error::{IoContext, StoreError, worker_exited_error};
 use crate::storage::format::headers::{EndPosition, HEADER_BYTES, SegmentHeader};
 use crate::storage::format::names::{SPARE_NAME, segment_name};
@@ -476,9 +476,10 @@ impl Wal {
         let operation = || format!("begin {}", self.disk.describe(&name));
         spare.file.write_at(&header.encode(), 0).context(operation)?;
         spare.file.sync().await.context(operation).map_err(AppendError::Fatal)?;
-        match self.disk.rename(SPARE_NAME, &name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            renamed => renamed.context(operation)?,
+        // Writes have been accepted for this segment.
+        match rename_with_reserve(&*self.disk, SPARE_NAME, &name).await {
+            Err(error) if error.is_not_found() => return Ok(false),
+            renamed => renamed?,
         }
         if !is_injected(Canary::SegmentNameUnsynced) {
             self.disk.sync_directory().await.context(operation).map_err(AppendError::Fatal)?;
@@ -530,6 +531,11 @@ impl Wal {
     pub(super) fn needs_spare(&self) -> bool {
         let is_half = |active: &ActiveSegment| active.offset * 2 > active.bytes;
         !self.has_spare() && self.active.as_ref().is_some_and(is_half)
+    }
+
+    /// Returns the space that is left in the active segment.
+    pub(super) fn unused_bytes(&self) -> u64 {
+        self.active.as_ref().map_or(0, |active| active.bytes.saturating_sub(active.offset))
     }
 
     /// Returns whether the spare is ready or being prepared.

@@ -21,7 +21,7 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::dir::files::remove_if_exists;
 use crate::storage::dir::obsolete::{Removal, create_placeholder};
 use crate::storage::dir::snapshot::finish_snapshot;
-use crate::storage::error::{IoContext, StoreError};
+use crate::storage::error::{IoContext, StoreError, is_no_space};
 use crate::storage::format::headers::SnapshotHeader;
 use crate::storage::format::names::{deletion_name, snapshot_of, snapshot_temp_name};
 use crate::storage::read::snapshot::StateReader;
@@ -233,6 +233,8 @@ async fn remove(
         match disk.rename(name, &to) {
             Ok(()) => renamed.push((snapshot_of(name), to)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // The directory has no room for the new name.
+            Err(error) if is_no_space(&error) => remove_if_exists(disk, name)?,
             Err(error) => return Err(error).context(|| format!("remove {}", disk.describe(name))),
         }
         if placeholders.contains(name) {
@@ -257,7 +259,10 @@ async fn remove(
         // Do not truncate while a backup may be reading the file. Unlink it in one step instead.
         while bytes > TRUNCATE_STEP_BYTES && disk.external_read_duration().is_none() {
             bytes -= TRUNCATE_STEP_BYTES;
-            file.set_len(bytes).context(operation)?;
+            match file.set_len(bytes) {
+                Err(error) if is_no_space(&error) => break,
+                truncated => truncated.context(operation)?,
+            }
             sleep(TRUNCATE_INTERVAL).await;
         }
         remove_if_exists(disk, name)?;

@@ -161,6 +161,9 @@ pub fn write_loop(
             purge: None,
         };
         writer.schedule_scrub();
+        if writer.store.has_corrupted_segment() {
+            writer.report(LogEvent::Scrubbed { needs_snapshot: true }).await;
+        }
         loop {
             match writer.step(&mut requests).await {
                 Ok(true) => {}
@@ -307,6 +310,10 @@ impl LogWriter {
             | LogRequest::RecordState(_)
             | LogRequest::RecordFlush(..) => {}
             LogRequest::TrimHistory(policy) => self.trim_history(policy).await?,
+            LogRequest::ReserveSpace { ticket, bytes } => {
+                let fits = self.reserve_space(bytes).await?;
+                self.report(LogEvent::SpaceReserved { ticket, fits }).await;
+            }
             LogRequest::PurgeHistory { ticket } => self.begin_purge(ticket).await?,
             LogRequest::SaveSnapshot { meta, chunks, compact_to } => {
                 self.begin_save(meta, chunks, compact_to).await?;
@@ -528,6 +535,19 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Allocates space for `bytes` of payload, and returns whether that has succeeded.
+    async fn reserve_space(&mut self, bytes: u64) -> Result<bool, StoreError> {
+        match self.store.reserve_space(bytes).await {
+            Ok(()) => Ok(true),
+            Err(AppendError::NoSpace) if self.no_space || !self.store.meta().has_peers() => {
+                Ok(false)
+            }
+            // If an ordinary segment does not fit either, the clients should use another member.
+            Err(AppendError::NoSpace) => self.begin_spare().await.map(|()| false),
+            Err(AppendError::Fatal(error)) => Err(error),
+        }
+    }
+
     /// Starts preallocating the next segment. On a full disk, success shows that space is available
     /// again.
     async fn begin_spare(&mut self) -> Result<(), StoreError> {
@@ -549,6 +569,7 @@ impl LogWriter {
         match self.store.wal_mut().poll_syncer() {
             result if self.can_retry(&result)? => {}
             Ok(true) if self.no_space => {
+                self.store.refill_reserve().await?;
                 self.write().await?;
                 if self.unreported.is_empty() && self.install.is_none() {
                     self.set_space_available(true).await;

@@ -159,6 +159,9 @@ fn a_quarantined_log_is_read() {
         let first = files.keys().find(|name| name.starts_with("log-")).cloned();
         files.get_mut(&first.expect("there should be a segment")).expect("file should exist")
             [100] ^= 1;
+        // The snapshot covers that damage, but not a wrong length of the last segment.
+        let last = files.iter_mut().rfind(|(name, _)| name.starts_with("log-"));
+        last.expect("there should be a segment").1.extend([0; 512]);
         let disk = from_files(files);
         let config = LogConfig {
             damage: steadfast_replication::storage::DamagePolicy::Quarantine,

@@ -87,6 +87,20 @@ async fn startup_error(disk: &MemoryDisk) -> String {
     text
 }
 
+#[test]
+fn copy_of_a_stopped_log_must_reach_its_end() {
+    run(async {
+        let stopped = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
+        for index in 1..=LAST {
+            let copy = from_files(stopped.files()).with_creation_times(2);
+            let (name, offset) = find(&copy, index).expect("the entry should exist");
+            let mut file = copy.open(&name).expect("file should exist");
+            file.write_at(&[0; ENTRY_BYTES], offset as u64).expect("write should succeed");
+            startup_error(&copy).await;
+        }
+    });
+}
+
 /// Deleting any number of trailing segments is detected in every fsync mode, regardless of how the
 /// node stopped.
 #[test]
@@ -174,7 +188,7 @@ fn the_recorded_end_can_be_read() {
         };
         let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
         assert_eq!(read(&disk), (LAST, true, false));
-        assert_eq!(read(&from_files(disk.files()).with_creation_times(2)), (LAST, true, true));
+        assert_eq!(read(&from_files(disk.files()).with_creation_times(2)), (LAST, true, false));
         let (mut harness, _) =
             LogHarness::start(disk, SMALL_SEGMENTS).await.expect("data should be intact");
         assert_eq!(read(&harness.disk), (LAST, false, false));

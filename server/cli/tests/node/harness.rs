@@ -230,6 +230,7 @@ impl Node {
     /// Sends the process a signal, such as `STOP`, `CONT` or `TERM`.
     pub(crate) fn signal(&self, name: &str) {
         let signal = match name {
+            "ABRT" => Signal::ABORT,
             "CONT" => Signal::CONT,
             "HUP" => Signal::HUP,
             "INT" => Signal::INT,

@@ -8,6 +8,8 @@ use std::process::Command;
 use steadfast_server::os::read_repeated_death;
 
 use crate::harness::{Node, TempDir, query, wait_for_log};
+use crate::recover::record_two_deaths;
+use crate::three_nodes::Cluster;
 
 /// Waits for a line of the log file that contains `text`, and returns that line.
 fn wait_for_log_line(log: &Path, text: &str) -> String {
@@ -79,6 +81,58 @@ fn an_endless_request_is_named_and_cancelled_after_two_restarts() {
     let output = recover.arg("--output").arg(&recovered).output().expect("the tool runs");
     assert!(output.status.success(), "{output:?}");
     assert_eq!(query(&mut Node::start(&recovered, &[]).client(), "GET a"), "2");
+}
+
+/// Nothing can cancel the request while a member is down, so the others restart by themselves and run it.
+#[test]
+fn hold_without_a_member_ends_in_a_new_attempt() {
+    let mut cluster = Cluster::start(&[]);
+    assert_eq!(query(&mut cluster.nodes[2].client(), "SET key 1"), "OK");
+    cluster.nodes[2].kill();
+    let majority = &mut cluster.nodes[..2];
+    assert_eq!(query(&mut majority[0].client(), "INCR key"), "2");
+    let index = majority[0].info("raft_applied_index").unwrap().parse().unwrap();
+    majority.iter_mut().for_each(Node::kill);
+    let dir = TempDir::new();
+    let log = dir.path().join("log");
+    for (node, data) in majority.iter_mut().zip(&cluster.dirs) {
+        record_two_deaths(data.path(), (index, 1 << 32 | 1)); // with a mark
+        node.restart_once_with(&["--logfile", log.to_str().unwrap()]);
+    }
+    wait_for_log(&log, "this node restarts now");
+    assert_eq!(query(&mut majority[0].client(), "GET key"), "2");
+}
+
+/// Returns the upper half of the word for the running request, which is 0 without a mark.
+#[cfg(target_os = "linux")]
+fn stored_mark(data: &Path) -> Option<u32> {
+    let record = fs::read(data.join("apply-position")).ok()?;
+    let word = u64::from_le_bytes(*record.get(8..)?.first_chunk()?);
+    (word > 0).then_some((word >> 32) as u32)
+}
+
+/// Linux delivers a signal to the main thread, which runs the event loop.
+#[cfg(target_os = "linux")]
+#[test]
+fn fatal_signal_marks_the_running_request() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &["--script-instructions-max", "50000000000"]);
+    let mut client = node.client();
+    client.send(&["EVAL", "while true do end", "0"]).expect("the request is sent");
+    crate::harness::wait_for("the script runs", || stored_mark(dir.path()));
+    node.signal("ABRT");
+    assert_eq!(node.exit_code(), None);
+    assert!(stored_mark(dir.path()) > Some(0));
+}
+
+/// Its next write to the mapping raises SIGBUS, as on a full Btrfs.
+#[test]
+fn node_survives_the_truncation_of_its_apply_record() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    fs::write(dir.path().join("apply-position"), "").expect("the directory is writable");
+    assert_eq!(query(&mut client, "INCR key"), "1");
 }
 
 /// If the node was killed during a healthy replay, the next startup warns about the entry and then

@@ -70,7 +70,7 @@ fn add_storage(families: &mut MetricFamilies, status: &Status) {
     let help = "Unix time of the oldest state that can be recovered, or 0 if there is none";
     let oldest = status.history_oldest_ms().div_ceil(1000);
     families.gauge("steadfast_history_oldest_timestamp_seconds", help, oldest as f64);
-    let help = "Whether writes are rejected because the disk is full";
+    let help = "Whether the disk of this node is full";
     families.gauge("steadfast_disk_full", help, flag(status.disk_full()));
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, IFlags, StatxFlags, ioctl_getflags, ioctl_setflags, statx};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -39,6 +39,12 @@ pub(in crate::os) fn creation_id(path: &Path) -> io::Result<Option<u128>> {
     let (seconds, nanos) = (stat.stx_btime.tv_sec, stat.stx_btime.tv_nsec);
     let nanos = u128::try_from(seconds).ok().map(|s| s * 1_000_000_000 + u128::from(nanos));
     Ok(nanos.filter(|_| is_known))
+}
+
+/// Makes Btrfs overwrite an empty file in place, so that its allocated space stays usable on a full disk.
+pub(in crate::os) fn disable_copy_on_write(file: &fs::File) {
+    // Other file systems reject the flag.
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
 /// Returns the memory sizes and CPU times. `main_cpu` is that of the calling thread.

@@ -10,6 +10,9 @@ use rustix::param::page_size;
 
 use crate::ports::ProcessUsage;
 
+/// Does nothing, because macOS has no such setting.
+pub(in crate::os) const fn disable_copy_on_write(_file: &fs::File) {}
+
 /// Reads `CLOCK_MONOTONIC_RAW`, which on macOS counts sleep and ignores changes to the wall clock
 /// (`man clock_gettime`). `std::time::Instant` reads a clock that stops during sleep.
 pub(in crate::os) fn time_since_boot() -> Duration {

@@ -6,6 +6,10 @@ mod linux;
 mod macos;
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{boot_id, creation_id, resource_usage, time_since_boot};
+pub(super) use linux::{
+    boot_id, creation_id, disable_copy_on_write, resource_usage, time_since_boot,
+};
 #[cfg(target_os = "macos")]
-pub(super) use macos::{boot_id, creation_id, resource_usage, time_since_boot};
+pub(super) use macos::{
+    boot_id, creation_id, disable_copy_on_write, resource_usage, time_since_boot,
+};

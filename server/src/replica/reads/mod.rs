@@ -234,7 +234,7 @@ impl Replica {
         let may_report = front.lifecycle.has_started()
             && !is_leader
             && !front.lifecycle.is_closing()
-            && !self.status().disk_full();
+            && !self.status().lacks_disk_space();
         let is_nearly_full = |limit: u64| self.machine.used_bytes() >= limit - limit / 4;
         let should_report = may_report
             && self.machine.evicts()

@@ -486,6 +486,10 @@ impl ports::Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.run_instant(IoKind::Rename, IoTarget::Name(from), (0, 0), |disk| {
             let id = disk.named(from)?;
+            // A longer name may need another block of the directory.
+            if to.len() > from.len() && disk.named(to).is_err() && disk.available_bytes() == 0 {
+                return Err(disk.refuse_space(FileFilter::Snapshots.matches(to)));
+            }
             disk.apply_change(DirectoryOp::Rename(from.to_owned(), to.to_owned(), id));
             Ok(())
         })
