@@ -366,7 +366,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "full-members",
-        description: "the disks of a minority or a majority are full for ten seconds",
+        description: "the disks of a minority or a majority are full for a long time",
         plan: production::full_members,
     },
     Scenario {

@@ -123,11 +123,12 @@ fn some_die(builder: &mut PlanBuilder) {
 fn die_after_restart(builder: &mut PlanBuilder) {
     let (after_restart, nodes) = all_nodes(builder).iter().partition(|_| builder.rng.chance(70));
     let poison = Poison { after_restart, ..kills(builder, nodes) };
-    add_temporary(builder, poison);
+    // As fault number 1, this hits only the volumes, so the nodes still trust their records.
     if builder.rng.chance(50) {
         let at = START_MS + builder.rng.below(400);
         builder.add(Trigger::At(at), 300, Fault::PowerCutAll);
     }
+    add_temporary(builder, poison);
 }
 
 /// All nodes die, and around the time of the decision they lose power or a disk. For one node, the

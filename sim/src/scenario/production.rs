@@ -137,13 +137,13 @@ pub(super) fn small_node(seed: u64) -> Plan {
 /// Returns a plan in which the disks of one, two or all three nodes are full for a long time.
 pub(super) fn full_members(seed: u64) -> Plan {
     let (mut plan, mut rng) = (full_cluster(seed, 3), SimRng::new(seed, "full-members"));
-    (plan.header.heal_ms, plan.header.request_timeout_ms) = (FORMED_MS + 12_000, 5000);
-    // The rest of such a segment lasts for seconds, so the node does not simply fall behind.
-    plan.header.segment_bytes = rng.pick(&[64 << 10, 4 << 20]);
+    (plan.header.heal_ms, plan.header.request_timeout_ms) = (FORMED_MS + 18_000, 5000);
+    // With the right size, the node notices the full disk, and then follows the log for seconds.
+    plan.header.segment_bytes = (128 << 10) << (seed % 5);
     for offset in 0..[1, 1, 2, 3][seed as usize % 4] {
         let node = Target::Node(1 + (seed + offset) % 3);
         let full = Fault::DiskFull { node, free_bytes: rng.pick(&[0, 3000]) };
-        plan.add_fault(FORMED_MS + rng.below(1000), 10_000, full);
+        plan.add_fault(FORMED_MS + rng.below(1000), 16_000, full);
     }
     plan
 }
