@@ -569,7 +569,6 @@ impl LogWriter {
         match self.store.wal_mut().poll_syncer() {
             result if self.can_retry(&result)? => {}
             Ok(true) if self.no_space => {
-                self.store.refill_reserve().await?;
                 self.write().await?;
                 if self.unreported.is_empty() && self.install.is_none() {
                     self.set_space_available(true).await;
