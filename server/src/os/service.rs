@@ -13,7 +13,8 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use rustix::process::{WaitOptions, getpid, getsid, setsid, wait};
+use rustix::io::Errno;
+use rustix::process::{WaitOptions, setsid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::DaemonError;
@@ -45,9 +46,10 @@ pub fn daemonize(
         return Ok(false);
     }
     if env::var_os(IS_DAEMON).is_some() {
-        // After `restart_process`, the daemon already leads its session.
-        if getsid(None) != Ok(getpid()) {
-            setsid().map_err(io::Error::from)?;
+        match setsid() {
+            // After `restart_process`, the daemon already leads its session.
+            Ok(_) | Err(Errno::PERM) => {}
+            Err(error) => return Err(io::Error::from(error).into()),
         }
         if config.pidfile.is_empty() {
             DEFAULT_PID_FILE.clone_into(&mut config.pidfile);
