@@ -233,12 +233,40 @@ pub struct PeerFrame {
     /// Set if the sender is on hold.
     #[prost(message, optional, tag = "12")]
     pub hold: Option<HoldMessage>,
+    /// Asks the receiver to allocate space in its log.
+    #[prost(message, optional, tag = "13")]
+    pub space_request: Option<SpaceRequest>,
+    /// The reply to such a request.
+    #[prost(message, optional, tag = "14")]
+    pub space_reply: Option<SpaceReply>,
     /// The sender's periodic report of its progress.
     #[prost(message, optional, tag = "30")]
     pub progress: Option<ProgressReport>,
     /// The sender's periodic description of itself.
     #[prost(message, optional, boxed, tag = "31")]
     pub summary: Option<Box<NodeSummary>>,
+}
+
+/// A request for the disk space that a node's proposals will need.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SpaceRequest {
+    /// Identifies the request among those of its sender.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// The total size of the proposals.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+
+/// The reply to a [`SpaceRequest`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SpaceReply {
+    /// The ticket of the request.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// Whether the space has been allocated.
+    #[prost(bool, tag = "2")]
+    pub fits: bool,
 }
 
 /// What a node tells its peers for the sake of operators. Replication does not depend on it.

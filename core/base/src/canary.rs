@@ -121,6 +121,8 @@ pub enum Canary {
     MarkRemovalNotSynced,
     /// A member with a full disk keeps its clients, although the other members can write.
     FullMemberKeepsClients,
+    /// A large write is proposed without a reservation of disk space.
+    DiskSpaceNotReserved,
     /// The mark of a replayed request counts as proof that no client has seen its result.
     MarkOfReplayCounts,
     /// The replay at startup runs cancelled requests.

@@ -2,9 +2,11 @@
 //! disk is full, because finished jobs would otherwise run again, and locks would stay taken.
 
 use super::StateMachine;
+use crate::base::stamp::NEVER;
 use crate::spec::{CommandSpec, Flags};
 use crate::state::pubsub::Subscriber;
 use crate::txn::Handler;
+use crate::types::value::{CollectionRef, RecordRef};
 
 /// The size limit for a call or the source of a script that releases a lock.
 const SCRIPT_BYTES_MAX: usize = 4096;
@@ -21,19 +23,28 @@ impl StateMachine {
         let is_small = argv.iter().map(|it| it.len() + 4).sum::<usize>() <= SCRIPT_BYTES_MAX;
         if let Handler::Script { .. } = spec.handler {
             // Only running a script would show its effect. But a script that releases or extends a
-            // lock is given the lock's current value, which only the holder knows.
+            // lock is given the holder's token, which only the holder knows.
             let mut keys = spec.keys.extract(argv);
             let arguments = argv.get(3 + keys.len()..).unwrap_or_default();
             return is_small
                 && keys.any(|key| {
                     let lock = self.state.keyspace.live(db, key, self.state.stamp.time.0);
-                    let value = lock.and_then(|(_, item)| item.record.value.as_string());
-                    value.is_some_and(|value| arguments.contains(&value))
+                    lock.is_some_and(|(_, item)| names_holder(arguments, item.record))
                 });
         }
         spec.flags.intersects(Flags::RELEASES | Flags::ONLY_DELETES)
             || spec.flags.contains(Flags::POPS_JOB) && self.holds_job(client)
             // Libraries load their release script when they first need it.
             || spec.flags.contains(Flags::COMPILES_SCRIPT) && is_small
+    }
+}
+
+/// A lock holds its token as a string or, if it is reentrant, as a field of a hash that expires.
+fn names_holder(arguments: &[&[u8]], lock: RecordRef<'_>) -> bool {
+    match lock.value.as_collection() {
+        Some(CollectionRef::Hash(hash)) => {
+            lock.expires_at != NEVER && arguments.iter().any(|field| hash.get(field).is_some())
+        }
+        _ => lock.value.as_string().is_some_and(|token| arguments.contains(&token)),
     }
 }

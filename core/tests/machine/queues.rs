@@ -191,12 +191,15 @@ fn a_fenced_pop_holds_its_job_unless_it_is_in_a_script_or_transaction() {
 #[test]
 fn acknowledgments_and_releases_are_recognized() {
     let mut cluster = with_pending_jobs();
-    cluster.query("SET lock me NX");
+    for line in ["SET lock me NX", "HSET reentrant me 1", "EXPIRE reentrant 30", "HSET data me 1"] {
+        cluster.query(line);
+    }
     let is_release = |client, line: &str| {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let spec = TABLE.resolve(&argv).expect("the command exists");
         cluster.world.machine.is_release((Subscriber { node: OTHER_NODE, client }, 0), spec, &argv)
     };
+    assert!(is_release(1, "EVAL x 1 reentrant me") && !is_release(1, "EVAL x 1 data me"));
     for line in ["QUEUE ACK", "BRPOP q 0", "XACK s g 1", "DELIFEQ k v", "EVALSHA x 1 lock me"] {
         assert!(is_release(1, line), "{line}");
     }

@@ -118,7 +118,7 @@ pub enum DriverRequest {
     SetSessionTimeout(Duration),
     /// Changes the limits of the retained history.
     SetHistoryLimits(HistoryLimits),
-    /// Allocates space in this node's log. `DriverEvent::SpaceReserved` has the result.
+    /// Allocates space in the logs of this node and a majority. `DriverEvent::SpaceReserved` has the result.
     ReserveSpace {
         /// Identifies the request in the result.
         ticket: u64,
@@ -238,7 +238,7 @@ pub enum DriverEvent {
     SpaceReserved {
         /// The ticket of the request.
         ticket: u64,
-        /// Whether the disk had the space.
+        /// Whether those disks had the space.
         fits: bool,
     },
     /// This node must stop.

@@ -12,6 +12,7 @@
 //!   and the stored node metadata up to date.
 //! * `inputs` orders the driver's inputs, `outbound` orders the messages to the event loop, and
 //!   `wal_queue` orders the requests to the log writer.
+//! * `reservations` gets the disk space for a large request.
 //! * `divergence`, `match_index` and `commit_latency` report the state's health, the members'
 //!   progress and the commit latency. `history` drives the retained history. `inbound` reports
 //!   voters that cannot reach this node after its start.
@@ -27,6 +28,7 @@ mod match_index;
 mod members;
 mod open;
 mod outbound;
+mod reservations;
 mod status;
 mod wal_queue;
 
@@ -46,6 +48,7 @@ use history::HistoryState;
 use inputs::{DriverInput, InputSources};
 use members::MembershipState;
 use outbound::EventQueue;
+use reservations::Reservations;
 use wal_queue::WalQueue;
 
 use crate::api::{DriverEvent, DriverRequest, FatalError, Status};
@@ -62,7 +65,7 @@ use crate::storage::{
 };
 use crate::transport::{Admission, Links, NodeIdentity, PeerEvent};
 use crate::types::{PROPOSAL_BYTES_MAX, Role};
-use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, StateDigest};
+use crate::wire::{PeerFrame, RaftMessage, SnapshotMetadata, SpaceRequest, StateDigest};
 
 /// A bootstrapping peer's report expires after one to two of these intervals. Handshakes are
 /// retried at a shorter interval, even if a peer is unresponsive.
@@ -148,6 +151,7 @@ struct RunningDriver {
     outbound: EventQueue,
     status: Arc<Status>,
     commit_latency: CommitLatencyTracker,
+    reservations: Reservations,
     history: HistoryState,
     /// The monotonic time until which this node waits for the voters to connect to it. `None` once
     /// the wait is over.
@@ -233,6 +237,7 @@ impl Driver {
             outbound: EventQueue::new(event_sender),
             status,
             commit_latency: CommitLatencyTracker::new(),
+            reservations: Reservations::default(),
             history: HistoryState::new(self.config.log.history, self.recorded_index),
             snapshot_messages: BTreeMap::new(),
             chunks: None,
@@ -342,6 +347,7 @@ impl RunningDriver {
                 self.log.send_hint()?;
                 self.step(Input::Tick);
                 self.publish_progress();
+                self.send_space_request()?;
                 self.tick_pending_member();
                 self.retry_meta_save()?;
                 self.tick_history()?;
@@ -399,6 +405,12 @@ impl RunningDriver {
                 if let Some(reply) = frame.match_indexes {
                     self.handle_match_indexes(reply);
                 }
+                if let Some(request) = frame.space_request {
+                    self.allocate_space(from, request)?;
+                }
+                if let Some(reply) = frame.space_reply {
+                    self.on_space_reply(from, reply);
+                }
                 if let Some(rejoin_reply) = frame.rejoin_reply {
                     self.step(Input::RejoinReply { from, message: rejoin_reply });
                 }
@@ -453,7 +465,7 @@ impl RunningDriver {
                 self.trim_history()?;
             }
             DriverRequest::ReserveSpace { ticket, bytes } => {
-                self.log.submit(LogRequest::ReserveSpace { ticket, bytes })?;
+                self.request_space(SpaceRequest { ticket, bytes })?;
             }
             DriverRequest::PurgeHistory { ticket } => {
                 self.log.submit(LogRequest::PurgeHistory { ticket })?;
@@ -518,9 +530,7 @@ impl RunningDriver {
                 self.step(Input::Persisted { number });
             }
             LogEvent::SnapshotsReplaced(snapshot) => self.snapshots_replaced(snapshot),
-            LogEvent::SpaceReserved { ticket, fits } => {
-                self.emit(DriverEvent::SpaceReserved { ticket, fits });
-            }
+            LogEvent::SpaceReserved { ticket, fits } => self.on_space_allocated(ticket, fits),
             LogEvent::NoSpace => self.set_disk_full(true),
             LogEvent::SpaceAvailable => self.set_disk_full(false),
             LogEvent::SnapshotSaved { meta, compacted_to, free_bytes } => {

@@ -155,7 +155,7 @@ impl Consensus {
 
     /// Returns whether these nodes are a majority of the voters. During joint consensus, they must
     /// also be a majority of the outgoing voters.
-    pub(super) fn is_quorum(&self, ids: &[u64]) -> bool {
+    pub(crate) fn is_quorum(&self, ids: &[u64]) -> bool {
         self.raw.raft.prs().has_quorum(&ids.iter().copied().collect())
     }
 
@@ -170,14 +170,14 @@ impl Consensus {
 
     /// Returns the ids of the other members. They are sorted, because Raft's order is not
     /// deterministic.
-    pub(super) fn peer_ids(&self) -> Vec<u64> {
+    pub(crate) fn peer_ids(&self) -> Vec<u64> {
         let ids = self.tracker().iter().map(|(id, _)| *id);
         let mut peers: Vec<u64> = ids.filter(|id| *id != self.id()).collect();
         peers.sort_unstable();
         peers
     }
 
-    pub(super) const fn id(&self) -> u64 {
+    pub(crate) const fn id(&self) -> u64 {
         self.config.node_id
     }
 

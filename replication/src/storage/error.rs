@@ -147,8 +147,8 @@ fn describe_io_error(
         write!(
             f,
             "the disk of the data directory is full: {operation}: {source}. No acknowledged \
-             writes were lost. Free some space and restart this node (one megabyte is enough to \
-             start and serve reads; writes need more). Do not delete files from the data \
+             writes were lost. Free some space (one megabyte is enough to start and serve \
+             reads; writes need more). Do not delete files from the data \
              directory. Files whose names begin with `damaged-`, if any, may be moved to another \
              disk."
         )

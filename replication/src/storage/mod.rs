@@ -39,8 +39,8 @@
 //!    own checksum, and names the last synced group. An idle or stopping node writes an empty
 //!    record, a *seal*, to provide this proof.
 //! 2. The header of a later segment, because a segment is synced before the next one is created.
-//! 3. The files `end-of-log` and `meta`, or a snapshot. Each records a group that was durable, and
-//!    so reveals a tail that was lost together with its proof.
+//! 3. The segment's high-water mark, the files `end-of-log` and `meta`, or a snapshot. Each records a
+//!    group that was durable, and so reveals a tail that was lost together with its proof.
 //!
 //! Without a proof, the tail is discarded. It cannot reappear, because the next write starts a new
 //! segment, whose header names the discarded group as its first. Only the last sync before a crash
@@ -49,11 +49,11 @@
 //! the node starts a new log.
 //!
 //! A *copy* of a directory is recognized by the creation times that its files record. It may have
-//! been taken while the log was written, so there a run of zeroes is not damage
-//! (`recovery/scan.rs`), unless the copy records a clean stop.
+//! been taken while the log was written, so there a run of zeroes above the high-water mark is not
+//! damage (`recovery/scan.rs`), unless the copy records a clean stop.
 //!
 //! Damage is skipped if the snapshot covers it, and a later record has the hard state
-//! (`recovery/covered_damage.rs`).
+//! (`recovery/covered_damage.rs`). The offline tools take their verdict from the same code.
 //!
 //! # Adding a stored field
 //!

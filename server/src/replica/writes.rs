@@ -255,14 +255,15 @@ impl Replica {
         is_sent
     }
 
-    /// A numbered request cannot be withdrawn, so it needs its space in this node's log first. A disk
-    /// counts as full while half a segment is left, which covers the small requests in flight.
+    /// A numbered request cannot be withdrawn, so it needs its disk space first. A disk counts as full
+    /// while half a segment is left, which covers the small requests that three nodes have in flight.
     fn next_request_awaits_disk_space(&mut self, env: &Env) -> bool {
         let unreserved_max =
-            if self.status().disk_full() { 0 } else { env.config().segment_bytes / 4 };
-        self.proposals.first_awaits_disk_space(unreserved_max, |ticket, bytes| {
-            self.raft.send(DriverRequest::ReserveSpace { ticket, bytes });
-        })
+            if self.status().disk_full() { 0 } else { env.config().segment_bytes / 8 };
+        !is_injected(Canary::DiskSpaceNotReserved)
+            && self.proposals.first_awaits_disk_space(unreserved_max, |ticket, bytes| {
+                self.raft.send(DriverRequest::ReserveSpace { ticket, bytes });
+            })
     }
 
     /// Handles the result of `DriverRequest::ReserveSpace`, and rejects a request that does not fit.

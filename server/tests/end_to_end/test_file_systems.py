@@ -1,4 +1,4 @@
-"""One node and three on real file systems that another process fills. Each node has a loop device of its own."""
+"""One node and three on real file systems that another process fills."""
 
 import contextlib
 import itertools
@@ -49,7 +49,7 @@ def fill(node):
 
 
 def free(node):
-    (node.directory.parent / "other-file").unlink()
+    (node.directory.parent / "other-file").unlink(missing_ok=True)
 
 
 def write(node, value):
@@ -123,13 +123,18 @@ def test_one_node(processes, binary, volumes):
     check_with_all_disks_full([node], jobs)
 
 
-def test_three_nodes(processes, binary, volumes):
+def start_cluster(processes, binary, volumes):
     members = ",".join(f"{number}=127.0.0.1:{free_port()}" for number in (1, 2, 3))
     nodes = [
-        Node(processes, binary, [*FLAGS, "--node-id", number, "--cluster", members], directory=volume / "data").start()
+        Node(processes, binary, [*FLAGS, "--node-id", number, "--cluster", members], directory=volume / f"data-{number}").start()
         for number, volume in enumerate(volumes, start=1)
     ]
     wait_until("all nodes serve", lambda: all(answers(node.port) for node in nodes))
+    return nodes
+
+
+def test_three_nodes(processes, binary, volumes):
+    nodes = start_cluster(processes, binary, volumes)
     other, _, leader = sorted(nodes, key=lambda node: is_leader(node.port))
     jobs = Jobs(processes, other)
     fill(leader)
@@ -146,3 +151,17 @@ def test_three_nodes(processes, binary, volumes):
     wait_until("the node accepts writes", lambda: write(leader, PAGE) == "stored")
     assert jobs.worker.poll() is None
     check_with_all_disks_full(nodes, jobs)
+
+
+def test_three_nodes_on_one_volume(processes, binary, volumes):
+    nodes = start_cluster(processes, binary, [volumes[0]] * 3)
+    check_with_all_disks_full(nodes, Jobs(processes, nodes[0]))
+
+
+def test_large_write_needs_space_on_a_majority(processes, binary, volumes):
+    first, *others = start_cluster(processes, binary, volumes)
+    assert write(first, PAGE) == "stored"
+    for node in others:
+        fill(node)
+    assert write(first, "x" * 20_000_000) == "refused"
+    assert connect(first.port).delete("page") == 1

@@ -218,6 +218,7 @@ pub const ALL: &[CanarySpec] = &[
     unavailable::CONNECTIONS_STAY_OPEN,
     unavailable::READY_WITHOUT_PROGRESS,
     unavailable::FULL_MEMBER_KEEPS_CLIENTS,
+    unavailable::DISK_SPACE_NOT_RESERVED,
     unavailable::STALL_IGNORES_COMMIT_INDEX,
     unavailable::STALLED_NODE_REACHABLE,
     unavailable::WRITE_WITHOUT_DEADLINE,

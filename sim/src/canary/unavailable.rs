@@ -62,3 +62,11 @@ pub(super) const FULL_MEMBER_KEEPS_CLIENTS: CanarySpec = CanarySpec::new(
     &["readiness", "client-progress"],
 )
 .found_in("full-members", 40);
+
+pub(super) const DISK_SPACE_NOT_RESERVED: CanarySpec = CanarySpec::new(
+    "disk-space-not-reserved",
+    InjectedBug::Product(Canary::DiskSpaceNotReserved),
+    "a large write that does not fit on the disks is applied when space returns",
+    &["late-write"],
+)
+.found_in("big-values-full-disks", 20);

@@ -370,6 +370,11 @@ pub const ALL: &[Scenario] = &[
         plan: production::full_members,
     },
     Scenario {
+        name: "big-values-full-disks",
+        description: "values that span several proposals meet full disks on a majority",
+        plan: big_values::on_full_disks,
+    },
+    Scenario {
         name: "connection-storms",
         description: "repeated bursts of hundreds of connections, most of them misbehaving, and no other \
              faults",

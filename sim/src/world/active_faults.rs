@@ -212,7 +212,13 @@ impl World<'_> {
                     _ => None,
                 });
                 let free = left.min();
-                node(index).into_iter().for_each(|node| node.image.lock().faults.free_bytes = free);
+                let is_chosen =
+                    random_at(self.plan.header.seed, "copy-on-write", 0).is_multiple_of(3);
+                if let Some(node) = node(index) {
+                    let faults = &mut node.image.lock().faults;
+                    (faults.free_bytes, faults.copies_on_write) =
+                        (free, free.is_some() && is_chosen);
+                }
             }
             FaultEffect::Streams(index, ..) => {
                 let stream_faults = self.combined_stream_faults(*index);

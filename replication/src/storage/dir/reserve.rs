@@ -5,19 +5,21 @@
 //! shrunk in small steps and refilled afterwards. Releasing it all at once would be unsafe: if
 //! startup were then interrupted, another process could take the space before the next attempt.
 
+use std::io;
 use std::ops::RangeInclusive;
 
 use steadfast_base::coverage::{self, Mark};
 
 use super::files::remove_if_exists;
-use crate::ports::Disk;
-use crate::storage::error::{IoContext, StoreError};
+use crate::ports::{Disk, File};
+use crate::storage::error::{IoContext, StoreError, is_no_space};
 
 const NAME: &str = "reserve";
 /// The limits of the reserve's size. XFS needs hundreds of kilobytes free to create even an empty file.
 const BYTES: RangeInclusive<u64> = 64 << 10..=4 << 20;
 /// One step releases this fraction of the reserve, rounded up to whole chunks.
 const STEP_DIVISOR: u64 = 16;
+const EXTENTS: u64 = 32;
 /// The unit in which the reserve grows and shrinks. On a nearly full disk, a partial reserve is
 /// still useful.
 static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
@@ -29,7 +31,11 @@ pub(crate) async fn refill_reserve(disk: &dyn Disk, segment_bytes: u64) -> Resul
     let Ok(mut file) = disk.open(NAME).or_else(|_| disk.create(NAME)) else { return Ok(()) };
     let before = file.len().context(operation)?;
     let bytes = segment_bytes.clamp(*BYTES.start(), *BYTES.end());
-    let mut reserved = if before < bytes && file.allocate(bytes).is_ok() { bytes } else { before };
+    // Btrfs frees only whole extents, and each allocation makes one.
+    let (mut reserved, step) = (before, bytes / EXTENTS);
+    while reserved + step <= bytes && file.allocate(reserved + step).is_ok() {
+        reserved += step;
+    }
     while reserved < bytes && file.write_at(&ZERO_CHUNK, reserved).is_ok() {
         reserved += ZERO_CHUNK.len() as u64;
     }
@@ -72,6 +78,23 @@ pub(crate) async fn rename_with_reserve(
 ) -> Result<(), StoreError> {
     let operation = || format!("rename {}", disk.describe(from));
     retry_with_reserve(disk, async || disk.rename(from, to).context(operation)).await
+}
+
+/// Overwrites a part of a file. A copy-on-write file system needs free space for that.
+pub(crate) fn overwrite_with_reserve(
+    disk: &dyn Disk,
+    file: &mut dyn File,
+    bytes: &[u8],
+    offset: u64,
+) -> io::Result<()> {
+    loop {
+        match file.write_at(bytes, offset) {
+            Err(error) if is_no_space(&error) && shrink(disk).unwrap_or(false) => {
+                coverage::reached(Mark::ReserveReleased);
+            }
+            done => return done,
+        }
+    }
 }
 
 /// Releases a part of the reserve. Returns `false` if the reserve is empty.

@@ -16,8 +16,11 @@ use crate::membership::MemberList;
 use crate::types::SnapshotMeta;
 use crate::wire::SnapshotMetadata;
 
-/// The size of a segment's envelope, which is the offset of its first record.
-pub(crate) const HEADER_BYTES: u64 = 64;
+/// The size of a segment's envelope, which is the offset of its high-water mark.
+pub(crate) const MARK_OFFSET: u64 = 64;
+pub(crate) const MARK_BYTES: usize = 16;
+/// The offset of a segment's first record.
+pub(crate) const HEADER_BYTES: u64 = MARK_OFFSET + MARK_BYTES as u64;
 const STATE_BYTES_MAX: u64 = 1 << 48;
 
 /// A segment's header.
@@ -41,7 +44,7 @@ impl SegmentHeader {
         let mut body = self.storage_id.to_le_bytes().to_vec();
         body.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
         let bytes = Format::SEGMENT.wrap(&body);
-        assert_eq!(bytes.len() as u64, HEADER_BYTES);
+        assert_eq!(bytes.len() as u64, MARK_OFFSET);
         bytes
     }
 

@@ -1,7 +1,8 @@
 //! The byte format of the records in a segment. All integers are little-endian.
 //!
 //! ```text
-//! segment        = envelope(segment header) · (record · optional zeroes up to a sector boundary)* · zeroes
+//! segment        = envelope(segment header) · mark · (record · optional zeroes up to a sector boundary)* · zeroes
+//! mark           = group u64 · crc32 u64 (of the storage id, the segment number and the group)
 //! record         = record header · body · zeroes up to a multiple of 8
 //! record header  = magic u32 · length u32 (of the body) · segment u64 · group u64 · synced u64 · crc32 u32 (of the body)
 //!                  · crc32 u32 (of the storage id and the preceding header bytes)
@@ -22,6 +23,9 @@
 //! durable. It starts a new sector. A disk loses data in whole sectors, so the seal survives even
 //! if the preceding record's sector is lost.
 //!
+//! The *high-water mark* is a group that was durable. It is overwritten as the log grows, and ignored
+//! if it is invalid. A program that copies the file reads the mark first, so the copy has that group.
+//!
 //! Flag 1 is the hard state. Flag 2 is the *base*: an installed snapshot that replaces the entire
 //! log before this group. Flag 4 is the last index before this group. The first record of each
 //! segment has flags 1 and 4, so that earlier segments can be deleted and a missing snapshot is
@@ -29,12 +33,13 @@
 //!
 //! Flag 8 is a digest of the state, and flag 16 a digest of the keys that the last flush removed
 //! (see `history`). Flag 32 is the last flush of each database. The first record of each segment
-//! repeats flags 16 and 32.
+//! repeats flags 16 and 32. A seal repeats all four, so that the log can be read from there.
 
 use bitflags::bitflags;
 use bytes::{Buf as _, Bytes};
 use steadfast_base::canary::{Canary, is_injected};
 
+use super::headers::MARK_BYTES;
 use crate::types::{
     DatabaseSet, EntryKind, HardState, LastFlush, LastFlushes, LogEntry, RecordedDigest,
     RecordedDigests,
@@ -75,6 +80,22 @@ bitflags! {
 pub(crate) struct SegmentId {
     pub(crate) storage_id: u128,
     pub(crate) segment: u64,
+}
+
+impl SegmentId {
+    /// Encodes a high-water mark for this segment.
+    pub(crate) fn encode_mark(self, group: u64) -> [u8; MARK_BYTES] {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&self.storage_id.to_le_bytes());
+        hasher.update([self.segment, group].map(u64::to_le_bytes).as_flattened());
+        (u128::from(hasher.finalize()) << 64 | u128::from(group)).to_le_bytes()
+    }
+
+    /// Returns the group of a high-water mark, or `None` if `bytes` are no mark of this segment.
+    pub(crate) fn decode_mark(self, bytes: &[u8]) -> Option<u64> {
+        let group = u64::from_le_bytes(*bytes.first_chunk()?);
+        (self.encode_mark(group) == bytes).then_some(group)
+    }
 }
 
 /// A decoded record header.

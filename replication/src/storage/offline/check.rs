@@ -29,8 +29,8 @@ pub struct CheckReport {
     pub summary: Result<Vec<String>, StoreError>,
     /// Whether a node would start without any data.
     pub is_empty: bool,
-    /// Whether the directory holds data, and nothing is damaged or missing.
-    pub is_intact: bool,
+    /// Whether a node would start with all data. Only files that its snapshot covers may be damaged.
+    pub is_complete: bool,
 }
 
 /// Reads and verifies all files of a data directory.
@@ -43,13 +43,14 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
     let loaded_meta = load_meta(disk, &names);
     let storage_id =
         loaded_meta.as_ref().ok().and_then(Option::as_ref).map(|(meta, _)| meta.storage_id);
+    let is_copy = matches!(read_origin(disk, storage_id, &names), Ok(Origin::Copy));
     let mut files = Vec::new();
     for name in &names {
         let description = if is_placeholder(disk, name) {
             Ok("no data; the node removed this segment while the directory was being read"
                 .to_owned())
         } else if let Some(segment) = segment_of(name) {
-            describe_segment(disk, segment)
+            describe_segment(disk, segment, is_copy)
         } else if let Some(index) = snapshot_of(name) {
             describe_snapshot(disk, storage_id, index)
         } else if name == LOG_END_NAME {
@@ -62,18 +63,24 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         files.push((name.clone(), description));
     }
     let mut is_empty = false;
-    let mut is_intact = files.iter().all(|(_, description)| description.is_ok());
+    let mut is_complete = false;
+    let damaged: Vec<_> =
+        files.iter().filter(|(_, it)| it.is_err()).map(|(name, _)| name).collect();
     let mut empty = || {
         is_empty = true;
         Vec::new()
     };
     let summary = loaded_meta.and_then(|loaded_meta| match loaded_meta {
         _ if is_unused_copy(disk, &names)? => Ok(empty()),
-        Some((meta, group)) => describe_recovery(disk, &meta, group, &names, &mut is_intact),
+        Some((meta, group)) => {
+            let verdict = Verdict::read(disk, &meta, group, &names)?;
+            is_complete =
+                verdict.missing.is_none() && damaged.iter().all(|name| verdict.covers(name));
+            Ok(verdict.describe(meta.node_id, !damaged.is_empty(), &names))
+        }
         None => check_unused(disk, &names).map(|()| empty()),
     });
-    is_intact &= summary.is_ok() && !is_empty;
-    Ok(CheckReport { files, summary, is_empty, is_intact })
+    Ok(CheckReport { files, summary, is_empty, is_complete })
 }
 
 /// Returns what a standalone node would recover from the directory, without modifying it. The
@@ -141,38 +148,72 @@ fn describe_snapshot(
     Ok(format!("state at entry {index}, {bytes} bytes, members {members:?}"))
 }
 
-/// Describes what a node would recover. Clears `is_intact` if anything is missing.
-fn describe_recovery(
-    disk: &dyn Disk,
-    meta: &NodeMeta,
-    group: u64,
-    names: &[String],
-    is_intact: &mut bool,
-) -> Result<Vec<String>, StoreError> {
-    let plan = plan_recovery(disk, &LogConfig::default(), meta, group, names)?;
-    let recovered = &plan.recovered;
-    let snapshot = recovered.snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
-    let last = recovered.entries.last().map_or(snapshot, |entry| entry.index);
-    let count = recovered.entries.len();
-    let mut lines = recovered.notes.clone();
-    if let Some(missing) =
-        find_missing(LogEnd::read(disk, Some(meta.storage_id), names)?, last, &plan, names)
-    {
-        *is_intact = false;
-        lines.push(format!("INCOMPLETE: {missing}. If this is a copy, make a new one"));
+/// What a node would recover from a directory that it accepts.
+#[derive(Clone)]
+pub(super) struct Verdict {
+    snapshot_index: u64,
+    last_index: u64,
+    notes: Vec<String>,
+    /// What may be missing nevertheless.
+    missing: Option<String>,
+}
+
+impl Verdict {
+    /// Fails with the error that would keep a node from starting. `group` is the one in `meta`.
+    pub(super) fn read(
+        disk: &dyn Disk,
+        meta: &NodeMeta,
+        group: u64,
+        names: &[String],
+    ) -> Result<Self, StoreError> {
+        let config = LogConfig {
+            cached_entry_bytes: 0,
+            keep_snapshot_in_memory: false,
+            ..LogConfig::default()
+        };
+        let plan = plan_recovery(disk, &config, meta, group, names)?;
+        let Recovered { snapshot, span, entries, .. } = &plan.recovered;
+        let snapshot_index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
+        let on_disk = span.last().map_or(snapshot_index, |(index, _)| index);
+        let last_index = entries.last().map_or(on_disk, |entry| entry.index);
+        let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
+        let missing = find_missing(end, last_index, &plan, names);
+        Ok(Self { snapshot_index, last_index, notes: plan.recovered.notes, missing })
     }
-    let condition = if *is_intact { "intact" } else { "damaged or incomplete, but readable" };
-    lines.push(format!(
-        "data of node {}, {condition} up to entry {last}: the state at entry {snapshot} and \
-         {count} later entries",
-        meta.node_id
-    ));
-    let retained = names.iter().filter_map(|name| from_history_name(name)).count();
-    if retained > 0 {
+
+    /// Returns whether the entries up to `index` are all that the node needs.
+    pub(super) const fn is_complete_at(&self, index: u64) -> bool {
+        self.missing.is_none() && self.last_index == index
+    }
+
+    /// Returns whether damage to a file costs only history. A node accepts no other damage to a segment.
+    fn covers(&self, name: &str) -> bool {
+        segment_of(name).is_some()
+            || snapshot_of(name).is_some_and(|index| index < self.snapshot_index)
+    }
+
+    fn describe(self, node_id: u64, is_damaged: bool, names: &[String]) -> Vec<String> {
+        let Self { snapshot_index, last_index, notes: mut lines, missing } = self;
+        let condition = match missing {
+            Some(missing) => {
+                lines.push(format!("INCOMPLETE: {missing}. If this is a copy, make a new one"));
+                "incomplete, but readable"
+            }
+            None if is_damaged => "complete despite the damage",
+            None => "intact",
+        };
         lines.push(format!(
-            "{retained} history files were not checked, because a node does not need them. \
-             `steadfast history list` checks them"
+            "data of node {node_id}, {condition} up to entry {last_index}: the state at entry \
+             {snapshot_index} and {} later entries",
+            last_index - snapshot_index
         ));
+        let retained = names.iter().filter_map(|name| from_history_name(name)).count();
+        if retained > 0 {
+            lines.push(format!(
+                "{retained} history files were not checked, because a node does not need them. \
+                 `steadfast history list` checks them"
+            ));
+        }
+        lines
     }
-    Ok(lines)
 }

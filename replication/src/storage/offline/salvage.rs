@@ -11,6 +11,7 @@ use raft::eraftpb::ConfChangeType;
 use steadfast_base::entry::cancel::Cancellations;
 use steadfast_base::stamp::Stamp;
 
+use super::check::Verdict;
 use super::read_only::ReadOnlyDisk;
 use super::salvage_scan::{EntryId, EntryRun, LogScan};
 use crate::membership::bootstrap::BootstrapRecord;
@@ -43,6 +44,8 @@ struct DirectoryInfo {
     /// The end of the log as last recorded by the node. All fields are zero if it is unknown.
     recorded: EndPosition,
     is_copy: bool,
+    /// What a node would recover, unless it would refuse the directory.
+    verdict: Option<Verdict>,
     /// Reasons why entries may be missing even if the log looks intact.
     warnings: Vec<String>,
 }
@@ -158,11 +161,12 @@ impl Salvage {
     }
 
     /// Returns whether [`Self::end`] is the last entry that the node wrote, as far as can be
-    /// determined from the directory.
+    /// determined from the directory. As at startup, a torn write does not count.
     pub fn is_complete(&self) -> bool {
         let end = self.end();
-        let is_intact = self.info.warnings.is_empty() && !self.may_lack_tail;
-        is_intact && end >= self.log.reached && end.index >= self.committed
+        let is_accepted = self.info.verdict.as_ref().is_some_and(|it| it.is_complete_at(end.index));
+        let has_all = !self.may_lack_tail && end >= self.log.reached && end.index >= self.committed;
+        self.info.warnings.is_empty() && (is_accepted || has_all)
     }
 
     /// Returns the highest index that is known to be committed. It usually lags behind the actual
@@ -292,9 +296,11 @@ impl DirectoryInfo {
             warnings.push(format!("{} is missing or damaged", disk.describe(LOG_END_NAME)));
         }
         let recorded = recorded.unwrap_or_default();
+        let stored = meta.as_ref().zip(durable_group);
+        let verdict = stored.and_then(|(meta, group)| Verdict::read(disk, meta, group, names).ok());
         let durable_group = durable_group.unwrap_or(0).max(recorded.group);
         let is_copy = origin == Origin::Copy;
-        Ok(Some(Self { meta, storage_id, durable_group, recorded, is_copy, warnings }))
+        Ok(Some(Self { meta, storage_id, durable_group, recorded, is_copy, verdict, warnings }))
     }
 }
 

@@ -170,6 +170,7 @@ impl LogScan {
             None => self.damage.push(format!("the header of {file} is damaged")),
         }
         let mut cursor = SegmentCursor::new(opened, segment_id, 0, HEADER_BYTES);
+        self.durable_group = self.durable_group.max(cursor.high_water_mark());
         let is_inside = |region: &Region| header.is_none_or(|it| region.range.start < it.bytes);
         // `is_clean` is set while only zeroes have followed the last record.
         let (mut end, mut location, mut is_clean) = (HEADER_BYTES, None, true);

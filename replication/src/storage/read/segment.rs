@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::file::OpenFile;
 use crate::storage::error::StoreError;
-use crate::storage::format::headers::{HEADER_BYTES, SegmentHeader};
+use crate::storage::format::headers::{HEADER_BYTES, MARK_BYTES, MARK_OFFSET, SegmentHeader};
 use crate::storage::format::record::{
     ALIGNMENT, Group, RECORD_HEADER_BYTES, RECORD_MAGIC, RecordHeader, SECTOR_BYTES, SegmentId,
     decode_group, decode_record_header,
@@ -91,6 +91,12 @@ impl SegmentCursor {
             return Err(file.damaged(0, reason));
         }
         Ok((Self::new(file, segment_id, header.first_group, HEADER_BYTES), header))
+    }
+
+    /// Returns the last group that the segment's high-water mark proves to have been durable, or 0.
+    pub(crate) fn high_water_mark(&self) -> u64 {
+        let bytes = self.file.read(MARK_OFFSET, MARK_BYTES).ok();
+        bytes.and_then(|bytes| self.segment_id.decode_mark(&bytes)).unwrap_or(0)
     }
 
     pub(crate) const fn file(&self) -> &OpenFile {

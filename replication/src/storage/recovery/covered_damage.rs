@@ -3,6 +3,7 @@
 
 use crate::ports::Disk;
 use crate::storage::error::StoreError;
+use crate::storage::format::headers::HEADER_BYTES;
 use crate::storage::format::names::{segment_name, segment_of};
 use crate::storage::format::record::{Group, SegmentId};
 use crate::storage::read::file::OpenFile;
@@ -16,6 +17,8 @@ pub(super) struct ScanStart {
     pub(super) group: u64,
     /// The index of the entry before the record.
     pub(super) previous_index: u64,
+    /// Whether the segment is unreadable somewhere before the record.
+    pub(super) is_in_damaged_segment: bool,
 }
 
 impl ScanStart {
@@ -39,14 +42,17 @@ impl ScanStart {
 
     fn in_segment(disk: &dyn Disk, id: SegmentId, offset: u64) -> Option<Self> {
         let file = OpenFile::open(disk, &segment_name(id.segment)).ok()?;
-        let (mut cursor, header) = SegmentCursor::at_start(file, id).ok()?;
-        cursor.file().check_length(header.bytes).ok()?;
+        // Each record names its log and its segment, so it is usable without the header.
+        let header = file.segment_header().ok().flatten();
+        header.map_or(Ok(()), |header| file.check_length(header.bytes)).ok()?;
+        let mut cursor = SegmentCursor::new(file, id, 0, HEADER_BYTES);
         let group = cursor.seek_group(offset, |it| previous_index(it).is_some()).ok()??;
         Some(Self {
             segment: id.segment,
             offset: cursor.offset(),
             group: group.number,
             previous_index: previous_index(&group)?,
+            is_in_damaged_segment: offset > 0 || header.is_none() || cursor.offset() > HEADER_BYTES,
         })
     }
 }

@@ -176,7 +176,7 @@ pub(crate) fn plan_recovery(
     let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
     let read = |start| read_directory(disk, config, meta, (recorded_group, end), names, start);
     let after = |error: &StoreError| ScanStart::after(disk, meta.storage_id, names, error);
-    let first_error = match read(None) {
+    let mut error = match read(None) {
         Ok(plan) => return Ok(plan),
         Err(error) => error,
     };
@@ -184,23 +184,23 @@ pub(crate) fn plan_recovery(
     let is_covered = |start: &ScanStart, snapshot: Option<u64>| {
         Some(start.previous_index.saturating_add(meta.has_peers().into())) <= snapshot
     };
-    let mut next = after(&first_error);
+    let (mut next, mut notes) = (after(&error), Vec::new());
     while let Some(start) = next.filter(|it| is_covered(it, snapshot_indexes(names).max())) {
+        notes.push(format!(
+            "{error}. The snapshot covers that part of the log, so only history was lost. Check the disk"
+        ));
         match read(Some(start)) {
             Ok(mut plan)
                 if is_covered(&start, plan.recovered.snapshot.as_ref().map(|it| it.0.index)) =>
             {
-                plan.recovered.notes.push(format!(
-                    "{first_error}. The snapshot covers that part of the log, so only history was lost. \
-                     Check the disk"
-                ));
+                plan.recovered.notes.append(&mut notes);
                 return Ok(plan);
             }
             Ok(_) => break,
-            Err(error) => next = after(&error).filter(|later| *later > start),
+            Err(later) => (next, error) = (after(&later).filter(|it| *it > start), later),
         }
     }
-    Err(add_missing_entries(disk, end, names, first_error))
+    Err(add_missing_entries(disk, end, names, error))
 }
 
 fn read_directory(
@@ -619,6 +619,18 @@ mod tests {
             }
         }
         assert_eq!(index, 30);
+    }
+
+    #[test]
+    fn segment_is_read_without_its_header_if_the_snapshot_covers_its_start() {
+        let (intact, mut first_index) = (files(), 1);
+        for (name, bytes) in intact.iter().filter(|(name, _)| segment_of(name).is_some()) {
+            let mut files = intact.clone();
+            files.get_mut(name).unwrap()[..HEADER_BYTES as usize].fill(0);
+            let count = recover_from_bytes(files).ok().map(|recovered| recovered.entries.len());
+            assert_eq!(count, (first_index <= 21).then_some(10), "{name}");
+            first_index += bytes.chunk_by(u8::eq).filter(|it| it.starts_with(&[7; 40])).count();
+        }
     }
 
     /// After a power failure during compaction, any of the segments that were being deleted may

@@ -12,8 +12,8 @@
 //! Together, that range and the snapshot hold all required data. Every range yields a state that
 //! this node actually had at some point, never a mixture of two states.
 //!
-//! A gap consists of zeroes. If later records prove that a group was durable, but non-zero garbage
-//! appears in its place, the copy is damaged and is rejected.
+//! A gap consists of zeroes, and lies above the segment's high-water mark. If any other durable group
+//! is unreadable, the copy is damaged and is rejected.
 
 use super::scan::RecoveryScan;
 use crate::storage::read::span::EntryInfo;

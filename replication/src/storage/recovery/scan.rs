@@ -102,30 +102,32 @@ pub(super) fn scan_segments(
     for segment in used {
         let file = OpenFile::open(disk, &segment_name(segment))?;
         let segment_id = SegmentId { storage_id: meta.storage_id, segment };
-        let (mut cursor, header) = SegmentCursor::at_start(file, segment_id)?;
-        cursor.file().check_length(header.bytes)?;
+        let start = start.filter(|start| start.segment == segment);
+        let (mut cursor, first_group) = if let Some(start) = start {
+            (SegmentCursor::new(file, segment_id, start.group, start.offset), start.group)
+        } else {
+            let (cursor, header) = SegmentCursor::at_start(file, segment_id)?;
+            cursor.file().check_length(header.bytes)?;
+            (cursor, header.first_group)
+        };
         let before = scan.segments.last().map(|info| info.segment);
-        let follows = header.first_group == scan.group + 1 && !(is_copy && scan.must_erase_tail);
+        let follows = first_group == scan.group + 1 && !(is_copy && scan.must_erase_tail);
         if before.is_some_and(|before| before + 1 != segment || !follows) {
             if !is_copy || before == Some(segment - 1) && scan.corrupt_offset.is_some() {
-                let reason = format!("groups up to {} are missing", header.first_group - 1);
+                let reason = format!("groups up to {} are missing", first_group - 1);
                 let previous = disk.describe(&segment_name(segment - 1));
                 return Err(StoreError::damaged(previous, scan.end, reason));
             }
             scans.push(std::mem::take(&mut scan));
         }
-        scan.group = header.first_group - 1;
+        scan.group = first_group - 1;
         scan.confirmed_group = scan.group;
         scan.unconfirmed_groups.clear();
-        let start = start.filter(|start| start.segment == segment);
-        if let Some(start) = start {
-            cursor.seek_group(start.offset, |group| group.number == start.group)?;
-            scan.last_index = start.previous_index;
-        }
+        scan.last_index = start.map_or(scan.last_index, |start| start.previous_index);
         scan_segment(&mut scan, &mut cursor, segment, &is_snapshot_missing)?;
         check_tail(&mut scan, &mut cursor, is_copy)?;
         // Other readers stop at the damage, so new entries go into a new segment.
-        if start.is_some_and(|start| start.offset > HEADER_BYTES) {
+        if start.is_some_and(|start| start.is_in_damaged_segment) {
             (scan.starts_after_damage, scan.is_tail_zeroed) = (true, false);
         }
     }
@@ -155,7 +157,7 @@ fn scan_segment(
             (scan.must_erase_tail, scan.end) = (true, offset);
             break;
         }
-        if group.number == first_group && (last_index.is_none() || hard_state.is_none()) {
+        if offset == HEADER_BYTES && (last_index.is_none() || hard_state.is_none()) {
             return damaged("the first record has no hard state");
         }
         match last_index {
@@ -211,8 +213,8 @@ fn append(entries: &mut Vec<EntryInfo>, entry: EntryInfo) {
 }
 
 /// Determines whether the bytes after a segment's last record are empty, a torn write, or damaged.
-/// They are damaged if a later record in the segment proves that the missing group was durable. The
-/// caller also checks against the first group of the next segment.
+/// They are damaged if the high-water mark or a later record proves that the missing group was durable.
+/// The caller also checks against the first group of the next segment.
 fn check_tail(
     scan: &mut RecoveryScan,
     cursor: &mut SegmentCursor,
@@ -223,6 +225,11 @@ fn check_tail(
         return Ok(());
     }
     let (missing, mut is_corrupt) = (scan.group.saturating_add(1), false);
+    let proves_loss = |durable| durable >= missing && !is_injected(Canary::CorruptionTreatedAsEnd);
+    let reason = format!("group {missing} was durable but is no longer readable");
+    if proves_loss(cursor.high_water_mark()) && !is_injected(Canary::LogEndIgnored) {
+        return Err(cursor.file().damaged(scan.end, reason));
+    }
     while let Some(Region { range, content }) = cursor.next_region()? {
         if matches!(content, Content::Zeroes) {
             continue;
@@ -231,12 +238,11 @@ fn check_tail(
             is_corrupt = is_copy && !is_gap(scan.end, range.start, &content);
             scan.corrupt_offset = is_corrupt.then_some(scan.end);
         }
-        if content.synced() >= missing && !is_injected(Canary::CorruptionTreatedAsEnd) {
+        if proves_loss(content.synced()) {
             if is_copy && !is_corrupt {
                 scan.must_erase_tail = true;
                 return Ok(());
             }
-            let reason = format!("group {missing} was durable but is no longer readable");
             return Err(cursor.file().damaged(scan.end, reason));
         }
     }
@@ -280,10 +286,14 @@ fn scan_alone(
 }
 
 /// Verifies a single segment, without regard to the others, and describes its contents.
-pub(crate) fn describe_segment(disk: &dyn Disk, segment: u64) -> Result<String, StoreError> {
+pub(crate) fn describe_segment(
+    disk: &dyn Disk,
+    segment: u64,
+    is_copy: bool,
+) -> Result<String, StoreError> {
     let (mut scan, mut cursor, header) = scan_alone(disk, segment)?;
     cursor.file().check_length(header.bytes)?;
-    check_tail(&mut scan, &mut cursor, false)?;
+    check_tail(&mut scan, &mut cursor, is_copy)?;
     let entries = match (scan.entries.first(), scan.entries.last()) {
         (Some(first), Some(last)) => format!("entries {} to {}", first.index, last.index),
         _ => "no entries".to_owned(),

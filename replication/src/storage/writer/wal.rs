@@ -22,9 +22,11 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::config::Fsync;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::log_end::EndFile;
-use crate::storage::dir::reserve::rename_with_reserve;
-use crate::storage::error::{IoContext, StoreError, worker_exited_error};
-use crate::storage::format::headers::{EndPosition, HEADER_BYTES, SegmentHeader};
+use crate::storage::dir::reserve::{overwrite_with_reserve, rename_with_reserve};
+use crate::storage::error::{IoContext, StoreError, is_no_space, worker_exited_error};
+use crate::storage::format::headers::{
+    EndPosition, HEADER_BYTES, MARK_BYTES, MARK_OFFSET, SegmentHeader,
+};
 use crate::storage::format::names::{SPARE_NAME, segment_name};
 use crate::storage::format::record::{
     Prologue, SECTOR_BYTES, SegmentId, encode_group, group_bytes,
@@ -42,6 +44,8 @@ const LARGE_GROUP_BYTES: u64 = 128 << 10;
 const GROUP_SAMPLES_MIN: u64 = 8;
 /// The chunk size for rewriting or zeroing the tail of the log.
 const CHUNK_BYTES: usize = 256 << 10;
+/// How often a busy log updates its high-water mark. Each update adds a page to the next sync.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What recovery has found out about a log. The default is a log that does not exist yet.
 #[derive(Default)]
@@ -74,6 +78,8 @@ pub(crate) struct Wal {
     group: u64,
     synced: u64,
     unsynced: UnsyncedWrites,
+    /// When the high-water mark was last written.
+    marked_at: Instant,
     /// The last index of the log.
     written_index: u64,
     /// The index and term of an installed snapshot that the next group must record as the log's
@@ -130,6 +136,7 @@ impl Wal {
             group,
             synced: 0,
             unsynced: UnsyncedWrites::new(fsync),
+            marked_at: Instant::now(),
             written_index: last_index,
             new_base,
             digests: RecordedDigests { state: None, ..digests },
@@ -146,10 +153,14 @@ impl Wal {
         let operation = || format!("write {}", self.disk.describe(&name));
         let mut file = self.disk.open(&name).context(operation)?;
         let (zeroes, bytes) = (vec![0; CHUNK_BYTES], file.len().context(operation)?);
+        // The mark may refer to the tail, so it must be gone first.
+        overwrite_with_reserve(&*self.disk, &mut *file, &[0; MARK_BYTES], MARK_OFFSET)
+            .context(operation)?;
+        file.sync().await.context(operation)?;
         let mut at = end;
         while at < bytes {
             let chunk = &zeroes[..(bytes - at).min(CHUNK_BYTES as u64) as usize];
-            file.write_at(chunk, at).context(operation)?;
+            overwrite_with_reserve(&*self.disk, &mut *file, chunk, at).context(operation)?;
             at += chunk.len() as u64;
         }
         file.sync().await.context(operation)
@@ -181,7 +192,7 @@ impl Wal {
             let len = (unconfirmed.end - at).min(CHUNK_BYTES as u64) as usize;
             let read = file.read_at(&mut chunk[..len], at).context(operation)?;
             let Some(bytes) = chunk.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
-            file.write_at(bytes, at).context(operation)?;
+            overwrite_with_reserve(&*self.disk, &mut *file, bytes, at).context(operation)?;
             at += read as u64;
         }
         file.sync().await.context(operation)?;
@@ -298,14 +309,15 @@ impl Wal {
         let info = self.segments.back_mut().expect("the open segment is listed");
         let active = self.active.as_mut().expect("a roll opens a segment");
         // Each segment begins with the hard state and the previous index, so that older segments
-        // can be deleted.
-        let first = active.offset == HEADER_BYTES;
+        // can be deleted. A seal has them too, so that earlier damage can be skipped.
+        let is_seal = entries.is_empty() && hard_state.is_none();
+        let is_complete = active.offset == HEADER_BYTES || is_seal;
         let prologue = Prologue {
-            hard_state: (first || hard_state_now != self.written_hard_state)
+            hard_state: (is_complete || hard_state_now != self.written_hard_state)
                 .then_some(hard_state_now),
             base: self.new_base,
-            prev_index: first.then_some(self.written_index),
-            digests: if first || self.has_unwritten_flush {
+            prev_index: is_complete.then_some(self.written_index),
+            digests: if is_complete || self.has_unwritten_flush {
                 self.digests.clone()
             } else {
                 RecordedDigests { state: self.digests.state, ..RecordedDigests::default() }
@@ -319,7 +331,8 @@ impl Wal {
             "a record fits its segment"
         );
         let operation = || format!("write {}", self.disk.describe(&segment_name(info.segment)));
-        active.file.write_at(&self.buffer, active.offset).context(operation)?;
+        overwrite_with_reserve(&*self.disk, &mut *active.file, &self.buffer, active.offset)
+            .context(operation)?;
         active.offset += self.buffer.len() as u64;
         self.unsynced.record_write(self.buffer.len() as u64, active.bytes - active.offset);
         if self.buffer.capacity() > BUFFER_CAPACITY_MAX {
@@ -415,7 +428,19 @@ impl Wal {
             synced => synced?,
         }
         self.synced = group;
-        Ok(())
+        if self.marked_at.elapsed() >= MARK_INTERVAL { self.write_mark() } else { Ok(()) }
+    }
+
+    /// Updates the high-water mark of the active segment. An older mark is still correct, so this
+    /// needs neither a sync nor space.
+    fn write_mark(&mut self) -> Result<(), StoreError> {
+        self.marked_at = Instant::now();
+        let Some(ActiveSegment { file, id, .. }) = &mut self.active else { return Ok(()) };
+        match file.write_at(&id.encode_mark(self.synced), MARK_OFFSET) {
+            Err(error) if is_no_space(&error) => Ok(()),
+            written => written
+                .context(|| format!("write {}", self.disk.describe(&segment_name(id.segment)))),
+        }
     }
 
     /// Returns the end position of the log, which must be fully synced.
@@ -438,6 +463,7 @@ impl Wal {
 
     /// Records the end of the synced log, without syncing the record itself.
     pub(super) fn write_end(&mut self) -> Result<(), StoreError> {
+        self.write_mark()?;
         let end = self.end(false);
         self.end_file.as_mut().map_or(Ok(()), |file| file.write(end))
     }
@@ -464,6 +490,7 @@ impl Wal {
             self.synced, self.group,
             "a segment header proves that all earlier groups are durable"
         );
+        self.write_mark()?;
         let segment = self.segments.back().map_or(1, |info| info.segment + 1);
         let header = SegmentHeader {
             storage_id,
@@ -474,7 +501,8 @@ impl Wal {
         };
         let name = segment_name(segment);
         let operation = || format!("begin {}", self.disk.describe(&name));
-        spare.file.write_at(&header.encode(), 0).context(operation)?;
+        overwrite_with_reserve(&*self.disk, &mut *spare.file, &header.encode(), 0)
+            .context(operation)?;
         spare.file.sync().await.context(operation).map_err(AppendError::Fatal)?;
         // Writes have been accepted for this segment.
         match rename_with_reserve(&*self.disk, SPARE_NAME, &name).await {

@@ -80,6 +80,7 @@ struct PendingSave {
     group: u64,
 }
 
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 struct LogWriter {
     store: LogStore,
     done: mpsc::Sender<LogEvent>,
@@ -108,6 +109,8 @@ struct LogWriter {
     /// while they were buffered, the index refers to the last entry that replaced them.
     unreported: VecDeque<(u64, u64)>,
     no_space: bool,
+    /// Whether the disk was nearly full at the last trim, so that the reserve may have been used.
+    was_space_low: bool,
     /// The last group that is sealed or does not need a seal. A change to the commit index requires
     /// a new seal.
     sealed: u64,
@@ -154,6 +157,7 @@ pub fn write_loop(
             bytes: 0,
             unreported: VecDeque::new(),
             no_space: false,
+            was_space_low: false,
             last_write: now,
             last_space_check: now,
             scrub_at: None,
@@ -1025,6 +1029,11 @@ impl LogWriter {
         self.obsolete.add(self.store.disk(), trimmed, false);
         self.remove_obsolete().await?;
         self.report_history().await;
+        // On a nearly full disk, the next snapshot needs the space more urgently.
+        let is_low = self.no_space || self.reported_history.is_space_low;
+        if std::mem::replace(&mut self.was_space_low, is_low) && !is_low {
+            self.store.refill_reserve().await?;
+        }
         Ok(())
     }
 

@@ -444,3 +444,24 @@ fn copy_unpacked_under_running_node_is_preserved() {
         assert_eq!(contents(&found), contents(&expected));
     });
 }
+
+/// Zeroes are a gap of the copy only where the log had not been written when the file was opened.
+#[test]
+fn zeroed_records_in_a_copy_of_a_running_node_are_damage() {
+    run(async {
+        let disk = MemoryDisk::default().with_creation_times(1);
+        let mut harness = LogHarness::start(disk, SMALL_SEGMENTS).await.expect("a new log opens").0;
+        for op in [vec![LogOp::Append { count: 1, bytes: 200 }; 20], vec![LogOp::Idle]].concat() {
+            assert!(harness.execute(&op).await);
+        }
+        let intact = harness.disk.files();
+        let segments: Vec<_> = intact.keys().filter(|name| name.starts_with("log-")).collect();
+        assert!(segments.len() > 1);
+        for name in segments {
+            let mut files = intact.clone();
+            files.get_mut(name).expect("the segment exists")[96..400].fill(0);
+            let opened = inspect(&from_files(files).with_creation_times(2), SMALL_SEGMENTS).await;
+            assert!(opened.is_err(), "{name}");
+        }
+    });
+}

@@ -14,6 +14,7 @@ use crate::base::rng::SimRng;
 
 /// The default capacity of the device.
 const DEVICE_BYTES: u64 = 1 << 30;
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// The maximum number of attempts to find an offset in a clean sector.
 const MAX_ATTEMPTS: usize = 16;
@@ -68,6 +69,8 @@ pub struct DiskFaults {
     /// The remaining free space. A write that does not fit is partially applied. `None` uses the
     /// default capacity.
     pub free_bytes: Option<u64>,
+    /// An overwrite needs a free block, and then frees the old one, as on ZFS.
+    pub copies_on_write: bool,
     /// Syncs report success without syncing. This injected bug simulates acknowledging before
     /// fsync.
     pub sync_lies: bool,
@@ -263,6 +266,9 @@ impl DiskImage {
             self.record_error(id, offset, &description);
             let arrived = bytes.get(..arrives).unwrap_or_default();
             return self.write(id, arrived, offset).and_then(|()| Err(io_error()));
+        }
+        if self.faults.copies_on_write && self.available_bytes() < BLOCK_BYTES {
+            return Err(self.refuse_to_grow(id));
         }
         let end = offset + bytes.len();
         let fits = self.reserve_space(id, end);

@@ -172,5 +172,5 @@ fn print_directory(directory: &str, report: &CheckReport) -> bool {
             }
         }
     }
-    report.is_intact
+    report.is_complete
 }
