@@ -170,8 +170,8 @@ pub(crate) const NO_CLUSTER_WITHOUT_DISK: ReplyError = ReplyError::from_static(
 );
 /// SYNC, when the snapshot could not be saved.
 pub(crate) const SNAPSHOT_FAILED: ReplyError = ReplyError::from_static(
-    "ERR the snapshot could not be saved; see this node's server log for the cause. No \
-     acknowledged write was lost",
+    "ERR the snapshot could not be saved; see this node's server log for the cause, such as a full \
+     disk. No acknowledged write was lost",
 );
 /// The reply to a client that CLIENT UNBLOCK has unblocked.
 pub(crate) const UNBLOCKED: ReplyError =

@@ -10,6 +10,8 @@ use crate::types::value::{CollectionRef, RecordRef};
 
 /// The size limit for a call or the source of a script that releases a lock.
 const SCRIPT_BYTES_MAX: usize = 4096;
+/// A token is at least as long as a UUID in hex. The names of ordinary fields are shorter.
+const FIELD_TOKEN_BYTES_MIN: usize = 32;
 
 impl StateMachine {
     /// Returns whether a command looks like an acknowledgment or a release in the applied state.
@@ -43,7 +45,8 @@ impl StateMachine {
 fn names_holder(arguments: &[&[u8]], lock: RecordRef<'_>) -> bool {
     match lock.value.as_collection() {
         Some(CollectionRef::Hash(hash)) => {
-            lock.expires_at != NEVER && arguments.iter().any(|field| hash.get(field).is_some())
+            let is_token = |it: &&[u8]| it.len() >= FIELD_TOKEN_BYTES_MIN && hash.get(it).is_some();
+            lock.expires_at != NEVER && arguments.iter().any(is_token)
         }
         _ => lock.value.as_string().is_some_and(|token| arguments.contains(&token)),
     }

@@ -191,7 +191,10 @@ fn a_fenced_pop_holds_its_job_unless_it_is_in_a_script_or_transaction() {
 #[test]
 fn acknowledgments_and_releases_are_recognized() {
     let mut cluster = with_pending_jobs();
-    for line in ["SET lock me NX", "HSET reentrant me 1", "EXPIRE reentrant 30", "HSET data me 1"] {
+    let token = "5f".repeat(16);
+    for line in
+        ["SET lock me NX", &format!("HSET reentrant {token} 1 count 1"), "EXPIRE reentrant 30"]
+    {
         cluster.query(line);
     }
     let is_release = |client, line: &str| {
@@ -199,7 +202,8 @@ fn acknowledgments_and_releases_are_recognized() {
         let spec = TABLE.resolve(&argv).expect("the command exists");
         cluster.world.machine.is_release((Subscriber { node: OTHER_NODE, client }, 0), spec, &argv)
     };
-    assert!(is_release(1, "EVAL x 1 reentrant me") && !is_release(1, "EVAL x 1 data me"));
+    assert!(is_release(1, &format!("EVAL x 1 reentrant {token}")));
+    assert!(!is_release(1, "EVAL x 1 reentrant count"));
     for line in ["QUEUE ACK", "BRPOP q 0", "XACK s g 1", "DELIFEQ k v", "EVALSHA x 1 lock me"] {
         assert!(is_release(1, line), "{line}");
     }

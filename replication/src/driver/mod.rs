@@ -207,9 +207,8 @@ impl Driver {
         // Do this before handling any peer, so that an old copy of a member is rejected even during
         // log replay.
         links.record_incarnations(self.incarnations.iter().copied());
-        let is_new = self.meta.formation.is_empty();
+        let (is_new, opened_incarnation) = (self.meta.formation.is_empty(), self.meta.incarnation);
         let member_state = MembershipState::new(&self.config, is_new);
-        let opened_incarnation = self.meta.incarnation;
         if is_new
             && !self.bootstrap_cluster(&mut links, &mut peer_events, requests, &status).await?
         {

@@ -101,11 +101,11 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
             "the cluster has a leader, but this node has no contact with it. Check the network \
              and the name lookups in both directions",
         ),
-        Some(Unavailability::DiskStalled) => (
+        Some(Unavailability::DiskStalled) if !status.disk_full() => (
             "disk-stalled",
             "the disk of this node has not stored entries that the other nodes have. Check the disk",
         ),
-        Some(Unavailability::DiskFull) => (
+        Some(Unavailability::DiskFull | Unavailability::DiskStalled) => (
             "disk-full",
             "the disk of this node is full, so clients must use the other nodes. Free some disk space",
         ),
@@ -177,7 +177,10 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
     if status.disk_full() {
-        if progress.unavailability != Some(Unavailability::DiskFull) {
+        if !matches!(
+            progress.unavailability,
+            Some(Unavailability::DiskFull | Unavailability::DiskStalled)
+        ) {
             warn("disk-full", "the disk is full, so writes are refused. Free some disk space");
         }
     } else if progress.lacks_disk_space {

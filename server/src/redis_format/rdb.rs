@@ -170,7 +170,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
     pub fn new(input: &'a mut InputReader<R>) -> Result<Self, ReadError> {
         input.reset_checksum();
         let version = RdbVersion::from_header(&input.array()?);
-        let version = version.ok_or_else(|| input.damaged("not an RDB file"))?;
+        let version = version
+            .ok_or_else(|| input.damaged("not an RDB file (unpack a tar or gzip file first)"))?;
         Ok(Self { input, version, db: 0 })
     }
 

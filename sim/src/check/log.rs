@@ -213,6 +213,8 @@ fn assign_to_last(
     prefers_last: PrefersLast,
 ) {
     let mut pairs: Vec<(&Operation, &mut bool)> = sent.iter().copied().zip(taken).collect();
+    // A write that was rejected before it was logged does not separate two reads.
+    pairs.retain(|(it, is_logged)| **is_logged || !matches!(it.outcome, Outcome::NotApplied(_)));
     let mut left = logged;
     for run in
         pairs.chunk_by_mut(|(one, _), (other, _)| prefers_last(one) && prefers_last(other)).rev()

@@ -24,6 +24,11 @@ const EXTENTS: u64 = 32;
 /// still useful.
 static ZERO_CHUNK: [u8; 4 << 10] = [0; 4 << 10];
 
+/// Returns the part of the reserve that appends leave for the next startup.
+pub(crate) fn startup_bytes(segment_bytes: u64) -> u64 {
+    segment_bytes.clamp(*BYTES.start(), *BYTES.end()) / 4
+}
+
 /// Fills the reserve as far as free space allows. This is best effort: the reserve is needed only
 /// to start on a full disk. Within limits, it is as large as a segment.
 pub(crate) async fn refill_reserve(disk: &dyn Disk, segment_bytes: u64) -> Result<(), StoreError> {
@@ -62,7 +67,7 @@ pub(crate) async fn retry_with_reserve<T>(
 ) -> Result<T, StoreError> {
     loop {
         match attempt().await {
-            Err(error) if error.is_no_space() && shrink(disk)? => {
+            Err(error) if error.is_no_space() && shrink(disk, 0)? => {
                 coverage::reached(Mark::ReserveReleased);
             }
             done => return done,
@@ -80,16 +85,18 @@ pub(crate) async fn rename_with_reserve(
     retry_with_reserve(disk, async || disk.rename(from, to).context(operation)).await
 }
 
-/// Overwrites a part of a file. A copy-on-write file system needs free space for that.
+/// Overwrites a part of a file. A copy-on-write file system needs free space for that. About
+/// `kept_bytes` of the reserve stay.
 pub(crate) fn overwrite_with_reserve(
     disk: &dyn Disk,
     file: &mut dyn File,
     bytes: &[u8],
     offset: u64,
+    kept_bytes: u64,
 ) -> io::Result<()> {
     loop {
         match file.write_at(bytes, offset) {
-            Err(error) if is_no_space(&error) && shrink(disk).unwrap_or(false) => {
+            Err(error) if is_no_space(&error) && shrink(disk, kept_bytes).unwrap_or(false) => {
                 coverage::reached(Mark::ReserveReleased);
             }
             done => return done,
@@ -97,15 +104,18 @@ pub(crate) fn overwrite_with_reserve(
     }
 }
 
-/// Releases a part of the reserve. Returns `false` if the reserve is empty.
-fn shrink(disk: &dyn Disk) -> Result<bool, StoreError> {
+/// Releases a part of the reserve. Returns `false` if it has only `kept_bytes` left.
+fn shrink(disk: &dyn Disk, kept_bytes: u64) -> Result<bool, StoreError> {
     let operation = || format!("release space in {}", disk.describe(NAME));
     let Ok(mut file) = disk.open(NAME) else { return Ok(false) };
     let before = file.len().context(operation)?;
+    if before <= kept_bytes {
+        return Ok(false);
+    }
     let after = before
         .saturating_sub((before / STEP_DIVISOR).max(1).next_multiple_of(ZERO_CHUNK.len() as u64));
     file.set_len(after).context(operation)?;
-    Ok(after < before)
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use crate::storage::dir::origin::{Origin, read_origin};
 use crate::storage::error::StoreError;
 use crate::storage::format::meta::NodeMeta;
 use crate::storage::format::names::{
-    LOG_END_NAME, ORIGIN_NAME, from_history_name, segment_name, segment_of, snapshot_name,
-    snapshot_of,
+    LOG_END_NAME, ORIGIN_NAME, from_history_name, is_log_file, segment_name, segment_of,
+    snapshot_name, snapshot_of,
 };
 use crate::storage::read::file::{check_formats, list, read_provenance};
 use crate::storage::read::snapshot::load_snapshot;
@@ -29,7 +29,8 @@ pub struct CheckReport {
     pub summary: Result<Vec<String>, StoreError>,
     /// Whether a node would start without any data.
     pub is_empty: bool,
-    /// Whether a node would start with all data. Only files that its snapshot covers may be damaged.
+    /// Whether a node would start with all data. Segments and snapshots that it does not need may be
+    /// damaged.
     pub is_complete: bool,
 }
 
@@ -74,8 +75,7 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         _ if is_unused_copy(disk, &names)? => Ok(empty()),
         Some((meta, group)) => {
             let verdict = Verdict::read(disk, &meta, group, &names)?;
-            is_complete =
-                verdict.missing.is_none() && damaged.iter().all(|name| verdict.covers(name));
+            is_complete = verdict.missing.is_none() && damaged.iter().all(|name| is_log_file(name));
             Ok(verdict.describe(meta.node_id, !damaged.is_empty(), &names))
         }
         None => check_unused(disk, &names).map(|()| empty()),
@@ -186,12 +186,6 @@ impl Verdict {
         self.missing.is_none() && self.last_index == index
     }
 
-    /// Returns whether damage to a file costs only history. A node accepts no other damage to a segment.
-    fn covers(&self, name: &str) -> bool {
-        segment_of(name).is_some()
-            || snapshot_of(name).is_some_and(|index| index < self.snapshot_index)
-    }
-
     fn describe(self, node_id: u64, is_damaged: bool, names: &[String]) -> Vec<String> {
         let Self { snapshot_index, last_index, notes: mut lines, missing } = self;
         let condition = match missing {
@@ -199,7 +193,7 @@ impl Verdict {
                 lines.push(format!("INCOMPLETE: {missing}. If this is a copy, make a new one"));
                 "incomplete, but readable"
             }
-            None if is_damaged => "complete despite the damage",
+            None if is_damaged => "damaged, but complete",
             None => "intact",
         };
         lines.push(format!(

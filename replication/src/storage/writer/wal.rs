@@ -22,7 +22,7 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::config::Fsync;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::log_end::EndFile;
-use crate::storage::dir::reserve::{overwrite_with_reserve, rename_with_reserve};
+use crate::storage::dir::reserve::{overwrite_with_reserve, rename_with_reserve, startup_bytes};
 use crate::storage::error::{IoContext, StoreError, is_no_space, worker_exited_error};
 use crate::storage::format::headers::{
     EndPosition, HEADER_BYTES, MARK_BYTES, MARK_OFFSET, SegmentHeader,
@@ -154,13 +154,13 @@ impl Wal {
         let mut file = self.disk.open(&name).context(operation)?;
         let (zeroes, bytes) = (vec![0; CHUNK_BYTES], file.len().context(operation)?);
         // The mark may refer to the tail, so it must be gone first.
-        overwrite_with_reserve(&*self.disk, &mut *file, &[0; MARK_BYTES], MARK_OFFSET)
+        overwrite_with_reserve(&*self.disk, &mut *file, &[0; MARK_BYTES], MARK_OFFSET, 0)
             .context(operation)?;
         file.sync().await.context(operation)?;
         let mut at = end;
         while at < bytes {
             let chunk = &zeroes[..(bytes - at).min(CHUNK_BYTES as u64) as usize];
-            overwrite_with_reserve(&*self.disk, &mut *file, chunk, at).context(operation)?;
+            overwrite_with_reserve(&*self.disk, &mut *file, chunk, at, 0).context(operation)?;
             at += chunk.len() as u64;
         }
         file.sync().await.context(operation)
@@ -192,7 +192,7 @@ impl Wal {
             let len = (unconfirmed.end - at).min(CHUNK_BYTES as u64) as usize;
             let read = file.read_at(&mut chunk[..len], at).context(operation)?;
             let Some(bytes) = chunk.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
-            overwrite_with_reserve(&*self.disk, &mut *file, bytes, at).context(operation)?;
+            overwrite_with_reserve(&*self.disk, &mut *file, bytes, at, 0).context(operation)?;
             at += read as u64;
         }
         file.sync().await.context(operation)?;
@@ -331,7 +331,8 @@ impl Wal {
             "a record fits its segment"
         );
         let operation = || format!("write {}", self.disk.describe(&segment_name(info.segment)));
-        overwrite_with_reserve(&*self.disk, &mut *active.file, &self.buffer, active.offset)
+        let kept = startup_bytes(active.bytes);
+        overwrite_with_reserve(&*self.disk, &mut *active.file, &self.buffer, active.offset, kept)
             .context(operation)?;
         active.offset += self.buffer.len() as u64;
         self.unsynced.record_write(self.buffer.len() as u64, active.bytes - active.offset);
@@ -428,12 +429,16 @@ impl Wal {
             synced => synced?,
         }
         self.synced = group;
-        if self.marked_at.elapsed() >= MARK_INTERVAL { self.write_mark() } else { Ok(()) }
+        if self.marked_at.elapsed() >= MARK_INTERVAL {
+            self.write_high_water_mark()
+        } else {
+            Ok(())
+        }
     }
 
     /// Updates the high-water mark of the active segment. An older mark is still correct, so this
     /// needs neither a sync nor space.
-    fn write_mark(&mut self) -> Result<(), StoreError> {
+    fn write_high_water_mark(&mut self) -> Result<(), StoreError> {
         self.marked_at = Instant::now();
         let Some(ActiveSegment { file, id, .. }) = &mut self.active else { return Ok(()) };
         match file.write_at(&id.encode_mark(self.synced), MARK_OFFSET) {
@@ -463,7 +468,7 @@ impl Wal {
 
     /// Records the end of the synced log, without syncing the record itself.
     pub(super) fn write_end(&mut self) -> Result<(), StoreError> {
-        self.write_mark()?;
+        self.write_high_water_mark()?;
         let end = self.end(false);
         self.end_file.as_mut().map_or(Ok(()), |file| file.write(end))
     }
@@ -490,7 +495,7 @@ impl Wal {
             self.synced, self.group,
             "a segment header proves that all earlier groups are durable"
         );
-        self.write_mark()?;
+        self.write_high_water_mark()?;
         let segment = self.segments.back().map_or(1, |info| info.segment + 1);
         let header = SegmentHeader {
             storage_id,
@@ -501,7 +506,7 @@ impl Wal {
         };
         let name = segment_name(segment);
         let operation = || format!("begin {}", self.disk.describe(&name));
-        overwrite_with_reserve(&*self.disk, &mut *spare.file, &header.encode(), 0)
+        overwrite_with_reserve(&*self.disk, &mut *spare.file, &header.encode(), 0, 0)
             .context(operation)?;
         spare.file.sync().await.context(operation).map_err(AppendError::Fatal)?;
         // Writes have been accepted for this segment.

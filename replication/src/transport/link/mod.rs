@@ -59,6 +59,7 @@ const RECONNECT_MAX: Duration = Duration::from_millis(800);
 
 /// An event that the transport reports to the driver.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // nearly every event is a frame
 pub enum PeerEvent {
     /// A peer has completed a handshake.
     Handshake {

@@ -261,7 +261,13 @@ fn check_detects_damage_and_changes_nothing() {
     *bytes.last_mut().expect("the snapshot is not empty") ^= 1;
     fs::write(snapshot, bytes).expect("path is writable");
     let (is_ok, text) = check();
-    assert!(!is_ok && text.contains("DAMAGED"), "{text}");
+    assert!(is_ok && text.contains("DAMAGED"), "the log still has all entries: {text}");
+    let segment = dir.path().join("log-0000000000000001");
+    let mut bytes = fs::read(&segment).expect("the segment exists");
+    bytes[100..400].fill(0);
+    fs::write(segment, bytes).expect("path is writable");
+    let (is_ok, text) = check();
+    assert!(!is_ok && text.contains("cannot start"), "{text}");
 }
 
 /// `steadfast inspect` prints the contents of the log and the snapshot. `--no-values` hides the
