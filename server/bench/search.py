@@ -2,6 +2,7 @@
 """Measures search against its peers, on real texts and embeddings (search_data.py). The suites are:
 
   text       ranked questions against SQLite's FTS5 and Tantivy, and the size of the index
+  upkeep     the CPU time of a restart with the passages, and the delay while a twentieth of them is deleted or expires
   minilm, e5 nearest neighbors among real embeddings against faiss and the vector sets of Redis 8: recall, time, loading and restart
   synthetic  the same for a million random vectors with the covariance of the minilm set
   replicas   that three nodes give identical replies, also after one has loaded a snapshot
@@ -9,7 +10,8 @@
   tags       a selective tag query among few and many keys
   documents  the memory of an index of JSON documents
 
-The first three also measure the latency of GET while searches run. The node and its peers run on the same core, one after the other.
+The suites for texts and nearest neighbors also measure the latency of GET while searches run.
+The node and its peers run on the same core, one after the other.
 Prints ratios in the format of compare.py."""
 
 import itertools
@@ -144,6 +146,45 @@ def text(options, processes):
     get_latency(options, "wildcards and aggregations", node, long, writes)
 
 
+def restart_from_snapshot(node, client):
+    wait_for_snapshot(node)
+    client.save()
+    node.kill()
+    node.start()
+    common.wait_until("the node has started", lambda: common.answers(node.port), 600)
+
+
+def longest_delay_ms(node, client, command, keys_left):
+    """Returns the most CPU time that the event loop uses between two replies, until the deleted keys have been freed."""
+
+    def cpu_ms_after(*argv):
+        client.execute_command(*argv)
+        with open(f"/proc/{node.process.pid}/schedstat") as statistics:
+            return int(statistics.read().split()[0]) / 1e6
+
+    times = [cpu_ms_after("PING"), cpu_ms_after(*command)]
+    while (info := client.info("memory", "keyspace"))["db0"]["keys"] > keys_left or info["lazyfree_pending_objects"]:
+        times.append(cpu_ms_after("PING"))
+    return max(numpy.diff([*times, cpu_ms_after("PING")]))
+
+
+def upkeep(options, processes):
+    passages, (node, client) = search_data.passages(options.passages), start(options, processes)
+    keys = [f"passage:{number}" for number in range(len(passages))]
+    writes = (("HSET", key, "body", passage) for key, passage in zip(keys, passages))
+    load_and_index(f"{len(keys)} passages", node, client, len(keys), lambda: send_all(client, writes), "SCHEMA body TEXT")
+    restart_from_snapshot(node, client)
+    assert client.execute_command("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [len(keys)]
+    print(f"  restart: {cpu_seconds(node):.1f} CPU s")
+    deleted, expiring = keys[::20], keys[1::20]
+    delay = longest_delay_ms(node, client, ["UNLINK", *deleted], len(keys) - len(deleted))
+    print(f"  UNLINK of {len(deleted)}: other clients wait for {delay:.0f} CPU ms")
+    deadline = int(time.time()) + 5
+    send_all(client, (("EXPIREAT", key, deadline) for key in expiring))
+    delay = longest_delay_ms(node, client, ["PING"], len(keys) - len(deleted) - len(expiring))
+    print(f"  expiry of {len(expiring)}: other clients wait for {delay:.0f} CPU ms")
+
+
 def create_vector_index(client, algorithm, dimensions):
     client.execute_command(*f"FT.CREATE i SCHEMA n NUMERIC v VECTOR {algorithm} 6 TYPE FLOAT32 DIM {dimensions} DISTANCE_METRIC COSINE".split())
 
@@ -174,11 +215,7 @@ def load_and_restart(options, processes, matrix, algorithm):
     create_vector_index(client, algorithm, matrix.shape[1])
     send_all(client, vector_writes(matrix, range(len(matrix))))
     loading = cpu_seconds(node)
-    wait_for_snapshot(node)
-    client.save()
-    node.kill()
-    node.start()
-    common.wait_until("the node has started", lambda: common.answers(node.port), 600)
+    restart_from_snapshot(node, client)
     assert len(client.execute_command(*nearest(matrix[0]))) == 1 + NEAREST
     return node, client, loading, cpu_seconds(node)
 
@@ -329,7 +366,7 @@ def main():
     common.add_count(parser, "--dimensions", 384, "components of a vector")
     common.add_count(parser, "--keys", 1_000_000, "synthetic vectors, and keys in the large index of tags")
     parser.add_argument("--redis", help="path of a redis-server 8, to compare with graph indexes; building them takes minutes")
-    suites = {suite.__name__: suite for suite in (text, minilm, e5, synthetic, replicas, flat, tags, documents)}
+    suites = {suite.__name__: suite for suite in (text, upkeep, minilm, e5, synthetic, replicas, flat, tags, documents)}
     parser.add_argument("--suites", nargs="+", choices=suites, default=list(suites), help="the suites to run (default: all)")
     options = parser.parse_args()
     for suite in map(suites.get, options.suites):

@@ -1,7 +1,6 @@
 //! A position in a text, for the parsers of JSON paths, search queries and expressions.
 
 use alloc::format;
-use alloc::vec::Vec;
 
 use super::error::{ReplyError, Result};
 
@@ -43,6 +42,11 @@ impl<'a> Cursor<'a> {
     /// Returns the bytes that have not been consumed.
     pub(crate) fn rest(&self) -> &'a [u8] {
         &self.text[self.offset..]
+    }
+
+    /// Returns the number of bytes that have been consumed.
+    pub(crate) const fn offset(&self) -> usize {
+        self.offset
     }
 
     pub(crate) fn peek(&self) -> Option<u8> {
@@ -132,13 +136,4 @@ impl<'a> Cursor<'a> {
             "ERR Syntax error at offset {offset} of the {subject}, near '{near}': {problem}"
         ))
     }
-}
-
-/// Replaces each backslash and the byte after it with that byte.
-pub(crate) fn unescape(text: &[u8]) -> Vec<u8> {
-    let mut bytes = text.iter().copied();
-    core::iter::from_fn(|| {
-        bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) })
-    })
-    .collect()
 }

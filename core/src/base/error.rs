@@ -34,6 +34,8 @@ texts! {
     IDLE_TIME_NOT_TRACKED = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
     /// The source key of a command such as RENAME does not exist.
     NO_SUCH_KEY = "ERR no such key";
+    /// FT.INFO, FT.ALTER or FT.DROPINDEX names a missing index. Libraries compare the whole text.
+    UNKNOWN_INDEX = "Unknown index name";
     /// A write was not applied because of `min-replicas-to-write`.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
     /// EVALSHA was called with an unknown script. redis-py's fallback depends on the error code.

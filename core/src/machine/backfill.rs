@@ -5,14 +5,14 @@ use alloc::vec::Vec;
 
 use super::Executor;
 use crate::search::index::backfill::BACKFILL_INSTRUCTIONS;
-use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill, save_centers};
+use crate::state::tables::indexes::{due_backfills, paused_backfill, save_backfill, save_center};
 
 impl Executor<'_> {
     /// Gives a center to one vector field that has enough vectors. Many fields can become due
     /// together, and their searches stay exact until a later entry gets to them.
     pub(super) fn set_center(&mut self) {
-        if let Some(name) = self.state.set_next_center() {
-            save_centers(self.state, &name);
+        if let Some(center) = self.state.set_next_center() {
+            save_center(self.state, center);
             self.state.commit();
         }
     }

@@ -18,6 +18,8 @@ use crate::state::{MemoryLimits, State};
 /// memory the snapshot retains. The snapshot's memory usage is overestimated for collections,
 /// because they share most of their memory with the live state.
 const SNAPSHOT_TOLERANCE_BYTES: u64 = 4 << 20;
+/// How much deleted data is freed before a request checks again whether it fits.
+const FREED_KEYS_PER_CHECK: usize = 64 << 10;
 /// The minimum number of bytes that a snapshot may copy between two steps.
 const SNAPSHOT_COPIES_BYTES_MIN: u64 = 1 << 20;
 
@@ -161,7 +163,12 @@ impl LocalMemory {
     ) {
         let client_bytes = self.client_bytes;
         if state.local.lazy_free.unfreed_bytes() > 0 {
-            while !state.local.lazy_free.step(usize::MAX) {}
+            // Freeing everything can take seconds. The request may need more than it has asked for.
+            let stored = state.stored_bytes();
+            let wanted = bytes.saturating_add(bytes.saturating_sub(stored));
+            while !state.local.lazy_free.step(FREED_KEYS_PER_CHECK)
+                && wanted > self.local_limit(state, stored)
+            {}
         } else if state.keyspace.is_frozen() {
             self.abandon_snapshot_for_memory(state);
         } else {

@@ -2,9 +2,10 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::rc::Rc;
+use alloc::vec::Vec;
 use core::ops::Bound::Included;
 
-use super::index::{DocumentUndo, Index};
+use super::index::{DocumentUndo, Index, IndexCleanup};
 use super::limits::UpdateLimits;
 use super::source::Source;
 use crate::base::budget::{Budget, reserved_in_advance};
@@ -17,6 +18,13 @@ use crate::types::value::ItemRef;
 /// Receives the inverse of each change, with the name of its index.
 pub(crate) type UndoRecorder<'r> = &'r mut dyn FnMut(&Rc<[u8]>, DocumentUndo);
 
+/// The encoded center of a vector field.
+pub(crate) struct Center {
+    pub(crate) index: Rc<[u8]>,
+    pub(crate) field: usize,
+    pub(crate) bytes: Vec<u8>,
+}
+
 /// The indexes, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
@@ -28,8 +36,8 @@ pub(crate) struct Indexes {
 #[derive(Debug, Default)]
 struct Summary {
     used_bytes: u64,
-    /// The indexes that may have unused words, and those that may need a center.
-    with_unused_words: BTreeSet<Rc<[u8]>>,
+    /// The indexes that may have unused words or documents, and those that may need a center.
+    with_unused: BTreeSet<Rc<[u8]>>,
     without_center: BTreeSet<Rc<[u8]>>,
 }
 
@@ -43,8 +51,8 @@ impl Summary {
     ) -> T {
         let (before, outcome) = (index.used_bytes(), change(name, index));
         self.used_bytes = self.used_bytes + index.used_bytes() - before;
-        if index.has_unused_words() {
-            self.with_unused_words.insert(Rc::clone(name));
+        if index.has_unused() {
+            self.with_unused.insert(Rc::clone(name));
         }
         if index.field_without_center().is_some() {
             self.without_center.insert(Rc::clone(name));
@@ -113,24 +121,24 @@ impl Indexes {
 
     /// Removes the words that neither a document nor the undo list needs. Call this after each
     /// rollback, and with `is_commit` when the undo list is emptied.
+    /// `defer` receives the work that is left.
     #[inline]
-    pub(crate) fn remove_unused_words(&mut self, is_commit: bool) {
-        if !self.summary.with_unused_words.is_empty() {
-            self.remove_words(is_commit);
+    pub(crate) fn remove_unused(&mut self, is_commit: bool, mut defer: impl FnMut(IndexCleanup)) {
+        if !self.summary.with_unused.is_empty() {
+            self.remove_unused_of_each(is_commit, &mut defer);
         }
     }
 
     #[inline(never)]
-    fn remove_words(&mut self, is_commit: bool) {
-        self.summary.with_unused_words.retain(|name| {
-            self.all.get_mut(name).into_iter().for_each(|it| it.remove_unused_words(is_commit));
+    fn remove_unused_of_each(&mut self, is_commit: bool, defer: &mut dyn FnMut(IndexCleanup)) {
+        self.summary.with_unused.retain(|name| {
+            self.all.get_mut(name).into_iter().for_each(|it| defer(it.remove_unused(is_commit)));
             !is_commit
         });
     }
 
-    /// Gives a center to the largest vector field that needs one, and returns the name of its index.
-    /// This cannot be undone.
-    pub(crate) fn set_next_center(&mut self, keyspace: &Keyspace, work: &Work) -> Option<Rc<[u8]>> {
+    /// Gives a center to the largest vector field that needs one. This cannot be undone.
+    pub(crate) fn set_next_center(&mut self, keyspace: &Keyspace, work: &Work) -> Option<Center> {
         let mut largest = None;
         self.summary.without_center.retain(|name| {
             let field = self.all.get(name).and_then(Index::field_without_center);
@@ -138,8 +146,8 @@ impl Indexes {
             field.is_some()
         });
         let ((_, field), name) = largest?;
-        self.all.get_mut(&name)?.set_center(field, keyspace, work);
-        Some(name)
+        let bytes = self.change(&name, |_, index| index.set_center(field, keyspace, work));
+        Some(Center { index: name, field, bytes })
     }
 
     /// Changes each index that has a prefix of `key`.

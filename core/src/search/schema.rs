@@ -35,6 +35,8 @@ const DEFINITION_BYTES_MAX: usize = 64 << 10;
 const INDEX_BYTES: usize = 1024;
 const FIELD_BYTES: usize = 256;
 const ARGUMENT_BYTES: usize = 64;
+/// An upper bound on the memory of a row, without its key and its value.
+const ROW_BYTES: usize = 256;
 
 /// Which keys an index covers, and which of their fields it indexes.
 #[derive(Debug)]
@@ -52,6 +54,8 @@ pub(crate) struct Schema {
     pub(crate) fields: Vec<Field>,
     /// The estimated memory of the schema and of an empty index, in bytes.
     pub(super) used_bytes: usize,
+    /// The length of the index's name.
+    name_bytes: usize,
 }
 
 /// `FILTER`: the condition that a key must meet to be found.
@@ -126,6 +130,17 @@ fn invalid(problem: &str) -> ReplyError {
     ReplyError::new(format!("ERR {problem}; the command was not applied"))
 }
 
+/// Parses a JSON path of a schema or a search. Unlike in the JSON commands, `$name` means `$.name`.
+pub(super) fn parse_path(text: &[u8], meter: &Meter<'_>) -> Result<JsonPath> {
+    match text {
+        [b'$', first, ..] if !b".[".contains(first) => {
+            meter.allocate(text.len())?;
+            JsonPath::parse(&[b"$.", &text[1..]].concat(), meter)
+        }
+        _ => JsonPath::parse(text, meter),
+    }
+}
+
 /// Parses an offset or a number of items.
 pub(crate) fn parse_count(text: &[u8]) -> Result<usize> {
     parse_int(text).and_then(|it| it.try_into().ok()).ok_or(ReplyError::NOT_AN_INTEGER)
@@ -151,6 +166,7 @@ impl Schema {
             fields: Vec::new(),
             // An identifier is stored again as the default alias.
             used_bytes: INDEX_BYTES + ARGUMENT_BYTES * definition.len() + 2 * length,
+            name_bytes: definition[0].len(),
         };
         while !args.consume("SCHEMA") {
             schema.parse_option(&mut args, meter)?;
@@ -161,7 +177,7 @@ impl Schema {
         while args.has_more() {
             let field = schema.parse_field(&mut args, meter)?;
             if schema.field(&field.alias).is_some() {
-                return Err(invalid(&format!(
+                return Err(ReplyError::new(format!(
                     "Duplicate field in schema - {}",
                     excerpt(&field.alias)
                 )));
@@ -178,14 +194,20 @@ impl Schema {
             let path_length = if field.path.is_some() { field.identifier.len() } else { 0 };
             schema.used_bytes += FIELD_BYTES + JsonPath::MEMORY_PER_BYTE * path_length;
             let quantized = field.vector().filter(|it| it.is_quantized());
-            schema.used_bytes += quantized.map_or(0, |it| 4 * it.space.dimensions); // the center
+            // A center is computed between requests, so it and its row are charged in advance.
+            schema.used_bytes +=
+                quantized.map_or(0, |it| it.center_bytes() + schema.center_row_bytes(it));
             schema.fields.push(field);
         }
-        if schema.fields.is_empty() { Err(invalid("the schema has no field")) } else { Ok(schema) }
+        if schema.fields.is_empty() {
+            Err(ReplyError::from_static("Fields arguments are missing"))
+        } else {
+            Ok(schema)
+        }
     }
 
     fn parse_option(&mut self, args: &mut Args<'_>, meter: &Meter<'_>) -> Result<()> {
-        let option = args.next_arg().ok_or_else(|| invalid("SCHEMA is missing"))?;
+        let option = args.next_arg().ok_or(ReplyError::from_static("No schema found"))?;
         match keyword(option).as_slice() {
             b"ON" => {
                 let types = [("HASH", TypeName::Hash), ("JSON", TypeName::Json)];
@@ -228,7 +250,7 @@ impl Schema {
         let identifier = args.bytes()?;
         let alias = if args.consume("AS") { args.bytes()? } else { identifier };
         let is_json = self.is_on_json();
-        let path = is_json.then(|| JsonPath::parse(identifier, meter)).transpose()?;
+        let path = is_json.then(|| parse_path(identifier, meter)).transpose()?;
         // An unknown option of the previous field looks like the start of a field.
         let unknown = |type_name: &[u8]| {
             let (name, type_name) = (excerpt(identifier), excerpt(type_name));
@@ -252,6 +274,11 @@ impl Schema {
         self.fields.iter().enumerate().find(|(_, field)| field.alias == alias)
     }
 
+    /// Returns an upper bound on the memory of the row that stores the center of a field.
+    pub(super) const fn center_row_bytes(&self, field: &VectorField) -> usize {
+        ROW_BYTES + self.name_bytes + field.center_bytes()
+    }
+
     pub(crate) fn is_on_json(&self) -> bool {
         self.key_type == TypeName::Json
     }
@@ -266,7 +293,7 @@ impl Schema {
     }
 
     /// Returns the number and the definition of each vector field that has codes.
-    pub(super) fn quantized_fields(&self) -> impl Iterator<Item = (usize, &VectorField)> {
+    pub(crate) fn quantized_fields(&self) -> impl Iterator<Item = (usize, &VectorField)> {
         let fields = self.fields.iter().enumerate();
         fields
             .filter_map(|(number, it)| Some((number, it.vector().filter(|it| it.is_quantized())?)))
@@ -375,6 +402,10 @@ impl VectorField {
     /// Returns whether searches estimate distances from codes (`quantizer.rs`).
     pub(super) const fn is_quantized(&self) -> bool {
         self.hnsw.is_some() && self.space.dimensions >= QUANTIZED_DIMENSIONS_MIN
+    }
+
+    const fn center_bytes(&self) -> usize {
+        size_of::<f32>() * self.space.dimensions
     }
 
     pub(super) const fn code_bytes(&self) -> usize {

@@ -6,7 +6,7 @@ use core::cell::OnceCell;
 
 use super::limits::UpdateLimits;
 use super::scalar::Scalar;
-use super::schema::{Field, Schema};
+use super::schema::{Field, Schema, parse_path};
 use crate::base::cost::{SEARCH, Work};
 use crate::base::error::Result;
 use crate::base::meter::Meter;
@@ -52,7 +52,7 @@ impl<'s> FieldLocator<'s> {
             Some((_, field)) => Self::HashField(copy(&field.identifier)?),
             None if name == KEY => Self::Key,
             None if !schema.is_on_json() => Self::HashField(copy(name)?),
-            None if name.starts_with(b"$") => Self::Path(JsonPath::parse(name, meter)?),
+            None if name.starts_with(b"$") => Self::Path(parse_path(name, meter)?),
             None => Self::Nowhere,
         })
     }

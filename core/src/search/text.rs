@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use rust_stemmers::{Algorithm, Stemmer};
+use sha2::{Digest, Sha256};
 use steadfast_base::unwind::catch_panic;
 use unicode_case_mapping::{to_lowercase, to_uppercase};
-
-use crate::base::cursor::unescape;
 
 /// A shorter word of a document is not stemmed, as in RediSearch.
 const STEMMED_BYTES_MIN: usize = 4;
@@ -18,12 +17,20 @@ const STEMMED_BYTES_MAX: usize = 128;
 /// A fuzzy term must not be longer than this, because its cost is quadratic.
 pub(super) const FUZZY_LETTERS_MAX: usize = 32;
 
-/// The default stop words of RediSearch, sorted.
-const DEFAULT_STOP_WORDS: [&str; 33] = [
-    "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it",
-    "no", "not", "of", "on", "or", "such", "that", "the", "their", "then", "there", "these",
-    "they", "this", "to", "was", "will", "with",
-];
+/// A longer word or tag is shortened. Deleting a document copies its words, and has no memory budget.
+const WORD_BYTES_MAX: usize = 4 << 10;
+
+/// Returns whether a word is one of the default stop words of RediSearch.
+#[rustfmt::skip]
+const fn is_default_stop_word(word: &[u8]) -> bool {
+    matches!(
+        word,
+        b"a" | b"an" | b"and" | b"are" | b"as" | b"at" | b"be" | b"but" | b"by" | b"for" | b"if"
+            | b"in" | b"into" | b"is" | b"it" | b"no" | b"not" | b"of" | b"on" | b"or" | b"such"
+            | b"that" | b"the" | b"their" | b"then" | b"there" | b"these" | b"they" | b"this"
+            | b"to" | b"was" | b"will" | b"with"
+    )
+}
 
 /// The words that are left out of documents and queries.
 #[derive(Debug, Default)]
@@ -37,9 +44,7 @@ pub(crate) enum StopWords {
 impl StopWords {
     pub(super) fn contains(&self, word: &[u8]) -> bool {
         match self {
-            Self::Default => {
-                DEFAULT_STOP_WORDS.binary_search_by(|it| it.as_bytes().cmp(word)).is_ok()
-            }
+            Self::Default => is_default_stop_word(word),
             Self::Custom(words) => words.contains(word),
         }
     }
@@ -53,16 +58,42 @@ impl StopWords {
         let mut end = 0;
         let words = core::iter::from_fn(move || {
             end += text[end..].iter().position(|byte| !is_separator(*byte))?;
-            let (start, mut has_escape) = (end, false);
+            let (start, mut is_plain) = (end, true);
             while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte)) {
-                has_escape |= *byte == b'\\';
+                is_plain &= byte.is_ascii_lowercase() || byte.is_ascii_digit();
                 end = text.len().min(end + if *byte == b'\\' { 2 } else { 1 });
             }
-            let word = lower_case(&text[start..end]);
-            Some((start..end, if has_escape { unescape(&word).into() } else { word }))
+            let word = &text[start..end];
+            Some((start..end, shorten(if is_plain { word.into() } else { normalize(word) })))
         });
-        words.filter(|(_, word)| !word.is_empty() && !self.contains(word))
+        words.filter(|(_, word)| !self.contains(word))
     }
+}
+
+/// Removes each backslash before punctuation or a space. Any other backslash is literal.
+pub(super) fn unescape(text: &[u8]) -> Vec<u8> {
+    let is_escaped = |byte: &u8| byte.is_ascii_punctuation() || byte.is_ascii_whitespace();
+    let (mut bytes, mut out) = (text.iter().copied().peekable(), Vec::with_capacity(text.len()));
+    while let Some(byte) = bytes.next() {
+        out.push(bytes.next_if(|next| byte == b'\\' && is_escaped(next)).unwrap_or(byte));
+    }
+    out
+}
+
+/// Returns a word of a document or a query in lower case, and without escapes.
+pub(super) fn normalize(word: &[u8]) -> Cow<'_, [u8]> {
+    let word = lower_case(word);
+    if word.contains(&b'\\') { unescape(&word).into() } else { word }
+}
+
+/// Replaces the end of an overlong word or tag with a hash. The hash consists of control characters,
+/// so that no search for a suffix finds it.
+pub(super) fn shorten(word: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    if word.len() <= WORD_BYTES_MAX {
+        return word;
+    }
+    let hash = Sha256::digest(&word).into_iter().flat_map(|it| [16 + it / 16, 16 + it % 16]);
+    word[..WORD_BYTES_MAX].iter().copied().chain(hash).collect()
 }
 
 /// Returns whether a byte of a document ends a word.
@@ -173,7 +204,7 @@ impl Pattern {
     /// Creates the pattern for `text` with a `*` before it, after it, or both.
     pub(super) fn with_stars(before: bool, text: Vec<u8>, after: bool) -> Self {
         match (before, after) {
-            (false, false) => Self::Exact(text),
+            (false, false) => Self::Exact(shorten(text.into()).into()),
             (false, true) => Self::Prefix(text),
             (true, false) => Self::Suffix(text),
             (true, true) => Self::Infix(text),

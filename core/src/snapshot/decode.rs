@@ -30,7 +30,7 @@ use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
 use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::pubsub::{Subscriber, SubscriptionKind};
-use crate::state::tables::indexes::{index_restored_keys, restore_centers, restore_index};
+use crate::state::tables::indexes::{index_restored_keys, restore_center, restore_index};
 use crate::state::tables::jobs::PendingJob;
 use crate::state::tables::{Row, TableId};
 use crate::state::waiters::{RequestSource, Waiter};
@@ -431,7 +431,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
         restore_index(state, key, &row, &Budget::unlimited())
             .ok_or(SnapshotError::Damaged("invalid index definition"))?;
     } else if table == TableId::IndexCenters {
-        restore_centers(state, key, &row).ok_or(SnapshotError::Damaged("invalid center"))?;
+        restore_center(state, key, &row).ok_or(SnapshotError::Damaged("invalid center"))?;
     }
     match state.tables.put(table, key.into(), Some(row)) {
         None => Ok(()),

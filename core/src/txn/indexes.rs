@@ -35,6 +35,10 @@ const INCOMPLETE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the index is not up to date yet, and this command cannot wait for it; it was not \
      applied. Send it again",
 );
+const FAILED: ReplyError = ReplyError::from_static(
+    "ERR the index could not be built because of a bug in this server; the keys are intact. Drop the \
+     index, and report the error in the server's log",
+);
 const PAUSED: ReplyError = ReplyError::from_static(
     "OOM the index is incomplete because memory is full. Delete keys, enable eviction, give the \
      nodes more memory, or drop the index",
@@ -74,6 +78,9 @@ impl<'a> View<'a> {
     /// # Errors
     /// The backfill is incomplete, or expired hash fields have not been deleted yet.
     pub(crate) fn await_index(&self, index: &Index) -> Result<()> {
+        if index.has_failed() {
+            return Err(FAILED);
+        }
         if is_backfill_paused(self.state, index) {
             return Err(PAUSED);
         }
@@ -183,9 +190,7 @@ impl Txn<'_> {
     /// Another database than 0 is selected, or the definitions would be too large for shards.
     pub(crate) fn create_index(&mut self, definition: &[&[u8]], schema: Schema) -> Result<()> {
         if self.db != INDEXED_DB {
-            return Err(ReplyError::from_static(
-                "ERR Cannot create index on db != 0; the index was not created. Select database 0",
-            ));
+            return Err(ReplyError::from_static("Cannot create index on db != 0"));
         }
         self.check_shared_size(definition)?;
         create_index(self.state, definition, schema, BACKFILL_INSTRUCTIONS);

@@ -40,6 +40,7 @@ mod replies;
 mod script_reads;
 mod script_suspension;
 mod search;
+mod search_filters;
 mod search_ranking;
 mod shard_moves;
 mod shard_search;

@@ -12,6 +12,7 @@ use steadfast_lua::LuaEngine;
 
 use crate::allocations::peak_of;
 use crate::random::split_mix64;
+use crate::search_ranking::cost;
 use crate::world::{Argv, CLIENT, NO_LIMIT, START, TestSandbox, World, show, split_args};
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 {d} SCHEMA tag TAG n NUMERIC text TEXT \
@@ -429,7 +430,16 @@ fn path_that_selects_exponentially_many_nodes_is_stopped() {
     assert!(world.read(&format!("JSON.GET d {path}")).starts_with("-OOM"));
     assert_eq!(world.query(&format!("FT.CREATE i ON JSON SCHEMA {path} AS n NUMERIC")), "Ok");
     finish_backfill(&mut world);
-    assert_eq!(read(&world, "FT.SEARCH i *"), "[:0]", "the document is left out");
+    assert_eq!(
+        read(&world, "FT.SEARCH i ismissing(@n) NOCONTENT"),
+        "[:1 d]",
+        "only the field is left out"
+    );
+    assert_eq!(
+        world.script("return redis.call('FT.INFO', 'i')[48]"),
+        ":1",
+        "hash_indexing_failures"
+    );
 }
 
 #[test]
@@ -631,4 +641,48 @@ fn punctuation_inside_json_strings_does_not_count_as_values() {
     assert_eq!(world.read("JSON.STRLEN d"), ":1048577");
     let too_many = format!("JSON.SET d $ [{}0]", "0,".repeat(8_000_000));
     assert!(world.query(&too_many).contains("8 million values"));
+}
+
+#[test]
+fn centers_are_charged_before_they_exist() {
+    let mut world = world();
+    let vector = "VECTOR HNSW 8 TYPE INT8 DIM 4096 DISTANCE_METRIC L2 TRAINING_THRESHOLD 1";
+    world.query(&format!("FT.CREATE i SCHEMA v AS a {vector} v AS b {vector} v AS c {vector}"));
+    world.query(&format!("HSET k v {}", "x".repeat(4096)));
+    let (charged, stored) = (world.machine.stored_bytes(), world.snapshot().len());
+    (0..3).for_each(|_| drop(world.entry(&[encode_tick()])));
+    assert!(world.snapshot().len() > stored + 4 * 4096, "more centers exist");
+    assert!(world.machine.stored_bytes() <= charged);
+    assert_eq!(world.restored(1000).machine.used_bytes(), world.machine.used_bytes());
+}
+
+/// One replica frees the postings of deleted keys at once, and the other only when it must.
+#[test]
+fn freeing_postings_changes_no_reply_and_no_charge() {
+    let (mut seed, mut worlds, mut unfreed) = (7, [world(), world()], 0);
+    let mut below = |bound| split_mix64(&mut seed) % bound;
+    for round in 0..4000 {
+        let (key, word) = (below(300), below(400));
+        let line = match below(12) {
+            _ if round == 0 => "FT.CREATE i SCHEMA t TEXT".to_owned(),
+            0 => {
+                (key..key + below(20)).fold("UNLINK x".to_owned(), |it, key| format!("{it} {key}"))
+            }
+            1 => format!("FT.SEARCH i w{}*|all WITHSCORES", word % 40),
+            2 => format!("FT.SEARCH i w{word}"),
+            _ => format!("HSET {key} t all,w{word},w{}", below(30)),
+        };
+        let [one, other] = worlds.each_mut().map(|world| {
+            let found = if line.starts_with("FT.S") {
+                cost(world, &line)
+            } else {
+                (world.query(&line), 0, 0)
+            };
+            (found, world.machine.used_bytes())
+        });
+        assert_eq!(one, other, "{line}");
+        while !worlds[0].machine.reclaim(100) {}
+        unfreed += worlds[1].machine.unfreed();
+    }
+    assert!(unfreed > 1000);
 }

@@ -13,11 +13,7 @@ use crate::errors;
 use crate::frontend::Cursor;
 use crate::resp::Protocol;
 
-const NOT_FOUND: ReplyError = ReplyError::from_static(
-    "Cursor not found: it has ended or timed out, it belongs to another node or user, its index or \
-     user has changed, or its memory was needed. Run FT.AGGREGATE again, and read the cursor on the \
-     same connection",
-);
+const NOT_FOUND: ReplyError = ReplyError::from_static("Cursor not found");
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Search,

@@ -5,6 +5,7 @@
 //! there.
 
 use std::backtrace::Backtrace;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +13,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::panic::{self, PanicHookInfo};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Local};
 use tracing::subscriber::NoSubscriber;
@@ -130,6 +132,9 @@ fn log_panic(info: &PanicHookInfo<'_>) {
     let text = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     let text = text.unwrap_or("no panic message");
     let location = info.location().map(ToString::to_string).unwrap_or_default();
+    if !is_panic_due(&location) {
+        return;
+    }
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     if CRASH_LOG_ENABLED.load(Ordering::Relaxed) {
@@ -138,6 +143,17 @@ fn log_panic(info: &PanicHookInfo<'_>) {
     } else {
         tracing::error!("internal error, a bug in this server: {text}");
     }
+}
+
+/// Some panics are caught, and a client can repeat them. Each location is logged once a minute.
+fn is_panic_due(location: &str) -> bool {
+    static LOGGED_AT: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+    let mut logged_at = LOGGED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_due = logged_at.get(location).is_none_or(|at| at.elapsed() >= Duration::from_secs(60));
+    if is_due {
+        logged_at.insert(location.to_owned(), Instant::now());
+    }
+    is_due
 }
 
 enum LogOutput {

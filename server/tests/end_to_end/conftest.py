@@ -23,6 +23,7 @@ from production.report import summary
 # Modules that are not listed here run in "base" only.
 ENVIRONMENTS = {
     "test_ai_guides.py": ["latest"],
+    "test_ai_javascript.py": ["ai-latest"],
     "test_ai_libraries.py": ["ai-latest", "ai-redis5", "ai-llama"],
     "test_celery_latest.py": ["latest"],
     "test_chart.py": ["kubernetes"],

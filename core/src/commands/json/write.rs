@@ -3,6 +3,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::{NO_KEY, key_and_path, no_match};
 use crate::base::cost::VISIT;
@@ -22,10 +23,6 @@ const CANNOT_ADD: ReplyError = ReplyError::from_static(
 );
 const NO_PARENT: ReplyError = ReplyError::from_static(
     "ERR the parent of a path is missing or is not an object; no document was changed",
-);
-const MATCH_MOVED: ReplyError = ReplyError::from_static(
-    "ERR changing one match of the path would move or remove another; the document was not \
-     changed. Use a path whose matches do not contain each other",
 );
 
 /// The work of moving one element of an array.
@@ -68,7 +65,7 @@ impl<T> Results<T> {
     }
 }
 
-/// Calls `edit` for each match of a path that has the expected type, in the order of the matches,
+/// Calls `edit` for each match of a path that has the expected type, the innermost first,
 /// and stores the document if it has changed. `event` is the keyspace event.
 pub(super) fn edit_matches<T>(
     tx: &mut Txn<'_>,
@@ -79,17 +76,18 @@ pub(super) fn edit_matches<T>(
     let meter = &tx.view().meter();
     let path = JsonPath::parse(path_text, meter)?;
     let mut root = tx.get::<Json>(key)?.ok_or(NO_KEY)?.parse(meter)?;
-    let (mut each, mut has_changed) = (Vec::new(), false);
-    for pointer in pointers(&path, &root, is_expected, meter)? {
-        let Some(pointer) = pointer else {
-            each.push(None);
-            continue;
-        };
-        let node = pointer.find(&mut root, meter)?.ok_or(MATCH_MOVED)?;
-        meter.spend(WORK_PER_ELEMENT * node.len())?;
-        let edited = edit(node, meter)?.ok_or(MATCH_MOVED)?;
-        has_changed |= edited.has_changed;
-        each.push(Some(edited.result));
+    let matches = path.select(&root, meter)?;
+    let (mut each, mut has_changed): (Vec<_>, _) = (matches.iter().map(|_| None).collect(), false);
+    let wanted = matches.into_iter().enumerate().filter(|(_, it)| is_expected(it.node));
+    let mut wanted: Vec<_> = wanted.map(|(number, it)| (number, it.location)).collect();
+    // An edit can move only the matches inside its node.
+    wanted.sort_unstable_by_key(|(number, location)| (Reverse(location.len()), *number));
+    for (number, location) in wanted {
+        let node = root.at_mut(&location);
+        meter.spend(VISIT * (1 + location.len()) + WORK_PER_ELEMENT * node.len())?;
+        let edited = edit(node, meter)?;
+        has_changed |= edited.as_ref().is_some_and(|it| it.has_changed);
+        each[number] = edited.map(|it| it.result);
     }
     if path.is_legacy() && each.iter().all(Option::is_none) {
         return Err(no_match(path_text, expected));
@@ -104,19 +102,6 @@ pub(super) fn edit_matches<T>(
 /// Stores a document. An existing key keeps its deadline.
 fn store(tx: &mut Txn<'_>, key: &[u8], event: &str, document: Json) -> Result<()> {
     tx.edit::<Json, _>(key, event, |stored| (*stored = document, true))
-}
-
-/// Returns a pointer for each match of a path, or `None` for a match of the wrong type.
-fn pointers(
-    path: &JsonPath,
-    root: &Node,
-    is_expected: fn(&Node) -> bool,
-    meter: &Meter<'_>,
-) -> Result<Vec<Option<Pointer>>> {
-    let matches = path.select(root, meter)?.into_iter();
-    matches
-        .map(|it| is_expected(it.node).then(|| Pointer::new(root, &it.location, meter)).transpose())
-        .collect()
 }
 
 /// Returns the sorted locations of the matches that are not inside another match.
@@ -198,8 +183,10 @@ fn merge_matches(
     patch: &Node,
     meter: &Meter<'_>,
 ) -> Result<bool> {
-    let pointers = pointers(path, root, |_| true, meter)?;
-    for pointer in pointers.iter().flatten() {
+    let matches = path.select(root, meter)?.into_iter();
+    let pointers: Vec<_> =
+        matches.map(|it| Pointer::new(root, &it.location, meter)).collect::<Result<_>>()?;
+    for pointer in &pointers {
         if let Some(node) = pointer.find(root, meter)? {
             meter.allocate(patch.used_bytes())?;
             node.merge(patch, meter)?;

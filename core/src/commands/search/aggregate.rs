@@ -200,7 +200,7 @@ fn parse_sort<'r>(steps: &mut Steps<'r>, args: &mut Args<'r>) -> Result<()> {
     }
     if !keys.is_empty() && !core::mem::replace(&mut arrangement(steps).keys, keys).is_empty() {
         return Err(ReplyError::from_static(
-            "ERR Multiple SORTBY steps are not allowed. Name all properties in one SORTBY",
+            "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step",
         ));
     }
     if args.consume("MAX")

@@ -57,7 +57,7 @@ pub(super) fn create(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'stat
 /// Replaces the index by one with a longer definition, which then has its own backfill.
 pub(super) fn alter(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let view = tx.view();
-    let (name, index) = find_index(&view, args.bytes()?)?;
+    let (name, index) = find_index(&view, args.bytes()?).or(Err(ReplyError::UNKNOWN_INDEX))?;
     args.choice("option", &[("SCHEMA", ())])?;
     args.choice("action", &[("ADD", ())])?;
     let (old, added) = (view.index_definition(name)?, args.rest());
@@ -78,7 +78,8 @@ pub(super) fn drop_index(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'
     if let Some(option) = args.rest().iter().find(|option| !option.is_empty()) {
         return Err(unsupported("option", option));
     }
-    let ((name, index), mut documents) = (find_index(&view, name)?, Vec::new());
+    let ((name, index), mut documents) =
+        (find_index(&view, name).or(Err(ReplyError::UNKNOWN_INDEX))?, Vec::new());
     if deletes_keys {
         if view.shard().is_some() {
             return Err(DELETES_ON_SHARDS);

@@ -1,5 +1,5 @@
-//! FT.INFO (<https://redis.io/docs/latest/commands/ft.info/>). RedisVL reads the attributes by
-//! position, and rebuilds the schema from them, so their order must not change.
+//! FT.INFO (<https://redis.io/docs/latest/commands/ft.info/>). Clients read the fields and the
+//! attributes by position, so the reply has all those of RediSearch 2.10, in their order.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::results::SearchResults;
 use super::scope::SearchScope;
 use super::{find_index, with_searcher};
-use crate::base::error::Result;
+use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::SLOTS;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::fields;
@@ -21,8 +21,12 @@ use crate::spec::KeyAccess;
 use crate::spec::args::Args;
 use crate::txn::View;
 
-/// The memory of one attribute in the reply, in bytes.
-const ATTRIBUTE_BYTES: usize = 2048;
+/// The memory of one attribute in the reply, and of the statistics, in bytes.
+const ATTRIBUTE_BYTES: usize = 3 << 10;
+const STATISTICS_BYTES: usize = 8 << 10;
+/// The values of the statistics that Steadfast does not have.
+const ZERO: Reply<'static> = Reply::Int(0);
+const ZERO_DOUBLE: Reply<'static> = Reply::Double(0.0);
 
 /// The documents, the bytes of memory, the failures, the running backfills, the indexed share of the
 /// keys and the number of shards. Each is a sum over those shards.
@@ -58,13 +62,13 @@ fn describe<'a>(
     mut args: Args<'_>,
     replace: impl FnOnce(Counts) -> Counts,
 ) -> Result<Reply<'a>> {
-    let (name, index) = find_index(view, args.bytes()?)?;
+    let (name, index) = find_index(view, args.bytes()?).or(Err(ReplyError::UNKNOWN_INDEX))?;
     with_searcher(view, args, (index, KeyAccess::READ), |searcher| {
         let (schema, totals) = (index.schema(), searcher.totals());
-        searcher.meter().allocate(ATTRIBUTE_BYTES * schema.fields.len())?;
+        searcher.meter().allocate(STATISTICS_BYTES + ATTRIBUTE_BYTES * schema.fields.len())?;
         let indexed = index.backfill().map_or(1.0, |it| f64::from(it.slot) / SLOTS as f64);
-        let is_indexing = u8::from(index.backfill().is_some());
-        let [documents, bytes, failures, backfills, indexed, shards] = replace([
+        let is_indexing = u8::from(index.backfill().is_some() && !index.has_failed());
+        let counts @ [_, _, failures, ..] = replace([
             totals.documents as f64,
             totals.used_bytes as f64,
             totals.failures as f64,
@@ -77,18 +81,85 @@ fn describe<'a>(
             ("index_options", Reply::Array(Vec::new())),
             ("index_definition", definition(schema)),
             ("attributes", Reply::Array(schema.fields.iter().map(attribute).collect())),
-            ("num_docs", Reply::Int(documents as i64)),
-            ("total_index_memory_sz_mb", Reply::Double(bytes / f64::from(1 << 20))),
-            ("hash_indexing_failures", Reply::Int(failures as i64)),
-            ("indexing", Reply::flag(backfills > 0.0)),
-            ("percent_indexed", Reply::Double(indexed / shards)),
         ];
+        info.extend(statistics(counts));
         if let StopWords::Custom(words) = &schema.stop_words {
             let words = view.budget().collect(words.iter().map(|word| Reply::bulk(word)));
             info.push(("stopwords_list", Reply::Array(words)));
         }
+        info.extend([
+            ("dialect_stats", zeros(&["dialect_1", "dialect_2", "dialect_3", "dialect_4"], &ZERO)),
+            index_errors(failures as i64),
+            (
+                "field statistics",
+                Reply::Array(schema.fields.iter().map(field_statistics).collect()),
+            ),
+        ]);
         Ok(fields(info))
     })
+}
+
+fn statistics(counts: Counts) -> Vec<(&'static str, Reply<'static>)> {
+    let [documents, bytes, failures, backfills, indexed, shards] = counts;
+    let collection = [
+        "bytes_collected",
+        "total_ms_run",
+        "total_cycles",
+        "average_cycle_time_ms",
+        "last_run_time_ms",
+        "gc_numeric_trees_missed",
+        "gc_blocks_denied",
+    ];
+    vec![
+        ("num_docs", Reply::Int(documents as i64)),
+        ("max_doc_id", ZERO),
+        ("num_terms", ZERO),
+        ("num_records", ZERO),
+        ("inverted_sz_mb", ZERO_DOUBLE),
+        ("vector_index_sz_mb", ZERO_DOUBLE),
+        ("total_inverted_index_blocks", ZERO),
+        ("offset_vectors_sz_mb", ZERO_DOUBLE),
+        ("doc_table_size_mb", ZERO_DOUBLE),
+        ("sortable_values_size_mb", ZERO_DOUBLE),
+        ("key_table_size_mb", ZERO_DOUBLE),
+        ("tag_overhead_sz_mb", ZERO_DOUBLE),
+        ("text_overhead_sz_mb", ZERO_DOUBLE),
+        ("total_index_memory_sz_mb", Reply::Double(bytes / f64::from(1 << 20))),
+        ("geoshapes_sz_mb", ZERO_DOUBLE),
+        ("records_per_doc_avg", ZERO_DOUBLE),
+        ("bytes_per_record_avg", ZERO_DOUBLE),
+        ("offsets_per_term_avg", ZERO_DOUBLE),
+        ("offset_bits_per_record_avg", ZERO_DOUBLE),
+        ("hash_indexing_failures", Reply::Int(failures as i64)),
+        ("total_indexing_time", ZERO_DOUBLE),
+        ("indexing", Reply::flag(backfills > 0.0)),
+        ("percent_indexed", Reply::Double(indexed / shards)),
+        ("number_of_uses", ZERO),
+        ("cleaning", ZERO),
+        ("gc_stats", zeros(&collection, &ZERO_DOUBLE)),
+        (
+            "cursor_stats",
+            zeros(&["global_idle", "global_total", "index_capacity", "index_total"], &ZERO),
+        ),
+    ]
+}
+
+fn zeros(names: &[&'static str], zero: &Reply<'static>) -> Reply<'static> {
+    fields(names.iter().map(|name| (*name, zero.clone())).collect())
+}
+
+fn index_errors(failures: i64) -> (&'static str, Reply<'static>) {
+    let errors = vec![
+        ("indexing failures", Reply::Int(failures)),
+        ("last indexing error", text("N/A")),
+        ("last indexing error key", text("N/A")),
+    ];
+    ("Index Errors", fields(errors))
+}
+
+fn field_statistics(field: &Field) -> Reply<'_> {
+    let (identifier, alias) = (Reply::bulk(&field.identifier), Reply::bulk(&field.alias));
+    fields(vec![("identifier", identifier), ("attribute", alias), index_errors(0)])
 }
 
 fn number(value: f64) -> Reply<'static> {

@@ -12,8 +12,11 @@ pub(crate) mod results;
 pub(crate) mod scope;
 pub(crate) mod stepped;
 
+use alloc::format;
+
 use super::lookup;
 use crate::acl::{AclRequest, KeyPermissions};
+use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::reply::Reply;
@@ -25,10 +28,6 @@ use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyAccess, Keys, categories, flags,
 };
 use crate::txn::{Handler, SearchUser, View};
-
-/// Client libraries each look for another part of this text.
-const NO_INDEX: ReplyError =
-    ReplyError::from_static("Unknown index name: no such index (index not found)");
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Search,
@@ -206,10 +205,12 @@ fn list<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
     Ok(Reply::Set(view.budget().collect(view.indexes().names().map(Reply::bulk))))
 }
 
-/// Returns the index with this name or alias, and its name.
+/// Returns the index with this name or alias, and its name. The error is that of a search in
+/// RediSearch 2.10.
 fn find_index<'a: 'n, 'n>(view: &View<'a>, name: &'n [u8]) -> Result<(&'n [u8], &'a Index)> {
     let name = view.index_of_alias(name).unwrap_or(name);
-    Ok((name, view.indexes().get(name).ok_or(NO_INDEX)?))
+    let missing = || ReplyError::new(format!("{}: no such index", excerpt(name)));
+    Ok((name, view.indexes().get(name).ok_or_else(missing)?))
 }
 
 /// Returns the keys to which a user has `access` when it runs `argv`, or `None` if it has that

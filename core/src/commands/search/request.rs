@@ -38,7 +38,7 @@ impl<'r> Request<'r> {
                 for [name, value] in pairs(args)? {
                     if self.options.parameters.insert(name, value).is_some() {
                         return Err(ReplyError::new(format!(
-                            "ERR Duplicate parameter `{}`",
+                            "Duplicate parameter `{}`",
                             excerpt(name)
                         )));
                     }
@@ -49,7 +49,11 @@ impl<'r> Request<'r> {
                     self.options.is_dialect_1 = dialect == 1;
                     self.returns_all_matches = dialect >= 3;
                 }
-                _ => return Err(ReplyError::from_static("ERR DIALECT must be from 1 to 4")),
+                _ => {
+                    return Err(ReplyError::from_static(
+                        "DIALECT requires a non negative integer >=1 and <= 4",
+                    ));
+                }
             },
             b"SCORER" => self.scorer = args.choice("scorer", &Scorer::NAMES)?,
             b"VERBATIM" => self.options.is_verbatim = true,
@@ -104,9 +108,7 @@ pub(super) fn limit(args: &mut Args<'_>) -> Result<(usize, usize)> {
 pub(super) fn pairs<'r>(args: &mut Args<'r>) -> Result<&'r [[&'r [u8]; 2]]> {
     match args.counted()?.as_chunks() {
         (pairs, []) => Ok(pairs),
-        _ => Err(ReplyError::from_static(
-            "ERR the count before pairs of a name and a value must be even",
-        )),
+        _ => Err(ReplyError::from_static("Parameters must be specified in PARAM VALUE pairs")),
     }
 }
 

@@ -110,8 +110,8 @@ impl SteppedSearch {
     ) -> Result<Option<(SearchResults, SearchOrigin)>> {
         let mut outcome = if argv[0].eq_ignore_ascii_case(b"FT.INFO") {
             self.slots = searched_slots(view, &self.scope);
-            let origin = origin(view, argv, &self.scope)?.1;
-            Some((info::run_in_scope(view, Args::new(argv), &self.scope)?, origin))
+            let results = info::run_in_scope(view, Args::new(argv), &self.scope)?;
+            Some((results, origin(view, argv, &self.scope)?.1))
         } else {
             self.step_query(view, argv, limits)?
         };

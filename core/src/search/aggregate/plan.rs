@@ -62,7 +62,7 @@ pub(crate) struct Reduction<'r> {
 }
 
 pub(crate) fn unknown_property(name: &[u8]) -> ReplyError {
-    ReplyError::new(format!("ERR Property `{}` not loaded nor in schema", excerpt(name)))
+    ReplyError::new(format!("Property `{}` not loaded nor in schema", excerpt(name)))
 }
 
 impl<'p> Pipeline<'p> {
@@ -108,7 +108,9 @@ impl<'p> Pipeline<'p> {
         meter.allocate(STAGE_BYTES)?;
         let stage = match step {
             Step::Load(_) if self.is_grouped => {
-                return Err(ReplyError::from_static("ERR LOAD must come before GROUPBY"));
+                return Err(ReplyError::from_static(
+                    "LOAD cannot be applied after projectors or reducers",
+                ));
             }
             Step::Load(fields) => return fields.iter().try_for_each(|field| self.load(*field)),
             Step::Apply { expression, name } => {
@@ -155,7 +157,7 @@ impl<'p> Pipeline<'p> {
     fn add_column(&mut self, name: &[u8], kind: PropertyKind) -> Result<usize> {
         if self.find_column(name)?.is_some() {
             return Err(ReplyError::new(format!(
-                "ERR Property `{}` specified more than once",
+                "Property `{}` specified more than once",
                 excerpt(name)
             )));
         }

@@ -183,6 +183,14 @@ impl<'s> Searcher<'s> {
         Ok(())
     }
 
+    /// Brings the next pause closer after a batch that may have skipped entries. They cannot count as
+    /// work, because each replica has others.
+    fn count_skipped_entries(&self) {
+        if self.reader.skips_entries() {
+            self.step_start.set(self.step_start.get().saturating_add(32 * SEARCH as u64));
+        }
+    }
+
     /// Returns the value that the key of a document had when the search began.
     async fn value(&self, document: &Document, access: Access) -> Result<Value> {
         self.spend(2 * SEARCH + 8 * document.key().len()).await?;

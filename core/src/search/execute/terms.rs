@@ -180,6 +180,7 @@ impl Searcher<'_> {
                 has_more = self.reader.scan_words(&mut scan, &mut |text, id| {
                     ids.extend(pattern.matches(text, &mut work).then_some(id));
                 });
+                self.count_skipped_entries();
                 // The charge would tell a restricted client whether another key has the word.
                 self.spend(if self.is_restricted { 0 } else { work }).await?;
             }
@@ -239,6 +240,7 @@ impl Searcher<'_> {
         while let Some(first) = next {
             next = self.reader.read_postings(word, first, &mut postings);
             visit(&postings);
+            self.count_skipped_entries();
             self.spend(POSTING_WORK * postings.len()).await?;
         }
         Ok(())

@@ -63,9 +63,7 @@ static FUNCTIONS: [Function; 32] = [
 impl Function {
     pub(super) fn named(name: &[u8]) -> Result<&'static Self> {
         let found = FUNCTIONS.iter().find(|it| name.eq_ignore_ascii_case(it.name().as_bytes()));
-        found.ok_or_else(|| {
-            ReplyError::new(format!("ERR Unknown function name '{}'", excerpt(name)))
-        })
+        found.ok_or_else(|| ReplyError::new(format!("Unknown function name '{}'", excerpt(name))))
     }
 
     pub(super) const fn name(&self) -> &'static str {

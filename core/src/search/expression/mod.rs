@@ -12,7 +12,7 @@ use core::cmp::Ordering;
 use functions::Function;
 
 use super::scalar::Scalar;
-use super::text::is_in_word;
+use super::text::{is_in_word, unescape};
 use crate::base::cost::{SEARCH, VISIT};
 use crate::base::cursor::{Cursor, excerpt};
 use crate::base::error::{ReplyError, Result};
@@ -75,6 +75,12 @@ impl Expression {
     pub(crate) fn evaluate(&self, row: &[Scalar], meter: &Meter<'_>) -> Result<Scalar> {
         self.0.evaluate(row, meter)
     }
+
+    /// Evaluates the `FILTER` of an index. A condition that fails, for example on a missing field, is
+    /// false. The caller must check whether `meter` is exhausted.
+    pub(crate) fn is_true_for(&self, row: &[Scalar], meter: &Meter<'_>) -> bool {
+        self.0.is_true_for(row, meter)
+    }
 }
 
 struct Parser<'p, 'r> {
@@ -84,16 +90,6 @@ struct Parser<'p, 'r> {
 
 fn binary(left: Node, operator: &'static str, right: Node) -> Node {
     Node::Chain(Box::new(left), Box::new([(operator, right)]))
-}
-
-/// Removes each backslash before punctuation or a space. Any other backslash is literal.
-fn unescape(text: &[u8]) -> Vec<u8> {
-    let is_escaped = |byte: &u8| byte.is_ascii_punctuation() || byte.is_ascii_whitespace();
-    let mut bytes = text.iter().copied().peekable();
-    let next = || {
-        bytes.next().map(|byte| bytes.next_if(|it| byte == b'\\' && is_escaped(it)).unwrap_or(byte))
-    };
-    core::iter::from_fn(next).collect()
 }
 
 impl Parser<'_, '_> {
@@ -172,12 +168,26 @@ impl Parser<'_, '_> {
 }
 
 impl Node {
+    fn is_true_for(&self, row: &[Scalar], meter: &Meter<'_>) -> bool {
+        let is_true = |node: &Self| meter.spend(2 * SEARCH).is_ok() && node.is_true_for(row, meter);
+        match self {
+            Self::Not(inner) => !is_true(inner),
+            Self::Chain(first, rest) if rest[0].0 == "||" => {
+                is_true(first) || rest.iter().any(|(_, it)| is_true(it))
+            }
+            Self::Chain(first, rest) if rest[0].0 == "&&" => {
+                is_true(first) && rest.iter().all(|(_, it)| is_true(it))
+            }
+            _ => self.evaluate(row, meter).is_ok_and(|value| value.is_true()),
+        }
+    }
+
     fn evaluate(&self, row: &[Scalar], meter: &Meter<'_>) -> Result<Scalar> {
         let value = match self {
             Self::Constant(value) => value.clone(),
             Self::Column(column, name) if row[*column].is_missing() => {
                 return Err(ReplyError::new(format!(
-                    "ERR Could not find the value for a parameter name, consider using EXISTS if applicable for {}",
+                    "Could not find the value for a parameter name, consider using EXISTS if applicable for {}",
                     excerpt(name)
                 )));
             }

@@ -35,6 +35,8 @@ pub(crate) struct Backfill {
     pub(crate) unfinished: Option<(Rc<[u8]>, usize)>,
     /// Set if the last step did not fit in memory.
     pub(crate) shortage: Option<MemoryConditions>,
+    /// Whether a step has panicked. The index then stays empty.
+    pub(crate) has_failed: bool,
 }
 
 /// The conditions under which a step of a backfill did not fit in memory.
@@ -58,13 +60,21 @@ impl MemoryConditions {
 }
 
 impl Backfill {
+    pub(crate) const FAILED: Self = Self {
+        slot: 0,
+        keys_left: u32::MAX as usize,
+        unfinished: None,
+        shortage: None,
+        has_failed: true,
+    };
+
     /// Returns a backfill that has indexed only the slots before `slot`, or `None` if it is complete.
     pub(crate) fn at_slot(slot: u16) -> Option<Self> {
         (usize::from(slot) < SLOTS).then(|| Self::at(slot, u32::MAX as usize))
     }
 
     const fn at(slot: u16, keys_left: usize) -> Self {
-        Self { slot, keys_left, unfinished: None, shortage: None }
+        Self { slot, keys_left, unfinished: None, shortage: None, has_failed: false }
     }
 
     pub(crate) const fn has_passed(&self, Location { slot, position, .. }: Location) -> bool {
@@ -77,6 +87,11 @@ impl Backfill {
 }
 
 impl Index {
+    /// Returns whether the backfill has stopped because of a bug.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.backfill().is_some_and(|it| it.has_failed)
+    }
+
     /// Returns how many fields, from the start of the schema, are indexed for a covered key.
     pub(crate) fn indexed_fields(&self, key: &[u8]) -> usize {
         match self.backfill().and_then(|it| it.unfinished.as_ref()) {
@@ -87,7 +102,7 @@ impl Index {
 
     /// Returns the backfill's current key, if that key has to be indexed.
     pub(crate) fn backfill_key(&self, keyspace: &Keyspace) -> Option<Location> {
-        let progress = self.backfill()?;
+        let progress = self.backfill().filter(|it| !it.has_failed)?;
         let location = if let Some((key, _)) = &progress.unfinished {
             keyspace.find(INDEXED_DB, key).filter(|at| progress.has_passed(*at))?
         } else {
@@ -106,7 +121,8 @@ impl Index {
         instructions_max: u64,
     ) -> bool {
         let start = work.mark();
-        while let Some(progress @ &Backfill { slot, keys_left, .. }) = self.backfill()
+        while let Some(progress @ &Backfill { slot, keys_left, has_failed: false, .. }) =
+            self.backfill()
             && work.instructions_since(start) < instructions_max
         {
             let skipped = match progress.next_position(keyspace) {

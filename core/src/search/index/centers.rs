@@ -27,26 +27,25 @@ impl Index {
         fields.map(|(number, field)| (field.documents.len(), *number)).filter(has_enough).max()
     }
 
-    /// Returns the number and the encoded center of each field that has one.
-    pub(crate) fn centers(&self) -> Vec<(usize, Vec<u8>)> {
-        let contents = self.contents.borrow();
-        let fields = contents.codes().iter();
-        fields.filter_map(|(number, it)| Some((*number, it.quantizer.as_ref()?.center()))).collect()
-    }
-
-    /// Gives an empty index one of the results of [`Self::centers`]. Returns `None` if it is invalid.
+    /// Gives an empty index a result of [`Self::set_center`]. Returns `None` if it is invalid.
     pub(crate) fn restore_center(&mut self, number: usize, center: &[u8]) -> Option<()> {
         let field = self.schema.fields.get(number)?.vector().filter(|it| it.is_quantized())?;
         let quantizer = Quantizer::with_center(field.space, center)?;
         if !is_injected(Canary::RestoreRecomputesCenter) {
             self.contents.borrow_mut().set_quantizer(number, Rc::new(quantizer));
+            self.center_row_bytes += self.schema.center_row_bytes(field);
         }
         Some(())
     }
 
     /// Averages the oldest vectors of [`Self::field_without_center`], and computes the codes of all
-    /// its vectors. Their writers have paid for the memory.
-    pub(crate) fn set_center(&mut self, number: usize, keyspace: &Keyspace, work: &Work) {
+    /// its vectors. Their writers have paid for the memory. Returns the encoded center.
+    pub(crate) fn set_center(
+        &mut self,
+        number: usize,
+        keyspace: &Keyspace,
+        work: &Work,
+    ) -> Vec<u8> {
         let (field, mut contents) = (&self.schema.fields[number], self.contents.borrow_mut());
         let vector = field.vector().expect("only a vector field has a center");
         let mut ids: Vec<_> = contents.codes()[&number].documents.iter().collect();
@@ -62,7 +61,9 @@ impl Index {
             let new = old.with_field(number, &content.encode());
             contents.set(&self.schema, new.key(), Some(&new), work);
         }
-        contents.set_quantizer(number, quantizer);
+        contents.set_quantizer(number, Rc::clone(&quantizer));
+        self.center_row_bytes += self.schema.center_row_bytes(vector);
+        quantizer.center()
     }
 
     /// Returns the prepared vectors of a document that has at least one.

@@ -8,11 +8,13 @@ use alloc::vec::Vec;
 use roaring::RoaringBitmap;
 use siphasher::sip::SipHasher13;
 
-use super::DocumentId;
-use super::document::{Document, FieldContent, Status};
+use super::document::{Document, FieldContent, SKIPPED_FIELD, Status};
+use super::postings::Posting;
+use super::removed::RemovedDocuments;
 use super::sparse::{IdPool, SparseArray};
 use super::versions::OldVersions;
 use super::words::{RetainedWords, Words};
+use super::{DocumentId, WordId};
 use crate::base::cost::Work;
 use crate::search::quantizer::Quantizer;
 use crate::search::scalar::sortable_bits;
@@ -24,7 +26,7 @@ use crate::types::{FreeQueue, Tree};
 pub(crate) struct Totals {
     /// The documents that queries can find.
     pub(crate) documents: u64,
-    /// The keys that have a value that does not fit its field.
+    /// The keys that have a value that does not fit its field, or that exceeds a limit.
     pub(crate) failures: u64,
     /// The sum of the lengths of `documents`.
     pub(crate) length: u64,
@@ -40,6 +42,8 @@ impl Totals {
             Status::Searchable => {
                 change(&mut self.documents, 1);
                 change(&mut self.length, document.norms.length.into());
+                let is_partial = document.encoded_fields().any(|it| it == SKIPPED_FIELD);
+                change(&mut self.failures, is_partial.into());
             }
             Status::Invalid => change(&mut self.failures, 1),
             Status::Excluded => {}
@@ -69,6 +73,7 @@ pub(super) struct Contents {
     /// they become searchable when a field expires, and expiry cannot reserve memory.
     id_sets: [Rc<RoaringBitmap>; 2],
     words: Words,
+    removed: RemovedDocuments,
     /// Sorted results of [`number_posting`].
     numbers: Tree,
     /// By the number of the field.
@@ -115,6 +120,7 @@ impl Contents {
             keys: Tree::default(),
             id_sets: Default::default(),
             words: Words::default(),
+            removed: RemovedDocuments::default(),
             numbers: Tree::default(),
             codes: codes.collect(),
             totals: Totals::default(),
@@ -137,6 +143,36 @@ impl Contents {
 
     pub(super) const fn words_mut(&mut self) -> &mut Words {
         &mut self.words
+    }
+
+    /// Replaces `out` with the next few postings of a word. Returns where to continue.
+    pub(super) fn read_postings(
+        &self,
+        word: WordId,
+        first: DocumentId,
+        out: &mut Vec<Posting>,
+    ) -> Option<DocumentId> {
+        let (next, removed) = (self.words.postings().read(word, first, out), self.removed.ids());
+        if !removed.is_empty() {
+            out.retain(|(document, _)| !removed.contains(*document));
+        }
+        next
+    }
+
+    /// Returns the memory that [`Self::free_removed`] can free, in bytes.
+    pub(super) const fn removed_bytes(&self) -> usize {
+        self.removed.bytes()
+    }
+
+    /// Frees removed documents that were charged about `bytes`, and subtracts their charge.
+    pub(super) fn free_removed(&mut self, schema: &Schema, bytes: &mut usize) {
+        while *bytes > 0
+            && let Some((id, document, charge)) = self.removed.pop()
+        {
+            *bytes = bytes.saturating_sub(charge);
+            document.fields_with_words(schema).for_each(|it| self.words.free_postings(id, it));
+            self.ids.release(id);
+        }
     }
 
     pub(super) const fn numbers(&self) -> &Tree {
@@ -166,6 +202,19 @@ impl Contents {
         ids.map(|id| (id, self.document(id))).find(|(_, document)| document.key() == key)
     }
 
+    /// Returns the id for a new document. First frees as much as that document and its new words need,
+    /// so that a stream of writes and deletions cannot fill the memory.
+    fn take_id(&mut self, schema: &Schema, new: &Document) -> DocumentId {
+        if self.removed.bytes() > 0 {
+            let ids = new.fields_with_words(schema).flat_map(FieldContent::frequencies);
+            let words =
+                ids.map(|(id, _)| self.words.postings().word(id)).filter(|it| it.documents == 0);
+            let word_bytes: usize = words.map(|word| word.used_bytes()).sum();
+            self.free_removed(schema, &mut (new.charge(schema).total() + word_bytes));
+        }
+        self.ids.take()
+    }
+
     /// Gives `reader` the old version of each document and word that changes from now on.
     pub(super) fn add_reader(&mut self, reader: Weak<OldVersions>) {
         self.readers.retain(|it| it.strong_count() > 0);
@@ -186,16 +235,17 @@ impl Contents {
         work: &Work,
     ) -> (Option<Document>, RetainedWords) {
         let mut retained = RetainedWords::default();
-        let (id, old) = match self.find(key) {
-            Some((id, old)) => (id, Some(old.clone())),
-            None if new.is_some() => (self.ids.take(), None),
-            None => return (None, retained),
+        let (id, old) = match (self.find(key), new) {
+            (Some((id, old)), _) => (id, Some(old.clone())),
+            (None, Some(new)) => (self.take_id(schema, new), None),
+            (None, None) => return (None, retained),
         };
         self.readers().for_each(|reader| reader.keep_document(id, old.as_ref()));
         self.documents.set(id, new.map_or(&[], core::slice::from_ref));
         if old.as_ref().zip(new).is_some_and(|(old, new)| old.shares_fields_with(new)) {
             return (old, retained);
         }
+        old.iter().for_each(Document::prefetch);
         work.insert(2);
         work.visit(2 * schema.fields.len());
         let entry = [&key_hash(key)[..], &id.to_be_bytes()].concat();
@@ -212,11 +262,14 @@ impl Contents {
             if versions[0] != versions[1] {
                 let versions =
                     versions.map(|it| it.and_then(FieldContent::decode).unwrap_or_default());
+                if field.has_words() && new.is_some() {
+                    self.words.free_postings(id, versions[0]);
+                }
                 self.replace_postings(id, (number, &field.kind), versions, &mut retained, work);
             }
         }
-        if new.is_none() {
-            self.ids.release(id);
+        if let (Some(old), None) = (&old, new) {
+            self.removed.push(id, old.clone(), old.charge(schema).total() + retained.bytes());
         }
         (old, retained)
     }
@@ -232,12 +285,11 @@ impl Contents {
         match kind {
             FieldKind::Text { .. } | FieldKind::Tag { .. } => {
                 work.visit(old.count + new.count);
-                self.words.change(&mut old.frequencies().map(|it| (it.0, (id, 0))), retained, work);
-                self.words.change(
-                    &mut new.frequencies().map(|it| (it.0, (id, it.1))),
-                    retained,
-                    work,
-                );
+                // This also covers removing a word. A separate charge would reveal whether another
+                // key has the word.
+                work.insert(old.postings + new.postings);
+                self.words.subtract(old, retained);
+                self.words.add_postings(id, new);
             }
             FieldKind::Numeric | FieldKind::Geo => {
                 work.insert(old.postings + new.postings);
@@ -271,10 +323,14 @@ impl Contents {
 
     /// Frees about `documents` documents, and subtracts them. Returns true when nothing is left.
     pub(super) fn free_step(&mut self, documents: &mut usize, queue: &mut FreeQueue) -> bool {
-        self.words.free_later(queue);
+        while *documents > 0 && self.removed.pop().is_some() {
+            *documents -= 1;
+        }
         queue.defer_free(core::mem::take(&mut self.keys));
         queue.defer_free(core::mem::take(&mut self.numbers));
-        self.documents.free_step(documents)
+        self.removed.bytes() == 0
+            && self.words.free_step(documents, queue)
+            && self.documents.free_step(documents)
             && self.codes.values_mut().all(|it| it.codes.free_step(documents))
     }
 }

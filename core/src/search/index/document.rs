@@ -22,6 +22,8 @@ const TEMPORARY_BYTES_PER_WORD: usize = 4;
 pub(super) const TEMPORARY_BYTES_PER_POSTING: usize = 48;
 /// The encoding of a field whose value does not fit.
 pub(super) const INVALID_FIELD: &[u8] = &[0];
+/// The encoding of a field whose value exceeds a limit. The other fields still find the key.
+pub(super) const SKIPPED_FIELD: &[u8] = &[1];
 /// Stands between two values in the words of a field. No word has this id.
 pub(super) const NEXT_VALUE: WordId = 0;
 /// The distance between the words of two values (`MULTI_TEXT_SLOP` in RediSearch).
@@ -193,6 +195,15 @@ impl Document {
 
     pub(super) fn charge(&self, schema: &Schema) -> Charge {
         Charge::of(schema, self.key(), self.encoded_fields())
+    }
+
+    /// Returns the text and tag fields that the key has.
+    pub(super) fn fields_with_words<'d>(
+        &'d self,
+        schema: &'d Schema,
+    ) -> impl Iterator<Item = FieldContent<'d>> {
+        let fields = schema.fields.iter().zip(self.encoded_fields());
+        fields.filter(|(field, _)| field.has_words()).filter_map(|(_, it)| FieldContent::decode(it))
     }
 
     /// Returns the text fields that the key has.

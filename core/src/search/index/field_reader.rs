@@ -16,21 +16,21 @@ use crate::base::cost::{SEARCH, VISIT};
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::number::parse_double;
+use crate::base::xxh3::xxh3_64;
 use crate::search::quantizer::Quantizer;
 use crate::search::scalar::parse_point;
 use crate::search::schema::{Field, FieldFlags, FieldKind, Schema, VectorField};
 use crate::search::source::Source;
+use crate::search::text::shorten;
 use crate::types::json::Node;
 use crate::types::packed::put_length;
 
 /// Marks a value that does not fit its field. No client sees this error.
 pub(super) const INVALID: ReplyError = ReplyError::from_static("a value does not fit its field");
-/// Deleting a document copies its words, and has no memory budget.
-const WORD_BYTES_MAX: usize = 64 << 10;
 /// A shorter text in a JSON document is stored for sorting. A longer one gets a hash instead.
 const SHORT_TEXT_BYTES: usize = 64;
 /// The estimated memory of a word in a map, without its text, and of one occurrence.
-const DISTINCT_WORD_BYTES: usize = 64;
+const DISTINCT_WORD_BYTES: usize = 80;
 const OCCURRENCE_BYTES: usize = 16;
 /// The work of splitting a text into words, per byte, and of finding or adding one word.
 const WORK_PER_TEXT_BYTE: usize = 64;
@@ -166,7 +166,7 @@ impl<'v> FieldValues<'v> {
     /// Also returns the memory of those words, in bytes.
     ///
     /// # Errors
-    /// A word is too long, or `meter` is exhausted. The work does not depend on the dictionary.
+    /// `meter` is exhausted. The work does not depend on the dictionary.
     pub(super) fn encode_words(
         &self,
         (schema, field): (&Schema, usize),
@@ -182,7 +182,7 @@ impl<'v> FieldValues<'v> {
         meter.allocate(first_value.len())?;
         let Occurrences { distinct, sequence } = self.split(schema, meter)?;
         let (mut ids, mut new_bytes) = (vec![NEXT_VALUE; 1 + distinct.len()], 0);
-        for (text, number) in &distinct {
+        for ((_, text), number) in &distinct {
             ids[*number as usize] = if let Some(id) = words.find(field, text) {
                 id
             } else {
@@ -213,7 +213,7 @@ impl<'v> FieldValues<'v> {
             if let FieldKind::Tag { separator } = field.kind {
                 let tags = text.split(|byte| Some(*byte) == separator).map(<[u8]>::trim_ascii);
                 let mut tags = tags.filter(|tag| keeps_empty || !tag.is_empty());
-                tags.try_for_each(|tag| found.add(field.comparable(tag), meter))?;
+                tags.try_for_each(|tag| found.add(shorten(field.comparable(tag)), meter))?;
                 continue;
             }
             found.sequence.extend((!found.sequence.is_empty()).then_some(0));
@@ -229,23 +229,20 @@ impl<'v> FieldValues<'v> {
 /// The words or the tags of a field.
 #[derive(Default)]
 struct Occurrences<'v> {
-    /// Gives each word a number, starting with 1.
-    distinct: BTreeMap<Cow<'v, [u8]>, u32>,
+    /// Gives each word a number, starting with 1. A hash comes first, because it is faster to compare.
+    distinct: BTreeMap<(u32, Cow<'v, [u8]>), u32>,
     /// The numbers of the words in their order, with 0 between two values.
     sequence: Vec<u32>,
 }
 
 impl<'v> Occurrences<'v> {
     fn add(&mut self, word: Cow<'v, [u8]>, meter: &Meter<'_>) -> Result<()> {
-        if word.len() > WORD_BYTES_MAX {
-            return Err(INVALID);
-        }
         meter.spend(WORK_PER_WORD)?;
         meter.allocate(OCCURRENCE_BYTES)?;
         let next = self.distinct.len() as u32 + 1;
-        let entry = self.distinct.entry(word);
+        let entry = self.distinct.entry((xxh3_64(&word) as u32, word));
         if matches!(entry, Entry::Vacant(_)) {
-            meter.allocate(DISTINCT_WORD_BYTES + entry.key().len())?;
+            meter.allocate(DISTINCT_WORD_BYTES + entry.key().1.len())?;
         }
         self.sequence.push(*entry.or_insert(next));
         Ok(())

@@ -10,13 +10,14 @@ mod document;
 mod field_reader;
 mod postings;
 mod reader;
+mod removed;
 mod sparse;
 mod update;
 mod versions;
 mod words;
 
 use alloc::boxed::Box;
-use alloc::rc::Rc;
+use alloc::rc::{Rc, Weak};
 use core::cell::RefCell;
 
 pub(crate) use contents::Totals;
@@ -83,12 +84,39 @@ impl DocumentUndo {
     }
 }
 
+/// Frees the removed documents of an index in steps. No result or charge depends on when that happens.
+#[derive(Debug)]
+pub(crate) struct IndexCleanup {
+    schema: Rc<Schema>,
+    contents: Weak<RefCell<Contents>>,
+}
+
+impl IndexCleanup {
+    pub(crate) fn has_same_index(&self, other: &Self) -> bool {
+        self.contents.ptr_eq(&other.contents)
+    }
+
+    /// Returns the memory that is left to free, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.contents.upgrade().map_or(0, |it| it.borrow().removed_bytes() as u64)
+    }
+
+    /// Frees about `bytes`, and subtracts them. A byte takes about as long as freeing a small key.
+    pub(crate) fn step(&self, bytes: &mut usize) {
+        if let Some(contents) = self.contents.upgrade() {
+            contents.borrow_mut().free_removed(&self.schema, bytes);
+        }
+    }
+}
+
 /// One index.
 #[derive(Debug)]
 pub(crate) struct Index {
     schema: Rc<Schema>,
     /// While the backfill runs, the index covers only the keys that it has passed.
     backfill: Option<Backfill>,
+    /// The part of the schema's charge that the rows of the centers have taken over.
+    center_row_bytes: usize,
     /// Shared with the readers, which borrow it only within a step.
     contents: Rc<RefCell<Contents>>,
 }
@@ -96,7 +124,12 @@ pub(crate) struct Index {
 impl Index {
     /// Creates an index without documents.
     pub(crate) fn new(schema: Rc<Schema>, backfill: Option<Backfill>) -> Self {
-        Self { contents: Rc::new(RefCell::new(Contents::new(&schema))), schema, backfill }
+        Self {
+            contents: Rc::new(RefCell::new(Contents::new(&schema))),
+            schema,
+            backfill,
+            center_row_bytes: 0,
+        }
     }
 
     pub(crate) const fn schema(&self) -> &Rc<Schema> {
@@ -124,7 +157,8 @@ impl Index {
 
     /// Returns the estimated memory of the index, in bytes.
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.schema.used_bytes as u64 + self.contents.borrow().totals().used_bytes
+        (self.schema.used_bytes - self.center_row_bytes) as u64
+            + self.contents.borrow().totals().used_bytes
     }
 
     /// Estimates the memory that removing a key would free, in bytes. This includes a share of the
@@ -141,10 +175,8 @@ impl Index {
     pub(crate) fn visit_words(&self, key: &[u8], visit: &mut dyn FnMut(Word<'_>, u64)) {
         let contents = self.contents.borrow();
         let Some((_, document)) = contents.find(key) else { return };
-        let fields = self.schema.fields.iter().zip(document.encoded_fields());
-        let fields =
-            fields.filter(|it| it.0.has_words()).filter_map(|it| FieldContent::decode(it.1));
-        for (id, _) in fields.flat_map(FieldContent::frequencies) {
+        for (id, _) in document.fields_with_words(&self.schema).flat_map(FieldContent::frequencies)
+        {
             let word = contents.words().postings().word(id);
             visit(word, word.used_bytes() as u64);
         }
@@ -237,13 +269,16 @@ impl Index {
         }
     }
 
-    pub(super) fn has_unused_words(&self) -> bool {
-        self.contents.borrow().words().has_unused()
+    /// Returns whether [`Self::remove_unused`] must run when the request commits.
+    pub(super) fn has_unused(&self) -> bool {
+        let contents = self.contents.borrow();
+        contents.words().has_unused() || contents.removed_bytes() > 0
     }
 
-    /// Removes the words that neither a document nor the undo list needs.
-    pub(super) fn remove_unused_words(&mut self, is_commit: bool) {
+    /// Removes the words that neither a document nor the undo list needs. Returns the work that is left.
+    pub(super) fn remove_unused(&mut self, is_commit: bool) -> IndexCleanup {
         self.contents.borrow_mut().remove_unused_words(is_commit);
+        IndexCleanup { schema: Rc::clone(&self.schema), contents: Rc::downgrade(&self.contents) }
     }
 
     /// Frees about `documents` documents of a dropped index, and subtracts them from `documents`.

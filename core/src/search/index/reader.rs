@@ -98,6 +98,11 @@ impl IndexReader {
         self.old.has_changes()
     }
 
+    /// Returns whether scans skip the entries of removed documents. This differs between replicas.
+    pub(crate) fn skips_entries(&self) -> bool {
+        self.contents.borrow().removed_bytes() > 0
+    }
+
     /// Returns the documents whose current postings do not apply.
     pub(crate) fn changed_documents(&self) -> RoaringBitmap {
         self.old.replaced().document_ids.clone()
@@ -151,7 +156,7 @@ impl IndexReader {
         first: DocumentId,
         out: &mut Vec<Posting>,
     ) -> Option<DocumentId> {
-        self.contents.borrow().words().postings().read(word, first, out)
+        self.contents.borrow().read_postings(word, first, out)
     }
 
     /// Returns the number of current postings that a scan has left.

@@ -74,6 +74,13 @@ impl<T: Clone> SparseArray<T> {
         (chunk.present & bit != 0).then(|| &chunk.items[rank * self.width..][..self.width])
     }
 
+    #[inline]
+    pub(super) fn get_mut(&mut self, id: u32) -> Option<&mut [T]> {
+        let chunk = self.chunks.get_mut((id / CHUNK_IDS) as usize)?;
+        let (bit, rank) = chunk.locate(id);
+        (chunk.present & bit != 0).then(|| &mut chunk.items[rank * self.width..][..self.width])
+    }
+
     /// Appends the entries of some ids to `out`, in groups of at most 64 consecutive ids. Each group
     /// comes with its first id.
     pub(super) fn groups<'a>(&'a self, mut ids: Range<u32>, out: &mut Vec<(u32, &'a [T])>) {

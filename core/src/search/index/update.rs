@@ -1,7 +1,7 @@
 //! Builds the document of a key from its value.
 //!
-//! A key is left out if evaluating a path or a filter for it panics. A backfill belongs to no request
-//! that could be cancelled, so the panic would stop every node again at each start.
+//! A key is left out if evaluating a path or a filter for it panics. That can also happen during
+//! expiry, which belongs to no request that could be cancelled.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -11,14 +11,15 @@ use steadfast_base::unwind::catch_panic;
 
 use super::contents::Contents;
 use super::document::{
-    Charge, Document, FieldContent, INVALID_FIELD, Norms, Status, TEMPORARY_BYTES_PER_POSTING,
+    Charge, Document, FieldContent, INVALID_FIELD, Norms, SKIPPED_FIELD, Status,
+    TEMPORARY_BYTES_PER_POSTING,
 };
 use super::field_reader::{FieldValues, INVALID};
 use crate::base::budget::Budget;
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
 use crate::base::meter::Meter;
-use crate::base::xxh3::xxh3_128_with_seed;
+use crate::base::xxh3::xxh3_64;
 use crate::search::limits::UpdateLimits;
 use crate::search::scalar::Scalar;
 use crate::search::schema::{FieldKind, KeyFilter, Schema};
@@ -26,7 +27,7 @@ use crate::search::source::{FieldLocator, Source};
 use crate::types::value::ItemRef;
 
 /// The work that a JSON path may take: its share of a constant for the whole schema, plus an amount
-/// per byte of the parsed document. A document that needs more is left out of the index.
+/// per byte of the parsed document. A field that needs more is skipped.
 const PATH_WORK: usize = 2 << 20;
 const PATH_WORK_PER_BYTE: usize = 32;
 /// The memory and the work that `FILTER` and `SCORE_FIELD` may take. They are also evaluated when a
@@ -120,20 +121,20 @@ impl Update<'_> {
         let passes =
             schema.filter.as_ref().is_none_or(|KeyFilter { expression, names, .. }| {
                 let row: Result<Vec<Scalar>> = names.iter().map(read).collect();
-                row.and_then(|row| expression.evaluate(&row, meter)).is_ok_and(|it| it.is_true())
+                row.is_ok_and(|row| expression.is_true_for(&row, meter))
             });
-        let score = schema.score_field.as_ref().and_then(|name| read(name).ok()?.to_number());
-        let score = score.map(|it| it as f32).filter(|it| it.is_finite());
         let status = match passes {
             _ if meter.allocate(1).is_err() => Status::Invalid,
             true => Status::Searchable,
             false => Status::Excluded,
         };
+        let score = schema.score_field.as_ref().and_then(|name| read(name).ok()?.to_number());
+        let score = score.map(|it| it as f32).filter(|it| it.is_finite());
         (status, score.unwrap_or(schema.default_score as f32))
     }
 
     /// Returns the new encoding of a field, or `None` if it is known to equal `old`. A value whose
-    /// work exceeds a limit counts as invalid.
+    /// work exceeds a limit is skipped.
     fn read_field(&mut self, number: usize, old: &[u8], work_max: u64) -> Result<Option<Vec<u8>>> {
         let (field, limits, mut word_bytes) = (&self.schema.fields[number], self.limits, 0);
         let read = || -> Result<Option<Vec<u8>>> {
@@ -169,7 +170,9 @@ impl Update<'_> {
                 }
             }))
         };
-        let new = limits.budget.temporarily(read).unwrap_or_else(|_| Some(INVALID_FIELD.into()));
+        let new = limits.budget.temporarily(read).unwrap_or_else(|error| {
+            Some(if error == INVALID { INVALID_FIELD } else { SKIPPED_FIELD }.into())
+        });
         let content = new.as_deref().and_then(FieldContent::decode);
         limits.budget.reserve(word_bytes + content.map_or(0, |it| it.stored_bytes(field)))?;
         Ok(new)
@@ -189,7 +192,7 @@ impl Update<'_> {
             let mut add = |text, is_stem: bool| {
                 let weight = self.schema.fields[word.field].frequency_weight(is_stem);
                 let frequency = u64::from(count) * u64::from(weight);
-                frequencies.push((xxh3_128_with_seed(text, is_stem.into()) as u64, frequency));
+                frequencies.push((xxh3_64(text) ^ u64::from(is_stem), frequency));
                 frequency
             };
             length += add(word.text, false);

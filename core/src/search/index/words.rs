@@ -1,7 +1,9 @@
 //! The dictionary of an index, which leads from words, stems and tags to their posting lists.
 //!
 //! Documents refer to words by id. A word that loses its last document is no longer charged to the
-//! index, but it keeps its id for as long as the undo list may bring that document back.
+//! index, but it keeps its id for as long as the undo list may bring that document back. It is then
+//! *hidden* until the postings of removed documents have been freed. Replicas free those at
+//! different times, so nothing may depend on whether a word is hidden or absent.
 
 use alloc::borrow::Cow;
 use alloc::vec;
@@ -9,17 +11,21 @@ use alloc::vec::Vec;
 
 use roaring::RoaringBitmap;
 
-use super::WordId;
-use super::postings::{Buffers, Posting, Postings, Word};
+use super::document::FieldContent;
+use super::postings::{Buffers, Postings, Word};
 use super::sparse::IdPool;
-use crate::base::cost::Work;
+use super::{DocumentId, WordId};
+use crate::base::xxh3::xxh3_64;
 use crate::types::{FreeQueue, Tree};
 
-/// The size of a word's entries in both trees, and of the entry for its stem, without their texts.
-const WORD_BYTES: usize = 26;
+/// The size of a word's record and entry, and of the entry for its stem, without their texts.
+const WORD_BYTES: usize = 46;
 const STEM_BYTES: usize = 8;
 /// The number of entries that a scan visits in one call.
 const ENTRIES_PER_SCAN: usize = 128;
+/// The cache has about one slot for this many words, up to a limit.
+const WORDS_PER_SLOT: usize = 4;
+const SLOTS_MAX: usize = 1 << 16;
 /// Precedes the bytes 0 and 1 of a text, so that a zero byte can end it.
 const ESCAPE: u8 = 1;
 
@@ -104,8 +110,11 @@ pub(super) struct Words {
     dictionary: Tree,
     postings: Postings,
     ids: IdPool,
-    /// The words without a document.
+    /// For each hash, the word that was last found. Any id may be outdated.
+    cache: Vec<WordId>,
+    /// The words without a document that the running request may still use.
     unused: RoaringBitmap,
+    hidden: RoaringBitmap,
     /// The words of all [`RetainedWords`] of the running request.
     retained: RoaringBitmap,
     used_bytes: u64,
@@ -121,49 +130,100 @@ impl Words {
         &self.postings
     }
 
-    pub(super) fn find(&self, field: usize, text: &[u8]) -> Option<WordId> {
+    /// Returns the id of a word, unless it is hidden.
+    pub(super) fn find(&mut self, field: usize, text: &[u8]) -> Option<WordId> {
+        let slot = (xxh3_64(text) as usize ^ field) & self.cache.len().checked_sub(1)?;
+        let cached = self.postings.get(self.cache[slot]);
+        if cached.is_none_or(|word| (word.field, word.text) != (field, text)) {
+            self.cache[slot] = self.search(field, text)?;
+        }
+        Some(self.cache[slot]).filter(|id| !self.hidden.contains(*id))
+    }
+
+    fn search(&self, field: usize, text: &[u8]) -> Option<WordId> {
         let key = key(field, false, text);
         let id = self.dictionary.seek(&key).1?.strip_prefix(&key[..])?;
         id.try_into().ok().map(WordId::from_be_bytes)
     }
 
-    /// Adds a new word without documents.
+    /// Adds a word without documents, after [`Self::find`] has failed.
     pub(super) fn add(&mut self, word: Word<'_>) -> WordId {
+        let hidden = (!self.hidden.is_empty()).then(|| self.search(word.field, word.text));
+        let id = hidden.flatten().unwrap_or_else(|| self.insert(word));
+        self.hidden.remove(id);
+        self.unused.insert(id);
+        id
+    }
+
+    fn insert(&mut self, word: Word<'_>) -> WordId {
         let id = self.ids.take();
         for entry in word.entries(id) {
             self.dictionary.insert(self.dictionary.seek(&entry).0, &entry);
         }
         self.postings.add_list(id, word);
-        self.unused.insert(id);
+        self.resize_cache();
         id
     }
 
-    /// Adds postings, and removes those whose frequency is 0. Adds the words that become unused to
-    /// `retained`.
-    pub(super) fn change(
-        &mut self,
-        changes: &mut dyn Iterator<Item = (WordId, Posting)>,
-        retained: &mut RetainedWords,
-        work: &Work,
-    ) {
+    fn resize_cache(&mut self) {
+        let slots = (self.dictionary.len() / WORDS_PER_SLOT).next_power_of_two().min(SLOTS_MAX);
+        if !(slots..=2 * slots).contains(&self.cache.len()) {
+            self.cache = vec![0; slots];
+        }
+    }
+
+    /// Adds the words of a document's field to their lists.
+    pub(super) fn add_postings(&mut self, document: DocumentId, content: FieldContent<'_>) {
         let mut buffers = Buffers::default();
-        for (id, posting) in changes {
-            let word = self.postings.change(id, posting, &mut buffers);
-            // This also covers `remove_unused`. A separate charge would reveal whether another key
-            // has the word.
-            work.insert(1);
-            work.add_bytes(8 * word.text.len());
-            if word.documents == 0 {
-                self.used_bytes -= word.used_bytes() as u64;
+        for (id, frequency) in content.frequencies() {
+            self.postings.change(id, (document, frequency), &mut buffers);
+            if self.postings.count_document(id, true) == 1 {
+                self.unused.remove(id);
+                self.used_bytes += self.postings.word(id).used_bytes() as u64;
+            }
+        }
+    }
+
+    /// Subtracts a field from the counts of its words, and adds those that become unused to `retained`.
+    /// Its postings stay until [`Self::free_postings`].
+    pub(super) fn subtract(&mut self, content: FieldContent<'_>, retained: &mut RetainedWords) {
+        content.words().for_each(|id| self.postings.prefetch(id));
+        for (id, _) in content.frequencies() {
+            if self.postings.count_document(id, false) == 0 {
+                let bytes = self.postings.word(id).used_bytes();
+                self.used_bytes -= bytes as u64;
                 self.unused.insert(id);
                 if self.retained.insert(id) {
                     retained.ids.push(id);
-                    retained.bytes += word.used_bytes();
+                    retained.bytes += bytes;
                 }
-            } else if word.documents == 1 && self.unused.remove(id) {
-                self.used_bytes += word.used_bytes() as u64;
             }
         }
+    }
+
+    /// Removes the words of a document's field from their lists.
+    pub(super) fn free_postings(&mut self, document: DocumentId, content: FieldContent<'_>) {
+        let mut buffers = Buffers::default();
+        for (id, _) in content.frequencies() {
+            self.postings.change(id, (document, 0), &mut buffers);
+            if self.hidden.contains(id) {
+                self.remove_or_hide(id);
+            }
+        }
+    }
+
+    fn remove_or_hide(&mut self, id: WordId) {
+        if !self.postings.is_list_empty(id) {
+            self.hidden.insert(id);
+            return;
+        }
+        for entry in self.postings.word(id).entries(id) {
+            self.dictionary.remove(self.dictionary.seek(&entry).0);
+        }
+        self.postings.remove_list(id);
+        self.hidden.remove(id);
+        self.ids.release(id);
+        self.resize_cache();
     }
 
     /// Records that the undo list no longer needs these words.
@@ -182,13 +242,8 @@ impl Words {
             self.retained.clear();
         }
         for id in &self.unused - &self.retained {
-            let word = self.postings.word(id);
-            visit(id, word);
-            for entry in word.entries(id) {
-                self.dictionary.remove(self.dictionary.seek(&entry).0);
-            }
-            self.postings.remove_list(id);
-            self.ids.release(id);
+            visit(id, self.postings.word(id));
+            self.remove_or_hide(id);
         }
         self.unused &= &self.retained;
     }
@@ -199,14 +254,17 @@ impl Words {
         let mut entries =
             self.dictionary.iter_from(rank).take_while(|entry| entry.starts_with(&scan.prefix));
         for (text, id) in entries.by_ref().take(ENTRIES_PER_SCAN).map(split_entry) {
-            visit(&text, id);
+            if !self.hidden.contains(id) {
+                visit(&text, id);
+            }
         }
         scan.next = entries.next().map(Vec::from);
         scan.next.is_some()
     }
 
-    pub(super) fn free_later(&mut self, queue: &mut FreeQueue) {
+    /// Frees about `words` words, and subtracts them. Returns true when nothing is left.
+    pub(super) fn free_step(&mut self, words: &mut usize, queue: &mut FreeQueue) -> bool {
         queue.defer_free(core::mem::take(&mut self.dictionary));
-        self.postings.free_later(queue);
+        self.postings.free_step(words, queue)
     }
 }

@@ -1,6 +1,7 @@
 //! A parsed query. Its tree has the shape that RediSearch builds, because scores depend on it.
 
 mod explain;
+mod lexer;
 mod parser;
 mod precedence;
 
@@ -138,6 +139,22 @@ impl Filter {
                 core::slice::from_ref(inner)
             }
             _ => &[],
+        }
+    }
+
+    /// Returns whether the filter looks for a word in a text.
+    fn has_word(&self) -> bool {
+        matches!(self, Self::Term(Term { kind: TermKind::Word, .. }))
+            || self.children().iter().any(Self::has_word)
+    }
+
+    /// Returns whether only keys with certain words match.
+    fn requires_word(&self) -> bool {
+        match self {
+            Self::Term(term) => term.kind == TermKind::Word,
+            Self::Not(_) | Self::Optional(_) => false,
+            Self::Or(all) => all.iter().all(Self::requires_word),
+            _ => self.children().iter().any(Self::requires_word),
         }
     }
 

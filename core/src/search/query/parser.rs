@@ -12,9 +12,9 @@
 //!
 //! `precedence.rs` decides where an operand ends.
 //!
-//! A part of a query that has only stop words is left out, which `None` stands for.
+//! A bare stop word is left out, which `None` stands for. Nothing else is, because a query that loses
+//! a condition finds the keys of other users.
 
-use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -22,19 +22,21 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::precedence::{Operator, Token};
+use super::lexer::{FieldName, Lexer, Text, Token, Word};
+use super::precedence::Operator;
 use super::{Filter, Proximity, Query, QueryOptions, QueryVector, Term, TermKind};
-use crate::base::cursor::{Cursor, excerpt, unescape};
+use crate::base::cursor::excerpt;
 use crate::base::error::{ReplyError, Result};
 use crate::base::meter::Meter;
 use crate::base::number::{parse_double, parse_int};
 use crate::search::scalar::sortable_bits;
 use crate::search::schema::{FieldFlags, Schema, parse_count, parse_weight};
-use crate::search::text::{FUZZY_LETTERS_MAX, Pattern, StopWords, is_in_word, lower_case};
+use crate::search::text::{FUZZY_LETTERS_MAX, Pattern, StopWords, normalize, unescape};
 use crate::spec::args::{keyword, unsupported};
 use crate::types::geo::{Point, meters_per_unit};
 
-const QUERY_BYTES_MAX: usize = 1 << 20;
+/// The maximum nesting, as in RediSearch. RedisVL adds a level for each filter that it joins.
+const DEPTH_MAX: usize = 256;
 /// The maximum number of words, ranges and other clauses. A list of exact tags counts as one.
 const CLAUSES_MAX: usize = 4096;
 /// The estimated memory of a clause or a tag, without its text.
@@ -45,7 +47,11 @@ const WORK_PER_CLAUSE: usize = 4096;
 
 static NO_STOP_WORDS: StopWords = StopWords::Custom(BTreeSet::new());
 const NO_EMPTY_VALUES: ReplyError = ReplyError::from_static(
-    "ERR the field does not index empty values. Use `INDEXEMPTY` in field creation to search for them",
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings",
+);
+const EXCLUDES_NOTHING: ReplyError = ReplyError::from_static(
+    "ERR a negated condition has only stop words or punctuation, so it cannot exclude any key. Use a \
+     TAG field, or create the index with STOPWORDS 0",
 );
 
 impl<'s> Query<'s> {
@@ -59,16 +65,18 @@ impl<'s> Query<'s> {
         options: &QueryOptions<'_>,
         meter: &Meter<'_>,
     ) -> Result<Self> {
-        let cursor = Cursor::new(text, "query", QUERY_BYTES_MAX)?;
+        let lexer = Lexer::new(text, !options.is_dialect_1)?;
         meter.spend(WORK_PER_BYTE * text.len())?;
         let mut parser = Parser {
-            cursor,
+            lexer,
             schema,
             options,
             meter,
             stop_words: if options.keeps_stop_words { &NO_STOP_WORDS } else { &schema.stop_words },
             clauses: 0,
-            peeked: None,
+            depth: 0,
+            omitted_words: 0,
+            is_negated: false,
             vectors: Vec::new(),
         };
         let is_searched =
@@ -77,8 +85,8 @@ impl<'s> Query<'s> {
         let fields = parser.text_fields(is_searched);
         let mut filter = parser.operand(Operator::Group, &fields)?.unwrap_or(Filter::NOTHING);
         filter.expand(schema, options);
-        let nearest = parser.cursor.eat_token("=>").then(|| parser.nearest()).transpose()?;
-        parser.cursor.expect_end()?;
+        let nearest = parser.lexer.eat("=>").then(|| parser.nearest()).transpose()?;
+        parser.lexer.expect_end()?;
         let conditions = options.filters.iter().map(|arguments| parser.filter_option(arguments));
         let mut conditions: Vec<_> = conditions.collect::<Result<_>>()?;
         if let Some(keys) = options.keys {
@@ -113,7 +121,10 @@ impl<'s> QueryVector<'s> {
             ReplyError::new(if actual == expected {
                 "ERR the query vector has a component that is not a finite number".into()
             } else {
-                format!("ERR query vector blob size ({actual}) does not match index's expected size ({expected})")
+                format!(
+                    "Error parsing vector similarity query: query vector blob size ({actual}) does \
+                     not match index's expected size ({expected})."
+                )
             })
         })?;
         let (parameter, candidates) = (parameter.into(), field.candidates);
@@ -123,7 +134,7 @@ impl<'s> QueryVector<'s> {
 
 impl<'a> QueryOptions<'a> {
     fn parameter(&self, name: &[u8]) -> Result<&'a [u8]> {
-        let missing = || ReplyError::new(format!("ERR No such parameter `{}`", excerpt(name)));
+        let missing = || ReplyError::new(format!("No such parameter `{}`", excerpt(name)));
         self.parameters.get(name).copied().ok_or_else(missing)
     }
 }
@@ -131,8 +142,8 @@ impl<'a> QueryOptions<'a> {
 /// A bound of a numeric range, and whether the range excludes it.
 type Bound = (f64, bool);
 
-fn unknown_field(name: &[u8]) -> ReplyError {
-    ReplyError::new(format!("ERR Unknown field `{}`; FT.INFO lists the fields", excerpt(name)))
+fn too_many(limit: usize, what: &str) -> ReplyError {
+    ReplyError::new(format!("ERR the query has more than {limit} {what}"))
 }
 
 fn word_in(fields: &[usize], pattern: Pattern) -> Filter {
@@ -140,14 +151,17 @@ fn word_in(fields: &[usize], pattern: Pattern) -> Filter {
 }
 
 struct Parser<'s, 'p> {
-    cursor: Cursor<'p>,
+    lexer: Lexer<'p>,
     schema: &'s Schema,
     options: &'p QueryOptions<'p>,
     meter: &'p Meter<'p>,
     stop_words: &'s StopWords,
     clauses: usize,
-    /// The last result of [`Self::peek`], and the length of the text that was left at that point.
-    peeked: Option<(Token, usize)>,
+    depth: usize,
+    /// The number of stop words that have been left out.
+    omitted_words: usize,
+    /// Whether an odd number of `-` operators apply to the current clause.
+    is_negated: bool,
     vectors: Vec<QueryVector<'s>>,
 }
 
@@ -186,7 +200,7 @@ impl<'p> Parser<'_, 'p> {
     fn count_clause(&mut self) -> Result<()> {
         self.clauses += 1;
         if self.clauses > CLAUSES_MAX {
-            return Err(self.cursor.error(&format!("more than {CLAUSES_MAX} clauses")));
+            return Err(too_many(CLAUSES_MAX, "clauses"));
         }
         self.meter.spend(WORK_PER_CLAUSE + 32 * self.schema.fields.len())?;
         self.meter.allocate(CLAUSE_BYTES + 24 * self.schema.fields.len())
@@ -195,11 +209,22 @@ impl<'p> Parser<'_, 'p> {
     /// Parses the operand that follows `operator`.
     fn operand(&mut self, operator: Operator, fields: &[usize]) -> Result<Option<Filter>> {
         let is_empty = matches!(operator, Operator::Group | Operator::Or)
-            && matches!(self.peek(), Token::End | Token::Or);
-        let mut filter = if is_empty { None } else { self.clause(fields)? };
-        while operator.includes(self.peek(), self.options.is_dialect_1) {
-            filter = if self.cursor.eat("|") {
-                union(filter, self.operand(Operator::Or, fields)?)
+            && matches!(self.lexer.peek()?, Token::End | Token::Or);
+        let omitted = self.omitted_words;
+        let mut filter = if is_empty { None } else { self.clause(operator, fields)? };
+        // `@field:(will -smith)` must not become a bare negation.
+        let is_condition =
+            if self.omitted_words > omitted { Filter::requires_word } else { Filter::has_word };
+        if operator == Operator::Field && !filter.as_ref().is_some_and(is_condition) {
+            filter = Some(self.without_words()?);
+        }
+        while operator.includes(self.lexer.peek()?, self.options.is_dialect_1) {
+            filter = if self.lexer.eat("|") {
+                let other = self.operand(Operator::Or, fields)?;
+                if (filter.is_none() || other.is_none()) && self.omitted_words > omitted {
+                    self.without_words()?;
+                }
+                union(filter, other)
             } else {
                 intersection(filter, self.operand(Operator::And, fields)?)
             };
@@ -207,106 +232,109 @@ impl<'p> Parser<'_, 'p> {
         Ok(filter)
     }
 
-    /// Skips separators, and returns the kind of the next token. Every enclosing operator asks for
-    /// the same token, which may be long, so the result is cached.
-    fn peek(&mut self) -> Token {
-        if let Some((token, _)) = self.peeked.filter(|(_, left)| *left == self.cursor.rest().len())
-        {
-            return token;
-        }
-        self.skip_separators();
-        let mut ahead = self.cursor.clone();
-        let token = match (ahead.take_escaped(is_in_word), ahead.peek()) {
-            (b"", None | Some(b')' | b'=')) => Token::End,
-            (b"", Some(b'|')) => Token::Or,
-            (b"", Some(b'-')) => Token::Not,
-            (b"", Some(b'~')) => Token::Optional,
-            (b"", Some(b'"' | b'\'')) => Token::Phrase,
-            (b"", Some(b'$')) => Token::Parameter,
-            (b"", Some(b'%')) | (_, Some(b'*')) | (b"w", Some(b'\'')) => Token::Pattern,
-            (b"", _) | (b"ismissing", Some(b'(')) => Token::Other,
-            (word, _) if word.iter().all(u8::is_ascii_digit) => Token::Number,
-            (word, _) if self.stop_words.contains(&lower_case(word)) => Token::StopWord,
-            _ => Token::Word,
-        };
-        self.peeked = Some((token, self.cursor.rest().len()));
-        token
+    /// Returns the filter for a condition of which the index has no word.
+    ///
+    /// # Errors
+    /// The condition is negated, and would therefore match the keys that it is meant to exclude.
+    const fn without_words(&self) -> Result<Filter> {
+        if self.is_negated { Err(EXCLUDES_NOTHING) } else { Ok(Filter::NOTHING) }
     }
 
-    /// Skips punctuation without a meaning, which separates words as it does in a document.
-    fn skip_separators(&mut self) {
-        loop {
-            self.cursor
-                .take_while(|byte| !is_in_word(byte) && !b"()[]{}|@:'\"$%*-~=\\".contains(&byte));
-            if self.is_at_single_quotes() || !self.cursor.eat("'") {
-                break;
-            }
-        }
-    }
-
-    /// Returns whether text in single quotes comes next. An apostrophe inside a word neither starts
-    /// nor ends such a text.
-    fn is_at_single_quotes(&self) -> bool {
-        let mut ahead = self.cursor.clone();
-        !self.options.is_dialect_1
-            && ahead.peek() == Some(b'\'')
-            && !ahead.previous().is_some_and(is_in_word)
-            && ahead.quoted().is_ok()
-            && !ahead.peek().is_some_and(is_in_word)
-    }
-
-    /// Parses one word, or in dialect 1 a sequence of plain words.
-    fn words(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let is_sequence = self.options.is_dialect_1 && self.peek().continues_words(0);
-        let (mut filter, mut length) = (self.word(fields)?, 1);
-        while is_sequence && self.peek().continues_words(length) {
-            self.count_clause()?;
-            (filter, length) = (intersection(filter, self.word(fields)?), length + 1);
-        }
-        Ok(filter)
-    }
-
-    fn clause(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        self.cursor.enter()?;
+    /// Parses the clause that follows `operator`.
+    fn clause(&mut self, operator: Operator, fields: &[usize]) -> Result<Option<Filter>> {
         self.count_clause()?;
-        let filter = if self.cursor.eat_token("-") {
-            self.operand(Operator::Not, fields)?.map(|inner| Filter::Not(Box::new(inner)))
-        } else if self.cursor.eat("~") {
-            self.operand(Operator::Optional, fields)?.map(|inner| Filter::Optional(Box::new(inner)))
-        } else {
-            let atom = self.atom(fields)?;
-            self.attributes(atom)?
+        self.depth += 1;
+        if self.depth > DEPTH_MAX {
+            return Err(too_many(DEPTH_MAX, "levels of nesting"));
+        }
+        let filter = match self.lexer.take()? {
+            Token::Not => {
+                self.is_negated ^= true;
+                let inner = self.operand(Operator::Not, fields)?;
+                self.is_negated ^= true;
+                inner.map(Box::new).map(Filter::Not)
+            }
+            Token::Optional => {
+                self.operand(Operator::Optional, fields)?.map(Box::new).map(Filter::Optional)
+            }
+            Token::Open => {
+                let inner = self.operand(Operator::Group, fields)?;
+                self.lexer.expect(")")?;
+                Some(inner.map_or_else(|| self.without_words(), Ok)?)
+            }
+            Token::Field => self.field_clause(fields)?,
+            Token::Missing => Some(self.missing()?),
+            Token::Everything => Some(Filter::Everything),
+            Token::Phrase(text) => Some(self.phrase(text, fields)?),
+            Token::Word(first) => self.words(first, operator, fields)?,
+            Token::End | Token::Or => return Err(self.lexer.error()),
         };
-        self.cursor.leave();
+        self.depth -= 1;
+        self.attributes(filter)
+    }
+
+    /// Parses a word, and those that only punctuation separates from it. In dialect 1, a sequence of
+    /// plain words is one clause too. Unless it follows a field, it ends at a stop word, and at a number
+    /// after its second word.
+    fn words(
+        &mut self,
+        first: Word<'p>,
+        operator: Operator,
+        fields: &[usize],
+    ) -> Result<Option<Filter>> {
+        let (stop_words, is_dialect_1) = (self.stop_words, self.options.is_dialect_1);
+        let is_in_sequence = |word: Word<'_>, position: usize| match word.text {
+            _ if !is_dialect_1 || word.is_pattern() => false,
+            Text::Bare(text) if operator != Operator::Field => {
+                !(word.is_number && position > 1 || stop_words.contains(&normalize(text)))
+            }
+            _ => true,
+        };
+        let (mut filter, mut length, is_sequence) =
+            (self.word(first, fields)?, 1, is_in_sequence(first, 0));
+        while let Token::Word(next) = self.lexer.peek()?
+            && (!self.lexer.is_after_space() || is_sequence && is_in_sequence(next, length))
+        {
+            self.lexer.take().and_then(|_| self.count_clause())?;
+            (filter, length) = (intersection(filter, self.word(next, fields)?), length + 1);
+        }
         Ok(filter)
     }
 
-    fn atom(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        if self.cursor.eat("(") {
-            let inner = self.operand(Operator::Group, fields)?;
-            return self.cursor.expect(")").map(|()| inner);
-        }
-        if self.cursor.eat("ismissing(") {
-            let name = self.field_name()?;
-            self.cursor.expect(")")?;
-            let (field, _) = self.schema.field(&name).ok_or_else(|| unknown_field(&name))?;
-            return Ok(Some(Filter::Missing { field }));
-        }
-        match self.cursor.rest() {
-            [b'@', ..] => self.field_clause(fields),
-            [b'w', b'\'', ..] => {
-                Err(self.cursor.error("the wildcard syntax w'...' is not supported"))
+    fn word(&mut self, word: Word<'p>, fields: &[usize]) -> Result<Option<Filter>> {
+        let text = self.resolve(word.text)?;
+        self.meter.allocate(3 * text.len())?;
+        let text = normalize(text).into_owned();
+        let is_indexed = match (word.is_pattern(), text.is_empty()) {
+            (true, is_empty) => !is_empty,
+            (false, true) => self.check_empty_values(fields).is_ok(),
+            (false, false) => !self.stop_words.contains(&text),
+        };
+        let pattern = match word {
+            Word { text: Text::Bare(_), .. } if !is_indexed => {
+                self.omitted_words += 1;
+                return Ok(None);
             }
-            [b'"' | b'\'', ..] => self.phrase(fields),
-            _ => self.words(fields),
-        }
+            _ if !is_indexed => return self.without_words().map(Some),
+            Word { distance: 0, stars: [before, after], .. } => {
+                Pattern::with_stars(before, text, after)
+            }
+            Word { distance: 4.., .. } => return Err(self.lexer.error()),
+            Word { distance, .. } => {
+                let text = String::from_utf8_lossy(&text);
+                if text.chars().count() > FUZZY_LETTERS_MAX {
+                    return Err(too_many(FUZZY_LETTERS_MAX, "letters in a fuzzy word"));
+                }
+                Pattern::Fuzzy(text.into(), distance)
+            }
+        };
+        Ok(Some(word_in(fields, pattern)))
     }
 
-    fn phrase(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let text = self.cursor.quoted()?.unwrap_or_default();
+    fn phrase(&mut self, text: &[u8], fields: &[usize]) -> Result<Filter> {
         if text.is_empty() {
             self.check_empty_values(fields)?;
-            return Ok(Some(word_in(fields, Pattern::Exact(Vec::new()))));
+            return Ok(word_in(fields, Pattern::Exact(Vec::new())));
         }
         self.meter.allocate(2 * text.len())?;
         let mut terms = Vec::new();
@@ -314,7 +342,7 @@ impl<'p> Parser<'_, 'p> {
             self.count_clause()?;
             terms.push(word_in(fields, Pattern::Exact(word.into())));
         }
-        Ok((!terms.is_empty()).then_some(Filter::Phrase(terms)))
+        if terms.is_empty() { self.without_words() } else { Ok(Filter::Phrase(terms)) }
     }
 
     /// Checks that a search for an empty value in these fields can find anything.
@@ -323,141 +351,100 @@ impl<'p> Parser<'_, 'p> {
         if fields.is_empty() || fields.iter().any(has_them) { Ok(()) } else { Err(NO_EMPTY_VALUES) }
     }
 
-    fn word(&mut self, fields: &[usize]) -> Result<Option<Filter>> {
-        let distance = self.cursor.take_while(|byte| byte == b'%').len();
-        let has_star_before = self.cursor.eat("*");
-        let (text, is_parameter) = match self.parameter()? {
-            Some(value) => (value, true),
-            None => (self.cursor.take_escaped(is_in_word), false),
-        };
-        if text.is_empty() && !is_parameter {
-            return if has_star_before {
-                Ok(Some(Filter::Everything))
-            } else {
-                Err(self.cursor.error("expected a word"))
-            };
-        }
-        self.meter.allocate(3 * text.len())?;
-        let word = if is_parameter {
-            lower_case(text).into_owned()
-        } else {
-            lower_case(&unescape(text)).into_owned()
-        };
-        let has_star_after = self.cursor.eat("*");
-        let pattern = if distance > 0 {
-            if distance > 3
-                || String::from_utf8_lossy(&word).chars().count() > FUZZY_LETTERS_MAX
-                || !(0..distance).all(|_| self.cursor.eat("%"))
-            {
-                let problem = format!(
-                    "a fuzzy word needs 1 to 3 '%' on each side, and at most {FUZZY_LETTERS_MAX} letters"
-                );
-                return Err(self.cursor.error(&problem));
+    /// Returns a literal text, or the value of a parameter.
+    fn resolve(&self, text: Text<'p>) -> Result<&'p [u8]> {
+        match text {
+            Text::Bare(text) | Text::Quoted(text) => Ok(text),
+            Text::Parameter(name) => {
+                let value = self.options.parameter(name)?;
+                // A query can use a long parameter many times.
+                self.meter.spend(WORK_PER_BYTE * value.len()).map(|()| value)
             }
-            Pattern::Fuzzy(String::from_utf8_lossy(&word).into(), distance)
-        } else if has_star_before || has_star_after {
-            Pattern::with_stars(has_star_before, word, has_star_after)
-        } else if self.stop_words.contains(&word) {
-            return Ok(None);
-        } else {
-            Pattern::Exact(word)
-        };
-        Ok(Some(word_in(fields, pattern)))
-    }
-
-    /// If `$name` comes next, returns the value of that parameter.
-    fn parameter(&mut self) -> Result<Option<&'p [u8]>> {
-        if !self.cursor.eat("$") {
-            return Ok(None);
         }
-        let name = self.cursor.take_while(is_in_word);
-        let value = self.options.parameter(name)?;
-        // A query can use a long parameter many times.
-        self.meter.spend(WORK_PER_BYTE * value.len()).map(|()| Some(value))
     }
 
-    /// Parses a parameter, or the text up to the next space or delimiter.
     fn value(&mut self) -> Result<&'p [u8]> {
-        self.cursor.skip_spaces();
-        let is_in_value = |byte: u8| !byte.is_ascii_whitespace() && !b"()[]{},;|=".contains(&byte);
-        Ok(self.parameter()?.unwrap_or_else(|| self.cursor.take_while(is_in_value)))
+        let text = self.lexer.value();
+        self.resolve(text)
+    }
+
+    /// Parses `$name`, and returns the name.
+    fn parameter_name(&mut self) -> Result<&'p [u8]> {
+        if let Text::Parameter(name) = self.lexer.value() {
+            Ok(name)
+        } else {
+            Err(self.lexer.error())
+        }
     }
 
     fn number(&mut self) -> Result<f64> {
-        self.cursor.eat_token(",");
-        self.cursor.skip_spaces();
-        let is_negated = self.cursor.rest().starts_with(b"-$") && self.cursor.eat("-");
-        let number =
-            parse_double(self.value()?).ok_or_else(|| self.cursor.error("expected a number"))?;
+        self.lexer.eat(",");
+        let is_negated = self.lexer.is_at(&["-$"]) && self.lexer.eat("-");
+        let number = parse_double(self.value()?).ok_or_else(|| self.lexer.error())?;
         Ok(if is_negated { -number } else { number })
     }
 
-    fn field_name(&mut self) -> Result<Vec<u8>> {
-        self.cursor.expect("@")?;
-        Ok(self.name())
+    fn field_name(&mut self) -> Result<FieldName> {
+        self.lexer.expect("@").map(|()| self.lexer.field_name())
     }
 
-    fn name(&mut self) -> Vec<u8> {
-        let is_in_name = |byte: u8| !byte.is_ascii_whitespace() && !b":|=!<>)".contains(&byte);
-        unescape(self.cursor.take_escaped(is_in_name))
+    /// Parses the rest of `ismissing(`.
+    fn missing(&mut self) -> Result<Filter> {
+        let name = self.field_name()?;
+        let (field, _) =
+            self.schema.field(&name.text).ok_or_else(|| name.error("Unknown field"))?;
+        self.lexer.expect(")").map(|()| Filter::Missing { field })
     }
 
     /// Returns the number of the field `name`, or `None` if a condition on it is always false.
     ///
     /// # Errors
     /// From dialect 2 on, the field is unknown or does not have the type `wanted`.
-    fn searchable(&self, name: &[u8], wanted: &str) -> Result<Option<usize>> {
-        match self.schema.field(name) {
+    fn searchable(&self, name: &FieldName, wanted: &str) -> Result<Option<usize>> {
+        match self.schema.field(&name.text) {
             Some((number, it)) if it.kind.name() == wanted => {
                 Ok(it.is_searchable().then_some(number))
             }
             _ if self.options.is_dialect_1 => Ok(None),
-            Some((_, it)) => Err(ReplyError::new(format!(
-                "ERR Expected a {wanted} field, but `{}` is a {} field",
-                excerpt(name),
-                it.kind.name()
-            ))),
-            None => Err(unknown_field(name)),
+            Some(_) => Err(name.error(&format!("Expected a {wanted} field"))),
+            None => Err(name.error("Unknown field")),
         }
     }
 
-    /// Parses a clause that starts with `@`. Its words are searched only in those of its fields that
-    /// are also among the `enclosing` ones.
+    /// Parses a clause after its `@`. Its words are searched only in those of its fields that are
+    /// also among the `enclosing` ones.
     fn field_clause(&mut self, enclosing: &[usize]) -> Result<Option<Filter>> {
-        let name = self.field_name()?;
-        let mut fields = BTreeSet::new();
-        let has_several = self.cursor.peek() == Some(b'|');
-        while self.cursor.eat("|") {
+        let name = self.lexer.field_name();
+        if self.lexer.is_at(&[":", "{"]) {
+            return self.tags(&name).map(Some);
+        } else if self.lexer.is_at(&[":", "["]) {
+            let filter = self.bracket(&name)?;
+            return self.lexer.expect("]").map(|()| Some(filter));
+        } else if !self.lexer.is_at(&[":"]) && !self.lexer.is_at(&["|"]) {
+            return self.comparison(&name).map(Some);
+        }
+        let mut fields = BTreeSet::from_iter(self.searchable(&name, "TEXT")?);
+        while self.lexer.eat("|") {
             self.count_clause()?;
-            let other = self.name();
+            let other = self.lexer.field_name();
             fields.extend(self.searchable(&other, "TEXT")?);
         }
-        let has_colon = self.cursor.eat_token(":");
-        self.cursor.skip_spaces();
-        if has_several && (!has_colon || matches!(self.cursor.peek(), Some(b'{' | b'['))) {
-            Err(self.cursor.error("only words can be searched in several fields at once"))
-        } else if !has_colon {
-            self.comparison(&name).map(Some)
-        } else if self.cursor.eat_token("{") {
-            self.tags(&name).map(Some)
-        } else if self.cursor.eat("[") {
-            let filter = self.bracket(&name)?;
-            self.cursor.expect("]").map(|()| Some(filter))
-        } else {
-            fields.extend(self.searchable(&name, "TEXT")?);
-            fields.retain(|field| enclosing.binary_search(field).is_ok());
-            self.operand(Operator::Field, &Vec::from_iter(fields))
+        self.lexer.expect(":")?;
+        if self.lexer.skip_punctuation()? {
+            return self.without_words().map(Some);
         }
+        fields.retain(|field| enclosing.binary_search(field).is_ok());
+        self.operand(Operator::Field, &Vec::from_iter(fields))
     }
 
-    fn range(&self, name: &[u8], low: Bound, high: Bound) -> Result<Filter> {
+    fn range(&self, name: &FieldName, low: Bound, high: Bound) -> Result<Filter> {
         let bounds =
             sortable_bits(low.0) + u64::from(low.1)..=sortable_bits(high.0) - u64::from(high.1);
         let (field, is_open) = (self.searchable(name, "NUMERIC")?, [low.1, high.1]);
         Ok(field.map_or(Filter::NOTHING, |field| Filter::Range { field, bounds, is_open }))
     }
 
-    fn circle(&self, name: &[u8], [x, y, radius]: [f64; 3], unit: &[u8]) -> Result<Filter> {
+    fn circle(&self, name: &FieldName, [x, y, radius]: [f64; 3], unit: &[u8]) -> Result<Filter> {
         let (Some(center), Some(unit), true) =
             (Point::new(x, y), meters_per_unit(unit), radius >= 0.0)
         else {
@@ -479,20 +466,19 @@ impl<'p> Parser<'_, 'p> {
         let bound = |text: &[u8]| {
             number(text.strip_prefix(b"(").unwrap_or(text)).map(|it| (it, text.starts_with(b"(")))
         };
+        let name = &FieldName { text: arguments[0].into(), offset: 0 };
         match arguments {
-            [name, low, high] => self.range(name, bound(low)?, bound(high)?),
-            [name, x, y, radius, unit] => {
+            [_, low, high] => self.range(name, bound(low)?, bound(high)?),
+            [_, x, y, radius, unit] => {
                 self.circle(name, [number(x)?, number(y)?, number(radius)?], unit)
             }
             _ => Err(ReplyError::SYNTAX),
         }
     }
 
-    fn comparison(&mut self, name: &[u8]) -> Result<Filter> {
-        let operator = self.cursor.take_while(|byte| b"=!<>".contains(&byte));
-        if !matches!(operator, b"==" | b"!=" | b"<" | b"<=" | b">" | b">=") {
-            return Err(self.cursor.error("expected ':' after the name of a field"));
-        }
+    fn comparison(&mut self, name: &FieldName) -> Result<Filter> {
+        let operator = ["==", "!=", "<=", ">=", "<", ">"].into_iter().find(|it| self.lexer.eat(it));
+        let operator = operator.ok_or_else(|| self.lexer.error())?.as_bytes();
         let bound = (self.number()?, operator.len() == 1);
         match operator[0] {
             b'=' => self.range(name, bound, bound),
@@ -502,47 +488,47 @@ impl<'p> Parser<'_, 'p> {
         }
     }
 
-    /// Parses a numeric range, a circle or a vector range, after its `[`.
-    fn bracket(&mut self, name: &[u8]) -> Result<Filter> {
-        if self.eat_keyword("VECTOR_RANGE") {
+    /// Parses a numeric range, a circle or a vector range, from `:[` up to its `]`.
+    fn bracket(&mut self, name: &FieldName) -> Result<Filter> {
+        self.lexer.expect(":").and_then(|()| self.lexer.expect("["))?;
+        if self.lexer.eat_keyword("VECTOR_RANGE") {
             let radius = self.number()?;
             if radius < 0.0 {
-                return Err(self.cursor.error("the radius must not be negative"));
+                return Err(ReplyError::new(format!(
+                    "Error parsing vector similarity query: negative radius ({radius}) given in a range query"
+                )));
             }
             return self.vector(name).map(|vector| Filter::Within { vector, radius });
         }
-        let (is_low_open, low) = (self.cursor.eat_token("("), self.number()?);
-        self.cursor.eat_token(",");
-        self.cursor.skip_spaces();
-        let (is_high_open, high) = match self.cursor.peek() {
-            Some(b']') => (is_low_open, low),
-            _ => (self.cursor.eat("("), self.number()?),
+        let (is_low_open, low) = (self.lexer.eat("("), self.number()?);
+        self.lexer.eat(",");
+        let (is_high_open, high) = if self.lexer.is_at(&["]"]) {
+            (is_low_open, low)
+        } else {
+            (self.lexer.eat("("), self.number()?)
         };
-        self.cursor.skip_spaces();
-        if self.cursor.peek() == Some(b']') {
+        if self.lexer.is_at(&["]"]) {
             return self.range(name, (low, is_low_open), (high, is_high_open));
         }
         let (radius, unit) = (self.number()?, self.value()?);
         self.circle(name, [low, high, radius], unit)
     }
 
-    /// Parses a list of tags, after its `{`.
-    fn tags(&mut self, name: &[u8]) -> Result<Filter> {
+    /// Parses `:{`, a list of tags and `}`.
+    fn tags(&mut self, name: &FieldName) -> Result<Filter> {
         let field = self.searchable(name, "TAG")?;
         let (mut exact, mut patterns) = (BTreeSet::new(), Vec::new());
+        self.lexer.expect(":").and_then(|()| self.lexer.expect("{"))?;
         loop {
-            let (has_star_before, tag, has_star_after) = self.tag()?;
-            self.meter.allocate(CLAUSE_BYTES / 4 + tag.len())?;
-            let tag = field.map(|field| self.schema.fields[field].comparable(&tag).into_owned());
-            match Pattern::with_stars(has_star_before, tag.unwrap_or_default(), has_star_after) {
-                Pattern::Exact(tag) => drop(exact.insert(tag)),
-                pattern => self.count_clause().map(|()| patterns.push(pattern))?,
+            match self.tag(field)? {
+                Some(Pattern::Exact(tag)) => drop(exact.insert(tag)),
+                pattern => self.count_clause().map(|()| patterns.extend(pattern))?,
             }
-            if !self.cursor.eat_token("|") {
+            if !self.lexer.eat("|") {
                 break;
             }
         }
-        self.cursor.expect("}")?;
+        self.lexer.expect("}")?;
         let Some(field) = field else { return Ok(Filter::NOTHING) };
         if exact.contains(&Vec::new()) {
             self.check_empty_values(&[field])?;
@@ -554,63 +540,46 @@ impl<'p> Parser<'_, 'p> {
         Ok(patterns.map(term).map(Some).fold(None, union).unwrap_or(Filter::NOTHING))
     }
 
-    /// Parses one tag, and returns whether there is a `*` before it and after it.
-    fn tag(&mut self) -> Result<(bool, Cow<'p, [u8]>, bool)> {
-        let has_star_before = self.cursor.eat_token("*");
-        let tag = match self.cursor.rest() {
-            [first, ..] if *first == b'"' || self.is_at_single_quotes() => {
-                unescape(self.cursor.quoted()?.unwrap_or_default()).into()
-            }
-            [b'w', b'\'', ..] => {
-                return Err(self.cursor.error("the wildcard syntax w'...' is not supported"));
-            }
-            [b'$', ..] => self.parameter()?.unwrap_or_default().into(),
-            _ => {
-                let text = unescape(self.cursor.take_escaped(|byte| !b"|}*".contains(&byte)));
-                if text.trim_ascii().is_empty() && !has_star_before {
-                    return Err(self.cursor.error("expected a tag"));
-                }
-                // A stored tag never ends with a space, but the part before a `*` may.
-                if self.cursor.peek() == Some(b'*') {
-                    text.into()
-                } else {
-                    text.trim_ascii().to_vec().into()
-                }
-            }
-        };
-        Ok((has_star_before, tag, self.cursor.eat("*")))
-    }
-
-    fn eat_keyword(&mut self, word: &str) -> bool {
-        self.cursor.skip_spaces();
-        let next = self.cursor.rest().split(|byte| !is_in_word(*byte)).next().unwrap_or_default();
-        next.eq_ignore_ascii_case(word.as_bytes()) && !self.cursor.take_while(is_in_word).is_empty()
+    /// Parses one tag. Returns `None` for an empty value with a `*`, which would match every tag.
+    fn tag(&mut self, field: Option<usize>) -> Result<Option<Pattern>> {
+        let word @ Word { stars: [before, after], .. } = self.lexer.tag()?;
+        let text = self.resolve(word.text)?;
+        self.meter.allocate(CLAUSE_BYTES / 4 + 2 * text.len())?;
+        let text = &unescape(text)[..];
+        // A stored tag has no spaces at its ends, but the part beside a `*` may.
+        let text = if before { text } else { text.trim_ascii_start() };
+        let text = if after { text } else { text.trim_ascii_end() };
+        let is_only_star = matches!(word.text, Text::Bare(it) if it.trim_ascii().is_empty());
+        if text.is_empty() && word.is_pattern() && !is_only_star {
+            return Ok(None);
+        }
+        let tag = field.map(|field| self.schema.fields[field].comparable(text).into_owned());
+        Ok(Some(Pattern::with_stars(before, tag.unwrap_or_default(), after)))
     }
 
     /// Parses the parameter that holds a vector for the field `name`. Returns the position of the
     /// vector in `self.vectors`.
-    fn vector(&mut self, name: &[u8]) -> Result<usize> {
-        self.cursor.expect("$")?;
-        let names = (name, self.cursor.take_while(is_in_word));
+    fn vector(&mut self, name: &FieldName) -> Result<usize> {
+        let names = (&name.text[..], self.parameter_name()?);
         self.vectors.push(QueryVector::parse(names, self.schema, self.options, self.meter)?);
         Ok(self.vectors.len() - 1)
     }
 
     /// Parses `[KNN ...]` and its attributes.
     fn nearest(&mut self) -> Result<(usize, usize)> {
-        self.cursor.expect("[")?;
-        if !self.eat_keyword("KNN") {
-            return Err(self.cursor.error("expected KNN"));
+        self.lexer.expect("[")?;
+        if !self.lexer.eat_keyword("KNN") {
+            return Err(self.lexer.error());
         }
         let count = parse_int(self.value()?).and_then(|count| usize::try_from(count).ok());
-        let count = count.ok_or_else(|| self.cursor.error("expected the number of results"))?;
+        let count = count.ok_or_else(|| self.lexer.error())?;
         let name = self.field_name()?;
         let vector = self.vector(&name)?;
-        self.vectors[vector].alias = Some([b"__", &name[..], b"_score"].concat());
-        while !self.cursor.eat_token("]") {
+        self.vectors[vector].alias = Some([b"__", &name.text[..], b"_score"].concat());
+        while !self.lexer.eat("]") {
             let (option, value) = (self.value()?, self.value()?);
             if value.is_empty() {
-                return Err(self.cursor.error("expected ']'"));
+                return Err(self.lexer.error());
             }
             self.set_vector_attribute(vector, option, value)?;
         }
@@ -634,17 +603,15 @@ impl<'p> Parser<'_, 'p> {
 
     /// Applies `=>{...}` to a filter, if it comes next.
     fn attributes(&mut self, mut filter: Option<Filter>) -> Result<Option<Filter>> {
-        let after_arrow = self.cursor.rest().trim_ascii_start().strip_prefix(b"=>");
-        if !after_arrow.is_some_and(|rest| rest.trim_ascii_start().starts_with(b"{")) {
+        if !self.lexer.is_at(&["=>", "{"]) {
             return Ok(filter);
         }
-        self.cursor.expect("=>").and_then(|()| self.cursor.expect("{"))?;
+        self.lexer.expect("=>").and_then(|()| self.lexer.expect("{"))?;
         let (mut weight, mut proximity) = (None, Proximity::default());
-        while !self.cursor.eat_token("}") {
-            self.cursor.expect("$")?;
-            let name = self.cursor.take_while(is_in_word);
-            let value = self.cursor.expect(":").and_then(|()| self.value())?;
-            self.cursor.eat_token(";");
+        while !self.lexer.eat("}") {
+            let name = self.parameter_name()?;
+            let value = self.lexer.expect(":").and_then(|()| self.value())?;
+            self.lexer.eat(";");
             match (keyword(name).as_slice(), &filter) {
                 (b"WEIGHT", _) => weight = Some(parse_weight(value)?),
                 (b"SLOP", _) => {
@@ -655,7 +622,12 @@ impl<'p> Parser<'_, 'p> {
                     proximity.is_ordered = match keyword(value).as_slice() {
                         b"TRUE" | b"1" => true,
                         b"FALSE" | b"0" => false,
-                        _ => return Err(self.cursor.error("$inorder must be true or false")),
+                        _ => {
+                            return Err(ReplyError::new(format!(
+                                "Invalid value ({}) for `inorder`",
+                                excerpt(value)
+                            )));
+                        }
                     };
                 }
                 (_, Some(Filter::Within { vector, .. })) => {

@@ -1,11 +1,11 @@
-//! Frees deleted trees, flushed databases and dropped indexes incrementally, because freeing a
-//! million keys at once would stall the event loop. Values that a snapshot in progress still needs
+//! Frees deleted trees, flushed databases and the contents of indexes incrementally, because
+//! freeing a million keys at once would stall the event loop. Values that a snapshot in progress still needs
 //! are freed after it has written them.
 
 use alloc::vec::Vec;
 
 use crate::keyspace::Database;
-use crate::search::index::Index;
+use crate::search::index::{Index, IndexCleanup};
 use crate::types::value::Value;
 use crate::types::{FreeQueue, Tree};
 
@@ -26,6 +26,8 @@ pub(crate) struct LazyFree {
     free_queue: FreeQueue,
     databases: Vec<Database>,
     indexes: Vec<Index>,
+    /// The indexes that have removed documents. Commands free those only to add other documents.
+    cleanups: Vec<IndexCleanup>,
     /// The amount of data that the running command has allocated, as an equivalent number of keys.
     /// The command also frees the same amount, so that the queue does not grow under continuous
     /// writes.
@@ -74,6 +76,14 @@ impl LazyFree {
         }
     }
 
+    /// Queues the removed documents of an index.
+    pub(crate) fn add_cleanup(&mut self, cleanup: IndexCleanup) {
+        if cleanup.bytes() > 0 && !self.cleanups.iter().any(|it| it.has_same_index(&cleanup)) {
+            self.cleanups.retain(|it| it.bytes() > 0);
+            self.cleanups.push(cleanup);
+        }
+    }
+
     /// Records that values totaling at most `bytes` are about to be queued.
     pub(crate) const fn add_unfreed_bytes(&mut self, bytes: u64) {
         self.unfreed_bytes += bytes;
@@ -97,13 +107,25 @@ impl LazyFree {
         if self.free_queue.is_empty() && self.databases.is_empty() && self.indexes.is_empty() {
             self.unfreed_bytes = 0;
         } else {
-            self.step(keys);
+            self.free_values(keys);
         }
     }
 
     /// Frees the equivalent of about `keys` keys, and always makes progress. Returns true if
     /// nothing is left.
     pub(crate) fn step(&mut self, keys: usize) -> bool {
+        if !self.free_values(keys) {
+            return false;
+        }
+        let mut left = keys.max(1);
+        self.cleanups.retain(|cleanup| {
+            cleanup.step(&mut left);
+            cleanup.bytes() > 0
+        });
+        self.cleanups.is_empty()
+    }
+
+    fn free_values(&mut self, keys: usize) -> bool {
         let mut left = keys.max(1);
         while left > 0
             && let Some(database) = self.databases.last_mut()
@@ -128,12 +150,12 @@ impl LazyFree {
 
     /// The number of tree nodes, databases and indexes that are queued.
     pub(crate) fn len(&self) -> usize {
-        self.free_queue.len() + self.databases.len() + self.indexes.len()
+        self.free_queue.len() + self.databases.len() + self.indexes.len() + self.cleanups.len()
     }
 
     /// Returns an upper bound on the bytes of deleted values that have not been freed yet.
-    pub(crate) const fn unfreed_bytes(&self) -> u64 {
-        self.unfreed_bytes
+    pub(crate) fn unfreed_bytes(&self) -> u64 {
+        self.cleanups.iter().fold(self.unfreed_bytes, |sum, it| sum + it.bytes())
     }
 
     /// Takes over the queued data of `other`.

@@ -2,15 +2,19 @@
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
+use core::panic::AssertUnwindSafe;
+
+use steadfast_base::unwind::catch_panic;
 
 use crate::base::canary::{Canary, is_injected};
 use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::search::index::Index;
 use crate::search::index::backfill::Backfill;
+use crate::search::indexes::Center;
 use crate::search::limits::UpdateLimits;
 use crate::spec::Categories;
-use crate::state::tables::indexes::{IndexUndo, can_continue_backfill, put_index};
+use crate::state::tables::indexes::{IndexUndo, can_continue_backfill, put_index, reset_index};
 use crate::state::undo::Undo;
 use crate::state::{Replicated, State};
 
@@ -108,24 +112,32 @@ impl State {
     /// to [`Self::set_backfill`], or `None` if there is no such key or the budget is exceeded.
     pub(crate) fn step_backfill(&mut self, name: &[u8]) -> Option<Backfill> {
         let before = self.held_bytes();
-        let progress = self.mutate(|Self { replicated, pending, .. }| {
+        let outcome = self.mutate(|Self { replicated, pending, .. }| {
             let limits = UpdateLimits::new(&pending.budget, &pending.work);
             replicated.indexes.change(name, |name, index| {
-                let step = || index.step_backfill(&replicated.keyspace, &limits);
-                let (undo, progress) = pending.budget.temporarily(step).ok()??;
-                pending.undo.push_document(name, undo, pending.first_revision);
-                Some(progress)
+                let step = AssertUnwindSafe(|| index.step_backfill(&replicated.keyspace, &limits));
+                let result = pending.budget.temporarily(|| catch_panic(step))?;
+                Some(result.ok().flatten().map(|(undo, progress)| {
+                    pending.undo.push_document(name, undo, pending.first_revision);
+                    progress
+                }))
             })
-        })?;
+        });
+        // No request could be cancelled for this panic, so it would stop every node at each start.
+        let Some(progress) = outcome else {
+            let schema = self.indexes.get(name).map(|index| Rc::clone(index.schema()));
+            reset_index(self, name, schema);
+            return Some(Backfill::FAILED);
+        };
+        let progress = progress?;
         // Writing the row copies the name of an unfinished key.
         let row_bytes = progress.unfinished.as_ref().map_or(0, |(key, _)| 3 * key.len());
         let growth = self.held_bytes().saturating_sub(before) as usize;
         self.budget().try_reserve(growth + row_bytes).then_some(progress)
     }
 
-    /// Gives a center to one vector field that needs it, and returns the name of its index.
-    /// This cannot be undone.
-    pub(crate) fn set_next_center(&mut self) -> Option<Rc<[u8]>> {
+    /// Gives a center to one vector field that needs it. This cannot be undone.
+    pub(crate) fn set_next_center(&mut self) -> Option<Center> {
         let Replicated { keyspace, indexes, .. } = &mut self.replicated;
         indexes.set_next_center(keyspace, &self.pending.work)
     }

@@ -196,7 +196,7 @@ impl State {
             replicated.revision >= pending.committed_revision,
             "a committed revision is never reused"
         );
-        replicated.indexes.remove_unused_words(true);
+        replicated.indexes.remove_unused(true, |cleanup| local.lazy_free.add_cleanup(cleanup));
         if core::mem::take(&mut pending.may_change_classes) {
             replicated.keyspace.set_class_rules(class_rules(replicated), &pending.work);
         }

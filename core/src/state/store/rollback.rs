@@ -102,7 +102,7 @@ impl State {
                     state.undo(undo);
                 }
             }
-            state.replicated.indexes.remove_unused_words(false);
+            state.replicated.indexes.remove_unused(false, drop); // the commit queues the rest
         });
         self.replicated.keyspace.take_changed_keys(); // the indexes have their own inverses
         self.local.tracking.roll_back(mark);

@@ -20,6 +20,7 @@ use crate::base::meter::Meter;
 use crate::base::stamp::NEVER;
 use crate::search::index::Index;
 use crate::search::index::backfill::{Backfill, MemoryConditions};
+use crate::search::indexes::Center;
 use crate::search::limits::UpdateLimits;
 use crate::search::schema::Schema;
 use crate::state::{Replicated, State};
@@ -57,7 +58,9 @@ impl<'a> IndexRow<'a> {
                 needed_bytes: fields.number()?,
             }),
         };
-        let backfill = Some(Backfill { slot: slot as u16, keys_left, unfinished, shortage });
+        let has_failed = fields.number()? != 0;
+        let backfill =
+            Some(Backfill { slot: slot as u16, keys_left, unfinished, shortage, has_failed });
         Some(Self { backfill, arguments: fields })
     }
 
@@ -69,7 +72,7 @@ impl<'a> IndexRow<'a> {
         let (slot, keys_left) = backfill.map_or((SLOTS as u16, 0), |it| (it.slot, it.keys_left));
         let mut fields = FieldWriter::default();
         fields.number(slot.into()).number(keys_left as u64);
-        if let Some(Backfill { unfinished, shortage, .. }) = backfill {
+        if let Some(Backfill { unfinished, shortage, has_failed, .. }) = backfill {
             match unfinished {
                 Some((key, done)) => fields.number(*done as u64).bytes(key),
                 None => fields.number(0),
@@ -80,6 +83,7 @@ impl<'a> IndexRow<'a> {
                 }
                 None => fields.number(0),
             };
+            fields.number((*has_failed).into());
         }
         arguments.fold(&mut fields, FieldWriter::bytes).finish()
     }
@@ -124,30 +128,30 @@ pub(crate) fn set_alias(state: &mut State, alias: &[u8], index: Option<&[u8]>) {
     }
 }
 
-/// Writes the centers of an index to their row.
-pub(crate) fn save_centers(state: &mut State, name: &[u8]) {
-    let mut fields = FieldWriter::default();
-    for (field, center) in state.indexes.get(name).map(Index::centers).unwrap_or_default() {
-        state.work().add_bytes(16 * center.len());
-        fields.number(field as u64).bytes(&center);
-    }
-    put_row(state, TableId::IndexCenters, name, NEVER, fields.finish());
+fn center_key(name: &[u8], field: usize) -> Vec<u8> {
+    [name, &[field as u8]].concat()
 }
 
-/// Gives an empty index the centers in a row of a snapshot. Returns `None` if the row is invalid.
-pub(crate) fn restore_centers(state: &mut Replicated, name: &[u8], row: &Row) -> Option<()> {
-    let mut fields = FieldReader::new(&row.value);
+/// Writes a center to its row. The definition of the index has paid for the memory.
+pub(crate) fn save_center(state: &mut State, Center { index, field, bytes }: Center) {
+    state.work().add_bytes(16 * bytes.len());
+    put_row(state, TableId::IndexCenters, &center_key(&index, field), NEVER, bytes);
+}
+
+/// Gives an empty index the center in a row of a snapshot. Returns `None` if the row is invalid.
+pub(crate) fn restore_center(state: &mut Replicated, key: &[u8], row: &Row) -> Option<()> {
+    let (field, name) = key.split_last()?;
     state.indexes.get(name)?;
-    while !fields.is_empty() {
-        let (field, center) = (fields.number()? as usize, fields.bytes()?);
-        state.indexes.change(name, |_, index| index.restore_center(field, center))?;
-    }
-    Some(())
+    state.indexes.change(name, |_, index| index.restore_center((*field).into(), &row.value))
 }
 
 /// Replaces the contents of an index with empty ones for `schema`, or removes them.
-fn reset_index(state: &mut State, name: &[u8], schema: Option<Rc<Schema>>) {
-    delete_row(state, TableId::IndexCenters, name);
+pub(in crate::state) fn reset_index(state: &mut State, name: &[u8], schema: Option<Rc<Schema>>) {
+    let old = state.indexes.get(name).map(|index| Rc::clone(index.schema()));
+    for (field, _) in old.iter().flat_map(|old| old.quantized_fields()) {
+        state.work().read(name);
+        delete_row(state, TableId::IndexCenters, &center_key(name, field));
+    }
     state.replace_index(name, schema.map(|schema| Index::new(schema, Backfill::at_slot(0))));
 }
 
@@ -196,7 +200,7 @@ fn is_eviction_behind(state: &Replicated) -> bool {
 }
 
 pub(in crate::state) fn can_continue_backfill(state: &Replicated, index: &Index) -> bool {
-    index.backfill().is_some()
+    index.backfill().is_some_and(|it| !it.has_failed)
         && !is_backfill_paused(state, index)
         && room_for_backfill(state, index).is_none_or(|room| room <= step_bytes_max(state))
         && !(is_eviction_behind(state) && index.backfill_key(&state.keyspace).is_some())
@@ -311,4 +315,32 @@ pub(crate) fn save_backfill(state: &mut State, name: &[u8]) {
     let value = IndexRow::encode(state.indexes.get(name).and_then(Index::backfill), arguments);
     state.work().add_bytes(16 * (name.len() + value.len()));
     put_row(state, TableId::Indexes, name, NEVER, value);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::search::index::backfill::BACKFILL_INSTRUCTIONS;
+    use crate::types::json::{Json, Node};
+    use crate::types::value::Value;
+
+    #[test]
+    fn panic_in_a_backfill_fails_only_its_index() {
+        let (mut state, budget, work) = (State::default(), Budget::unlimited(), Work::default());
+        let meter = &Meter::new(&budget, &work);
+        let document = Json::new(&Node::parse(b"[1]", meter).unwrap(), meter).unwrap();
+        state.budget().start(0, u64::MAX);
+        state.set(0, b"key", Value::Json(document), NEVER);
+        for (name, is_damaged) in [("damaged", true), ("intact", false)] {
+            let definition = [name, "ON", "JSON", "SCHEMA", "$", "NUMERIC"].map(str::as_bytes);
+            let mut schema = Schema::parse(&definition, meter).unwrap();
+            schema.fields.retain(|_| !is_damaged); // a step divides by their number
+            create_index(&mut state, &definition, schema, BACKFILL_INSTRUCTIONS);
+            state.commit();
+            let row = state.tables.get(TableId::Indexes).get(definition[0]).unwrap();
+            let stored = IndexRow::decode(row).unwrap().backfill.map(|it| it.has_failed);
+            assert_eq!(stored, is_damaged.then_some(true));
+        }
+        assert_eq!(due_backfills(&state).count(), 0);
+    }
 }

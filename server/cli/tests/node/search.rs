@@ -47,3 +47,16 @@ fn search_of_a_closed_connection_ends_only_if_it_delays_others() {
     let _others = [1000; 3].map(send);
     assert!(reply_after_closing(send(500)).contains("the search was stopped"));
 }
+
+#[test]
+fn missing_index_has_the_error_that_the_library_expects() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    for (library, error) in [("valkey-py", "-Index not found"), ("redis-py", "-Unknown index name")]
+    {
+        assert_eq!(query(&mut client, &format!("CLIENT SETINFO LIB-NAME {library}")), "OK");
+        assert_eq!(query(&mut client, "FT.INFO i"), error);
+        assert_eq!(query(&mut client, "FT.DROPINDEX i"), "-Unknown index name");
+    }
+}

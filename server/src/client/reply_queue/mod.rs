@@ -83,6 +83,8 @@ bitflags::bitflags! {
         const OVER_OUTPUT_LIMIT = 1 << 10;
         /// The connection was accepted, or its task has run, since the last idle check.
         const ACTIVE = 1 << 11;
+        /// The client has said that it is a library for Valkey.
+        const VALKEY_LIBRARY = 1 << 13;
         /// The task was woken and has not run since. This avoids an atomic operation for each reply
         /// of a pipeline.
         const WOKEN = 1 << 12;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
 use super::{QueueFlags, ReplyQueue};
@@ -148,9 +149,29 @@ impl ReplyQueue {
             if let Reply::Error(error) = reply {
                 self.record_error(error);
             }
-            encode(reply, protocol, &mut self.output);
+            self.encode_read(protocol, reply);
         }
         fits
+    }
+
+    /// Records the name from `CLIENT SETINFO LIB-NAME`.
+    pub(crate) fn set_library(&mut self, name: &[u8]) {
+        self.state.set(QueueFlags::VALKEY_LIBRARY, name.starts_with(b"valkey"));
+    }
+
+    /// Programs create their index if `FT.INFO` fails with a certain text, and those for Valkey, such as
+    /// mem0's store, expect another one than those for Redis.
+    #[inline]
+    fn encode_read(&mut self, protocol: Protocol, reply: &Reply<'_>) {
+        match reply {
+            Reply::Error(error)
+                if self.has_flag(QueueFlags::VALKEY_LIBRARY)
+                    && *error == ReplyError::UNKNOWN_INDEX =>
+            {
+                self.output.extend_from_slice(b"-Index not found\r\n");
+            }
+            _ => encode(reply, protocol, &mut self.output),
+        }
     }
 
     /// Releases excess buffer capacity after output has been sent, and updates the charge.
@@ -174,7 +195,7 @@ impl ReplyQueue {
     pub(super) fn append_read(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
         let bytes = encoded_bytes_max(reply, protocol);
         if self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes) {
-            encode(reply, protocol, &mut self.output);
+            self.encode_read(protocol, reply);
             return true;
         }
         !self.wait_for_output(bytes)

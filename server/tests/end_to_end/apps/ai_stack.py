@@ -14,6 +14,7 @@ import inspect
 import math
 import os
 import re
+import struct
 import subprocess
 import sys
 import time
@@ -536,6 +537,31 @@ def redisvl_full_text():
     index.delete()
 
 
+@scenario(REDISVL, "search+fulltext")
+def redisvl_stop_word_filter():
+    """Stop words are not indexed, so a filter on the tenant "Will" or "IT" matches nothing. It must not match the other tenants."""
+    from redisvl.index import SearchIndex
+    from redisvl.query import CountQuery, FilterQuery
+    from redisvl.query.filter import Tag, Text
+
+    fields = [{"name": "tenant", "type": "text"}, {"name": "kind", "type": "tag"}]
+    index = SearchIndex.from_dict({"index": {"name": RUN, "prefix": RUN}, "fields": fields}, redis_url=URL)
+    index.create()
+    index.load([{"tenant": tenant, "kind": "report"} for tenant in ("Will", "IT", "Alice", "Sales")])
+    reports = Tag("kind") == "report"
+
+    def tenants(condition):
+        return sorted(row["tenant"] for row in index.query(FilterQuery(condition, ["tenant"])))
+
+    for name in ("Will", "IT"):
+        for condition in ((Text("tenant") == name) & reports, reports & (Text("tenant") % name)):
+            same((tenants(condition), index.query(CountQuery(condition))), ([], 0))
+            index.drop_by_filter(condition)
+    index.drop_by_filter((Text("tenant") == "Sales") & reports)
+    same(tenants(reports), ["Alice", "IT", "Will"])
+    index.delete()
+
+
 @scenario(REDISVL, "search")
 def redisvl_message_history():
     from redisvl.extensions.message_history import MessageHistory, SemanticMessageHistory
@@ -836,6 +862,42 @@ def redis_om_find():
     same(Account.find(Account.models << ["m0", "m2"]).count(), 2)
     same(Account.find(~(Account.plan.tier == "pro")).count(), 1)
     same(Account.find(Account.notes % "rockets").count(), 1)
+
+
+@scenario("redis_om", "json+search")
+def redis_om_filters_and_vectors():
+    from redis_om import Field, JsonModel, KNNExpression, VectorFieldOptions
+    from redis_om.model.migrations.schema.legacy_migrator import SchemaDetector
+
+    options = VectorFieldOptions.flat(VectorFieldOptions.TYPE.FLOAT32, DIMS, VectorFieldOptions.DISTANCE_METRIC.COSINE)
+
+    class Note(JsonModel, index=True):
+        text: str = Field(index=True, full_text_search=True)
+        topic: str = Field(index=True)
+        year: int = Field(index=True, sortable=True)
+        draft: bool = Field(index=True)
+        vector: list[float] = Field(index=True, vector_options=options)
+        distance: float | None = None
+
+        class Meta:
+            global_key_prefix = RUN
+
+    def found(*conditions):
+        return [note.year for note in Note.find(*conditions).sort_by("year").all()]
+
+    SchemaDetector().run()
+    Note.add([Note(text=text, topic=topic, year=year, draft=year == 2022, vector=embed(text)) for text, topic, year in DOCS])
+    same(found((Note.topic == "space-flight") | (Note.draft == True)), [2022, 2024])
+    same(found((Note.text % "chasing") & ~(Note.year < 2021)), [2022])
+    same(found(Note.topic != "space-flight", Note.year >> [2022, 2023]), [2020])
+    same(found(Note.year << [2020, 2024]), [2020, 2024])
+    for condition in (Note.topic.startswith("space-"), Note.topic.endswith("flight"), Note.topic.contains("ce-fl")):
+        same(found(condition), [2024])
+    nearest = KNNExpression(3, Note.vector, Note.distance, struct.pack(f"<{DIMS}f", *embed("dogs bark")))
+    same([note.year for note in Note.find(Note.topic == "pets", knn=nearest).all()], [2022, 2020])
+    Note.find(Note.year == 2020).update(topic="cats")
+    Note.find(Note.topic == "pets").delete()
+    same(found(), [2020, 2024])
 
 
 # ----------------------------------------------------------------------------------------------------------------- runner
