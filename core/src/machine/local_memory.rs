@@ -153,8 +153,8 @@ impl LocalMemory {
         }
     }
 
-    /// Releases one kind of replica-local memory, cheapest first. `bytes` is the total that the
-    /// state and the request need.
+    /// Releases replica-local memory, cheapest first. `bytes` is the total that the state and the
+    /// request need. Call this again if they still do not fit.
     pub(super) fn release_local_memory(
         &mut self,
         state: &mut State,
@@ -169,9 +169,14 @@ impl LocalMemory {
             while !state.local.lazy_free.step(FREED_KEYS_PER_CHECK)
                 && wanted > self.local_limit(state, stored)
             {}
-        } else if state.keyspace.is_frozen() {
+            // A failed attempt can leave values to free, so freeing alone could repeat forever.
+            if bytes <= self.local_limit(state, stored) {
+                return;
+            }
+        }
+        if state.keyspace.is_frozen() {
             self.abandon_snapshot_for_memory(state);
-        } else {
+        } else if client_bytes > 0 {
             let remaining = sink.recall_memory(bytes + state.gateways.partial_bytes());
             // The request must run even if the node could not free anything.
             self.client_bytes = if remaining < client_bytes { remaining } else { 0 };

@@ -174,13 +174,14 @@ impl Indexes {
         (location, item): (Location, &ItemRef<'_>),
         (change, written): (KeyChange, Option<&[&[u8]]>),
         limits: &UpdateLimits<'_>,
+        first_revision: u64,
         record: UndoRecorder<'_>,
     ) -> Result<()> {
         let (source, mut outcome) = (Source::of(item.record.value), Ok(()));
         self.change_each(item.key, limits.work, |name, index| {
             let undo = match source.as_ref().filter(|_| index.covers(item, location)) {
                 _ if outcome.is_err() => None,
-                None => limits.exempt(|| index.remove(item.key, limits.work)),
+                None => limits.exempt(|| index.remove(item.key, first_revision, limits.work)),
                 Some(_) if change == KeyChange::Deadline => {
                     let metadata = (item.record.fencing_token, item.record.expires_at);
                     index.set_metadata(item.key, metadata, limits.work)
@@ -202,10 +203,11 @@ impl Indexes {
         keyspace: &Keyspace,
         (location, key): (Location, &[u8]),
         work: &Work,
+        first_revision: u64,
         record: UndoRecorder<'_>,
     ) {
         let mut remove = |name: &Rc<[u8]>, index: &mut Index, key: &[u8]| {
-            index.remove(key, work).into_iter().for_each(|undo| record(name, undo));
+            index.remove(key, first_revision, work).into_iter().for_each(|undo| record(name, undo));
         };
         self.change_each(key, work, |name, index| remove(name, index, key));
         // The last key of the slot has filled the gap, and may have left the part that is indexed.
@@ -230,7 +232,7 @@ impl Indexes {
         let (source, mut peak) = (Source::of(item.record.value), 0);
         self.change_each(item.key, work, |_, index| {
             let Some(source) = source.as_ref().filter(|_| index.covers(item, location)) else {
-                return drop(index.remove(item.key, work));
+                return drop(index.remove(item.key, u64::MAX, work));
             };
             let (budget, charged) = (Budget::unlimited(), index.bytes_of(item.key) as usize);
             let (schema, limits) = (Rc::clone(index.schema()), UpdateLimits::new(&budget, work));

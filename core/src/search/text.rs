@@ -58,16 +58,23 @@ impl StopWords {
         let mut end = 0;
         let words = core::iter::from_fn(move || {
             end += text[end..].iter().position(|byte| !is_separator(*byte))?;
-            let (start, mut is_plain) = (end, true);
-            while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte)) {
-                is_plain &= byte.is_ascii_lowercase() || byte.is_ascii_digit();
-                end = text.len().min(end + if *byte == b'\\' { 2 } else { 1 });
-            }
+            let start = end;
+            end += word_length(&text[start..]);
             let word = &text[start..end];
+            let is_plain = word.iter().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
             Some((start..end, shorten(if is_plain { word.into() } else { normalize(word) })))
         });
         words.filter(|(_, word)| !self.contains(word))
     }
+}
+
+/// Returns the length of the word with which a text of a document begins, in bytes.
+pub(super) fn word_length(text: &[u8]) -> usize {
+    let mut end = 0;
+    while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte)) {
+        end = text.len().min(end + if *byte == b'\\' { 2 } else { 1 });
+    }
+    end
 }
 
 /// Removes each backslash before punctuation or a space. Any other backslash is literal.

@@ -334,3 +334,21 @@ fn deleted_values_are_freed_for_a_request() {
     assert_eq!(reply, "Ok:11000001");
     assert!(peak < MIB as u64, "{peak}");
 }
+
+/// The failed attempt adds a document to the index, which must not count as memory to release.
+#[test]
+fn indexed_write_gets_the_memory_of_a_snapshot_or_of_clients() {
+    let mut empty = world_with_capacity(12);
+    empty.query("FT.CREATE i SCHEMA text TEXT");
+    empty.query("HSET old text hello");
+    let request = transaction(&["HSET new text hello", "DEL old", "SETRANGE big 11000000 x"]);
+    let holders: [fn(&mut StateMachine); 2] =
+        [|machine| _ = machine.begin_snapshot(), |machine| machine.set_client_memory(15 << 20)];
+    for hold_memory in holders {
+        let (mut world, mut replica) = (empty.restored(usize::MAX), empty.restored(usize::MAX));
+        world.machine.limit_memory(20 * MIB as u64);
+        hold_memory(&mut world.machine);
+        assert_eq!(world.exec(&[], &request), replica.exec(&[], &request));
+        assert_eq!(world.read("STRLEN big"), ":11000001");
+    }
+}

@@ -686,3 +686,20 @@ fn freeing_postings_changes_no_reply_and_no_charge() {
     }
     assert!(unfreed > 1000);
 }
+
+#[test]
+fn documents_that_one_request_adds_and_deletes_are_freed_at_once() {
+    let mut world = world();
+    for number in 0..20 {
+        let vector = "VECTOR FLAT 6 TYPE UINT8 DIM 10000 DISTANCE_METRIC L2";
+        world.query(&format!("FT.CREATE i{number} PREFIX 1 {number}: SCHEMA v {vector}"));
+    }
+    let script = "local v = string.rep('x', 10000) for index = 0, 19 do \
+        for key = 1, 100 do redis.call('HSET', index .. ':' .. key, 'v', v) end \
+        for key = 1, 100 do redis.call('DEL', index .. ':' .. key) end end return 1";
+    let argv = ["EVAL", script, "0"].map(Vec::from).to_vec();
+    let (reply, peak) = peak_of(|| world.run(0, &[argv]).replies()[0].to_owned());
+    assert_eq!(reply, ":1");
+    let charge = world.machine.last_charge();
+    assert!(peak < 2 * charge, "{peak} bytes are allocated, and {charge} are charged");
+}

@@ -204,7 +204,9 @@ fn only_a_bare_stop_word_is_left_out() {
     for dialect in ["1", "2"] {
         let options = ["DIALECT", dialect, "PARAMS", "4", "stop", "will", "empty", ""];
         let mut beside = |it: &str| find(&mut world, &format!("{it} @t:{{x}}"), &options);
-        assert_eq!(beside("the"), "[:1 k]");
+        for it in ["the", "@f:(-x)", "@f:(-x, -y)", "@f:(willing | (the -x))"] {
+            assert_eq!(beside(it), "[:1 k]", "{it}");
+        }
         for it in [
             "(the)",
             "()",
@@ -217,6 +219,9 @@ fn only_a_bare_stop_word_is_left_out() {
             "@f:!! willing",
             "@f:(IT - x)",
             "@f:(will ~x)",
+            "@f:(? -x)",
+            "@f:(-x +)",
+            "@f:' ~x",
             "@t:{$empty*}",
         ] {
             assert_eq!(beside(it), "[:0]", "{it}");
@@ -224,6 +229,24 @@ fn only_a_bare_stop_word_is_left_out() {
         for it in ["(-@f:will)", "(-@f:(will|x))", "(-@f:$stop)", "(-@f:\"will\")"] {
             assert!(beside(it).contains("cannot exclude"), "{it}");
         }
+    }
+}
+
+#[test]
+fn negation_that_cannot_exclude_its_keys_is_an_error() {
+    let mut world = world();
+    world.query("FT.CREATE i SCHEMA f TEXT t TAG");
+    for (query, value, option) in [
+        ("-@f:$p", "?!", "VERBATIM"),
+        ("-@f:$p", "to be", "VERBATIM"),
+        ("-@f:$p", "Ada King", "VERBATIM"),
+        ("-@f:$p*", "Ada K", "VERBATIM"),
+        ("-@t:{$p*}", "", "VERBATIM"),
+        ("-@f:will", "", "NOSTOPWORDS"),
+        ("-@f:\"will king\"", "", "NOSTOPWORDS"),
+    ] {
+        let reply = find(&mut world, query, &[option, "PARAMS", "2", "p", value]);
+        assert!(reply.contains("cannot exclude"), "{query}, {value}: {reply}");
     }
 }
 

@@ -89,7 +89,7 @@ fn describe<'a>(
         }
         info.extend([
             ("dialect_stats", zeros(&["dialect_1", "dialect_2", "dialect_3", "dialect_4"], &ZERO)),
-            index_errors(failures as i64),
+            index_errors(failures as i64, index.has_failed()),
             (
                 "field statistics",
                 Reply::Array(schema.fields.iter().map(field_statistics).collect()),
@@ -148,10 +148,10 @@ fn zeros(names: &[&'static str], zero: &Reply<'static>) -> Reply<'static> {
     fields(names.iter().map(|name| (*name, zero.clone())).collect())
 }
 
-fn index_errors(failures: i64) -> (&'static str, Reply<'static>) {
+fn index_errors(failures: i64, has_failed: bool) -> (&'static str, Reply<'static>) {
     let errors = vec![
         ("indexing failures", Reply::Int(failures)),
-        ("last indexing error", text("N/A")),
+        ("last indexing error", text(if has_failed { "the backfill has failed" } else { "N/A" })),
         ("last indexing error key", text("N/A")),
     ];
     ("Index Errors", fields(errors))
@@ -159,7 +159,7 @@ fn index_errors(failures: i64) -> (&'static str, Reply<'static>) {
 
 fn field_statistics(field: &Field) -> Reply<'_> {
     let (identifier, alias) = (Reply::bulk(&field.identifier), Reply::bulk(&field.alias));
-    fields(vec![("identifier", identifier), ("attribute", alias), index_errors(0)])
+    fields(vec![("identifier", identifier), ("attribute", alias), index_errors(0, false)])
 }
 
 fn number(value: f64) -> Reply<'static> {

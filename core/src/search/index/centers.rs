@@ -6,6 +6,7 @@ use alloc::rc::Rc;
 use alloc::vec::Vec;
 
 use super::Index;
+use super::contents::DocumentChange;
 use super::document::{Document, FieldContent};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
@@ -59,7 +60,7 @@ impl Index {
             let code = &quantizer.encode(&self.vectors(old, number, keyspace));
             let content = FieldContent { code, ..old.field(number).unwrap_or_default() };
             let new = old.with_field(number, &content.encode());
-            contents.set(&self.schema, new.key(), Some(&new), work);
+            contents.set(&self.schema, new.key(), DocumentChange::Put(&new), work);
         }
         contents.set_quantizer(number, Rc::clone(&quantizer));
         self.center_row_bytes += self.schema.center_row_bytes(vector);

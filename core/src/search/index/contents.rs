@@ -51,6 +51,16 @@ impl Totals {
     }
 }
 
+/// What happens to the document of a key.
+#[derive(Clone, Copy)]
+pub(super) enum DocumentChange<'d> {
+    /// Adds or replaces the document.
+    Put(&'d Document),
+    /// Removes the document. If it was built before `first_revision`, it is freed later. Otherwise the
+    /// running request has built it and may use its memory again, so it is freed at once.
+    Remove { first_revision: u64 },
+}
+
 /// The codes of a quantized vector field.
 #[derive(Debug)]
 pub(super) struct QuantizedField {
@@ -170,9 +180,13 @@ impl Contents {
             && let Some((id, document, charge)) = self.removed.pop()
         {
             *bytes = bytes.saturating_sub(charge);
-            document.fields_with_words(schema).for_each(|it| self.words.free_postings(id, it));
-            self.ids.release(id);
+            self.free_document(schema, id, &document);
         }
+    }
+
+    fn free_document(&mut self, schema: &Schema, id: DocumentId, document: &Document) {
+        document.fields_with_words(schema).for_each(|it| self.words.free_postings(id, it));
+        self.ids.release(id);
     }
 
     pub(super) const fn numbers(&self) -> &Tree {
@@ -225,15 +239,15 @@ impl Contents {
         self.readers.iter().filter_map(Weak::upgrade)
     }
 
-    /// Adds or replaces the document of a key, or removes it if `new` is `None`. Returns the old
-    /// document, and the words that have become unused.
+    /// Changes the document of a key. Returns the old document, and the words that have become unused.
     pub(super) fn set(
         &mut self,
         schema: &Schema,
         key: &[u8],
-        new: Option<&Document>,
+        change: DocumentChange<'_>,
         work: &Work,
     ) -> (Option<Document>, RetainedWords) {
+        let new = if let DocumentChange::Put(new) = change { Some(new) } else { None };
         let mut retained = RetainedWords::default();
         let (id, old) = match (self.find(key), new) {
             (Some((id, old)), _) => (id, Some(old.clone())),
@@ -268,8 +282,12 @@ impl Contents {
                 self.replace_postings(id, (number, &field.kind), versions, &mut retained, work);
             }
         }
-        if let (Some(old), None) = (&old, new) {
-            self.removed.push(id, old.clone(), old.charge(schema).total() + retained.bytes());
+        if let (Some(old), DocumentChange::Remove { first_revision }) = (&old, change) {
+            if old.content_revision < first_revision {
+                self.removed.push(id, old.clone(), old.charge(schema).total() + retained.bytes());
+            } else {
+                self.free_document(schema, id, old);
+            }
         }
         (old, retained)
     }

@@ -27,7 +27,7 @@ pub(crate) use reader::{IndexReader, NumberScan};
 pub(crate) use words::WordScan;
 
 use backfill::Backfill;
-use contents::Contents;
+use contents::{Contents, DocumentChange};
 use document::{DOCUMENT_BYTES, Status};
 use update::{FieldChoice, Update};
 use words::RetainedWords;
@@ -204,7 +204,7 @@ impl Index {
         let mut document = contents.find(key)?.1.clone();
         let Document { revision, expires_at, .. } = document;
         (document.revision, document.expires_at) = metadata;
-        contents.set(&self.schema, key, Some(&document), work);
+        contents.set(&self.schema, key, DocumentChange::Put(&document), work);
         let inverse = Inverse::Metadata { key: key.into(), revision, expires_at };
         Some(DocumentUndo { inverse, bytes: DOCUMENT_BYTES + key.len(), words: None })
     }
@@ -231,7 +231,7 @@ impl Index {
         let undo = match new {
             None => self.set_metadata(key, (record.fencing_token, record.expires_at), work),
             // If removing its postings counted, the largest document could never be replaced.
-            Some(new) => limits.exempt(|| self.set(key, Some(&new), work)),
+            Some(new) => limits.exempt(|| self.set(key, DocumentChange::Put(&new), work)),
         };
         let undo = undo.expect("the key has a document");
         // If this fails, the caller rolls the change back.
@@ -240,24 +240,34 @@ impl Index {
         Ok(undo)
     }
 
-    /// Removes the document of a key, if there is one.
-    pub(super) fn remove(&mut self, key: &[u8], work: &Work) -> Option<DocumentUndo> {
-        self.set(key, None, work)
+    /// Removes the document of a key, if there is one. `first_revision` is the first revision of the
+    /// running request.
+    pub(super) fn remove(
+        &mut self,
+        key: &[u8],
+        first_revision: u64,
+        work: &Work,
+    ) -> Option<DocumentUndo> {
+        self.set(key, DocumentChange::Remove { first_revision }, work)
     }
 
-    fn set(&mut self, key: &[u8], new: Option<&Document>, work: &Work) -> Option<DocumentUndo> {
-        let (old, words) = self.contents.borrow_mut().set(&self.schema, key, new, work);
-        let (bytes, inverse) = match old {
-            Some(old) => (old.charge(&self.schema).document, Inverse::Restore(old)),
-            None => new.map(|_| (DOCUMENT_BYTES + key.len(), Inverse::Remove(key.into())))?,
+    fn set(&mut self, key: &[u8], change: DocumentChange<'_>, work: &Work) -> Option<DocumentUndo> {
+        let (old, words) = self.contents.borrow_mut().set(&self.schema, key, change, work);
+        let (bytes, inverse) = match (old, change) {
+            (Some(old), _) => (old.charge(&self.schema).document, Inverse::Restore(old)),
+            (None, DocumentChange::Put(_)) => {
+                (DOCUMENT_BYTES + key.len(), Inverse::Remove(key.into()))
+            }
+            (None, DocumentChange::Remove { .. }) => return None,
         };
         Some(DocumentUndo { inverse, bytes, words: (words.bytes() > 0).then(|| Box::new(words)) })
     }
 
     pub(crate) fn undo(&mut self, undo: DocumentUndo, work: &Work) {
         let redo = match undo.inverse {
-            Inverse::Remove(key) => self.remove(&key, work),
-            Inverse::Restore(old) => self.set(old.key(), Some(&old), work),
+            // The request has added the document, even if a backfill has built it from an old key.
+            Inverse::Remove(key) => self.remove(&key, 0, work),
+            Inverse::Restore(old) => self.set(old.key(), DocumentChange::Put(&old), work),
             // The document is missing if the inverse of its removal was not needed.
             Inverse::Metadata { key, revision, expires_at } => {
                 self.set_metadata(&key, (revision, expires_at), work)

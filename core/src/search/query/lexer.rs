@@ -65,6 +65,8 @@ pub(super) struct Lexer<'q> {
     peeked: Option<(Token<'q>, Cursor<'q>)>,
     /// Whether there is a space before the token that was peeked last.
     is_after_space: bool,
+    /// The number of punctuation marks that have been skipped, apart from those that follow a word.
+    skipped_marks: usize,
     /// The last word or name, which errors quote.
     last_word: &'q [u8],
 }
@@ -74,11 +76,22 @@ impl<'q> Lexer<'q> {
     /// The query is too long.
     pub(super) fn new(text: &'q [u8], has_single_quotes: bool) -> Result<Self> {
         let cursor = Cursor::new(text, "query", QUERY_BYTES_MAX)?;
-        Ok(Self { cursor, has_single_quotes, peeked: None, is_after_space: false, last_word: b"" })
+        Ok(Self {
+            cursor,
+            has_single_quotes,
+            peeked: None,
+            is_after_space: false,
+            skipped_marks: 0,
+            last_word: b"",
+        })
     }
 
     pub(super) const fn offset(&self) -> usize {
         self.cursor.offset()
+    }
+
+    pub(super) const fn skipped_marks(&self) -> usize {
+        self.skipped_marks
     }
 
     /// Returns a syntax error at the current position.
@@ -92,9 +105,13 @@ impl<'q> Lexer<'q> {
             return Ok(token);
         }
         self.is_after_space = self.cursor.previous().is_some_and(|it| it.is_ascii_whitespace());
+        let mut is_after_word = self.cursor.previous().is_some_and(is_in_word);
         while self.is_at_separator() {
-            self.is_after_space |=
-                self.cursor.next_byte().is_some_and(|it| it.is_ascii_whitespace());
+            if self.cursor.next_byte().is_some_and(|it| it.is_ascii_whitespace()) {
+                (self.is_after_space, is_after_word) = (true, false);
+            } else if !is_after_word {
+                self.skipped_marks += 1;
+            }
         }
         let (start, token) = (self.cursor.clone(), self.scan()?);
         self.peeked = Some((token, core::mem::replace(&mut self.cursor, start)));
@@ -117,9 +134,9 @@ impl<'q> Lexer<'q> {
     pub(super) fn skip_punctuation(&mut self) -> Result<bool> {
         self.cursor.skip_spaces();
         let (start, rest) = (self.offset(), self.cursor.rest());
-        self.peek()?;
-        Ok(!rest.starts_with(b"' ")
-            && rest[..self.offset() - start].iter().any(u8::is_ascii_whitespace))
+        // In dialect 1, the single quotes in which Redis OM puts a value are only separators.
+        let is_quote = matches!(self.peek()?, Token::Word(_)) && rest.starts_with(b"' ");
+        Ok(!is_quote && rest[..self.offset() - start].iter().any(u8::is_ascii_whitespace))
     }
 
     /// Punctuation without a meaning separates words, as it does in a document.

@@ -31,7 +31,9 @@ use crate::base::meter::Meter;
 use crate::base::number::{parse_double, parse_int};
 use crate::search::scalar::sortable_bits;
 use crate::search::schema::{FieldFlags, Schema, parse_count, parse_weight};
-use crate::search::text::{FUZZY_LETTERS_MAX, Pattern, StopWords, normalize, unescape};
+use crate::search::text::{
+    FUZZY_LETTERS_MAX, Pattern, StopWords, normalize, unescape, word_length,
+};
 use crate::spec::args::{keyword, unsupported};
 use crate::types::geo::{Point, meters_per_unit};
 
@@ -50,8 +52,8 @@ const NO_EMPTY_VALUES: ReplyError = ReplyError::from_static(
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings",
 );
 const EXCLUDES_NOTHING: ReplyError = ReplyError::from_static(
-    "ERR a negated condition has only stop words or punctuation, so it cannot exclude any key. Use a \
-     TAG field, or create the index with STOPWORDS 0",
+    "ERR a negated condition cannot exclude any key, because stop words and punctuation are not \
+     indexed, and a parameter is one word. Use a TAG field, or create the index with STOPWORDS 0",
 );
 
 impl<'s> Query<'s> {
@@ -146,8 +148,12 @@ fn too_many(limit: usize, what: &str) -> ReplyError {
     ReplyError::new(format!("ERR the query has more than {limit} {what}"))
 }
 
-fn word_in(fields: &[usize], pattern: Pattern) -> Filter {
-    Filter::Term(Term { fields: fields.into(), pattern, kind: TermKind::Word })
+/// Returns the alternatives of a filter that match only keys with certain words.
+fn alternatives_with_words(filter: Filter) -> Option<Filter> {
+    match filter {
+        Filter::Or(all) => all.into_iter().map(alternatives_with_words).fold(None, union),
+        _ => filter.requires_word().then_some(filter),
+    }
 }
 
 struct Parser<'s, 'p> {
@@ -210,19 +216,20 @@ impl<'p> Parser<'_, 'p> {
     fn operand(&mut self, operator: Operator, fields: &[usize]) -> Result<Option<Filter>> {
         let is_empty = matches!(operator, Operator::Group | Operator::Or)
             && matches!(self.lexer.peek()?, Token::End | Token::Or);
-        let omitted = self.omitted_words;
+        let omitted = self.omitted();
         let mut filter = if is_empty { None } else { self.clause(operator, fields)? };
         // `@field:(will -smith)` must not become a bare negation.
         let is_condition =
-            if self.omitted_words > omitted { Filter::requires_word } else { Filter::has_word };
+            if self.omitted() > omitted { Filter::requires_word } else { Filter::has_word };
         if operator == Operator::Field && !filter.as_ref().is_some_and(is_condition) {
-            filter = Some(self.without_words()?);
+            self.check_not_negated()?;
+            filter = Some(filter.and_then(alternatives_with_words).unwrap_or(Filter::NOTHING));
         }
         while operator.includes(self.lexer.peek()?, self.options.is_dialect_1) {
             filter = if self.lexer.eat("|") {
                 let other = self.operand(Operator::Or, fields)?;
-                if (filter.is_none() || other.is_none()) && self.omitted_words > omitted {
-                    self.without_words()?;
+                if (filter.is_none() || other.is_none()) && self.omitted() > omitted {
+                    self.check_not_negated()?;
                 }
                 union(filter, other)
             } else {
@@ -232,12 +239,28 @@ impl<'p> Parser<'_, 'p> {
         Ok(filter)
     }
 
+    /// Returns the number of stop words and punctuation marks that have been left out.
+    const fn omitted(&self) -> usize {
+        self.omitted_words + self.lexer.skipped_marks()
+    }
+
+    /// Called for a condition that the index cannot evaluate. Its negation would match the keys that it
+    /// is meant to exclude.
+    const fn check_not_negated(&self) -> Result<()> {
+        if self.is_negated { Err(EXCLUDES_NOTHING) } else { Ok(()) }
+    }
+
     /// Returns the filter for a condition of which the index has no word.
-    ///
-    /// # Errors
-    /// The condition is negated, and would therefore match the keys that it is meant to exclude.
-    const fn without_words(&self) -> Result<Filter> {
-        if self.is_negated { Err(EXCLUDES_NOTHING) } else { Ok(Filter::NOTHING) }
+    fn without_words(&self) -> Result<Filter> {
+        self.check_not_negated().map(|()| Filter::NOTHING)
+    }
+
+    fn word_in(&self, fields: &[usize], pattern: Pattern) -> Result<Filter> {
+        // `NOSTOPWORDS` keeps these words in the query, but the index still lacks them.
+        if matches!(&pattern, Pattern::Exact(word) if self.schema.stop_words.contains(word)) {
+            self.check_not_negated()?;
+        }
+        Ok(Filter::Term(Term { fields: fields.to_vec(), pattern, kind: TermKind::Word }))
     }
 
     /// Parses the clause that follows `operator`.
@@ -304,6 +327,9 @@ impl<'p> Parser<'_, 'p> {
     fn word(&mut self, word: Word<'p>, fields: &[usize]) -> Result<Option<Filter>> {
         let text = self.resolve(word.text)?;
         self.meter.allocate(3 * text.len())?;
+        if word_length(text) < text.len() {
+            self.check_not_negated()?;
+        }
         let text = normalize(text).into_owned();
         let is_indexed = match (word.is_pattern(), text.is_empty()) {
             (true, is_empty) => !is_empty,
@@ -328,19 +354,19 @@ impl<'p> Parser<'_, 'p> {
                 Pattern::Fuzzy(text.into(), distance)
             }
         };
-        Ok(Some(word_in(fields, pattern)))
+        self.word_in(fields, pattern).map(Some)
     }
 
     fn phrase(&mut self, text: &[u8], fields: &[usize]) -> Result<Filter> {
         if text.is_empty() {
             self.check_empty_values(fields)?;
-            return Ok(word_in(fields, Pattern::Exact(Vec::new())));
+            return self.word_in(fields, Pattern::Exact(Vec::new()));
         }
         self.meter.allocate(2 * text.len())?;
         let mut terms = Vec::new();
         for (_, word) in self.stop_words.words(text) {
             self.count_clause()?;
-            terms.push(word_in(fields, Pattern::Exact(word.into())));
+            terms.push(self.word_in(fields, Pattern::Exact(word.into()))?);
         }
         if terms.is_empty() { self.without_words() } else { Ok(Filter::Phrase(terms)) }
     }
@@ -551,7 +577,7 @@ impl<'p> Parser<'_, 'p> {
         let text = if after { text } else { text.trim_ascii_end() };
         let is_only_star = matches!(word.text, Text::Bare(it) if it.trim_ascii().is_empty());
         if text.is_empty() && word.is_pattern() && !is_only_star {
-            return Ok(None);
+            return self.check_not_negated().map(|()| None);
         }
         let tag = field.map(|field| self.schema.fields[field].comparable(text).into_owned());
         Ok(Some(Pattern::with_stars(before, tag.unwrap_or_default(), after)))

@@ -43,6 +43,7 @@ impl State {
                             (location, &item),
                             (change, written),
                             &limits,
+                            first,
                             &mut |name, it| {
                                 undo.push_document(name, it, first);
                             },
@@ -67,9 +68,10 @@ impl State {
     ) {
         let Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. } = self;
         if indexes.used_bytes() > 0 && location.db == INDEXED_DB {
-            indexes.remove(keyspace, (location, key), &pending.work, &mut |name, undo| {
+            let first = pending.first_revision;
+            indexes.remove(keyspace, (location, key), &pending.work, first, &mut |name, undo| {
                 if can_undo {
-                    pending.undo.push_document(name, undo, pending.first_revision);
+                    pending.undo.push_document(name, undo, first);
                 }
             });
         }

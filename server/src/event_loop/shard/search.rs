@@ -103,7 +103,7 @@ impl ShardNode {
             let _ = timeout(DEFINITIONS_WAIT, self.links.wait_for(are_equal)).await;
             parts = self.collect_in_turn(command, deadline).await;
         }
-        if !parts.as_ref().is_err_and(|error| error.text().starts_with(b"OOM")) {
+        if !parts.as_ref().is_err_and(|error| error.text().starts_with(b"OOM ")) {
             return parts;
         }
         let _all_permits = self.searches.acquire_many(SEARCHES_MAX).await;
