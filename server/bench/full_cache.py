@@ -28,6 +28,8 @@ KEY = "__prefix__:__unit__"
 FIELDS = " ".join(f"field{at} __data__" for at in range(5))
 MEMBERS = " ".join(f"member:{at}:__data__" for at in range(10))
 SCORES = " ".join(f"{at} member:{at}:__data__" for at in range(10))
+# Sixty words that all keys have, and two of each key's own.
+TEXT = ",".join([*(f"common{at}" for at in range(60)), "__prefix____unit__", "x__prefix____unit__"])
 # The command that creates a key, and the size of `__data__`.
 WORKLOADS = {
     **{f"{size}": (f"SET {KEY} __data__", size) for size in (20, 200, 300, 1000, 6000, 100_000, 1_000_000)},
@@ -44,6 +46,7 @@ WORKLOADS = {
     "wide-zset-ttl": (" ; ".join([*(f"ZADD {KEY} {at} {at}__data__" for at in range(200)), f"EXPIRE {KEY} 86400"]), 30),
     "integer-set": (f"SADD {KEY} {' '.join(str(100_000 * at) for at in range(200))}", 800),
     "json": (f'JSON.SET {KEY} $ {{"user":"__unit__","text":"{"x" * 200}"}}', 200),
+    "indexed-text": (f"HSET {KEY} text {TEXT}", 600),
     "mixed": (" | ".join(f"SET {KEY} {'__data__' * copies}" for copies in (1, 3, 7, 20, 75)), 40),
 }
 
@@ -115,6 +118,8 @@ def fill(options, servers, workload):
     """Writes until keys are evicted. Returns the number of keys."""
     command, size = WORKLOADS[workload]
     client, step = Client(servers[0].port), (32 << 20) // (size * max(command.count("__data__"), 1) + 200)
+    if workload == "indexed-text":
+        client.call("FT.CREATE", "i", "SCHEMA", "text", "TEXT")
     for number in itertools.count():
         write(options, servers, workload, f"f{number:03}", step)
         if client.info("evicted_keys") != "0":

@@ -4,12 +4,20 @@
 //! almost the size of the new values. A copy of a small value is allocated in such a gap, and the
 //! original's space then merges with the gaps next to it. While the sizes of the values stay the
 //! same, their gaps are reused and nothing is copied.
+//!
+//! The search indexes consist of small allocations that lie between the values. They count as values
+//! of the smallest class, and are copied along with the slots of their database.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::any::Any;
+use core::ops::Range;
 
 use super::Keyspace;
+use super::changed_keys::INDEXED_DB;
 use super::slot::OldAllocations;
 use crate::base::key_hash::SLOTS;
+use crate::types::Tree;
 use crate::types::value::Content;
 
 /// The number of size classes. An item belongs to the class of its value's allocations.
@@ -30,6 +38,41 @@ const GAPS_DIVISOR: u64 = 128;
 const BATCH_BYTES: usize = 1 << 20;
 /// The cost of looking at a value or a slot, as an equivalent number of copied bytes.
 const VISIT_BYTES: usize = 64;
+/// The number of parts in which the indexes are copied.
+const INDEX_PARTS: usize = 1024;
+const SLOTS_PER_INDEX_PART: usize = SLOTS / INDEX_PARTS;
+
+/// Selects the same fraction of each array and tree of an index, and holds the originals until their
+/// batch ends.
+#[derive(Default)]
+pub(crate) struct IndexPart {
+    number: usize,
+    originals: Vec<Box<dyn Any>>,
+}
+
+impl IndexPart {
+    /// Returns the positions that belong to this part, in a sequence of `length` entries.
+    pub(crate) const fn range(&self, length: usize) -> Range<usize> {
+        length * self.number / INDEX_PARTS..length * (self.number + 1) / INDEX_PARTS
+    }
+
+    /// Puts `copy` in the place of `original`, which is freed later.
+    pub(crate) fn replace<T: Any>(&mut self, original: &mut T, copy: T) {
+        self.originals.push(Box::new(core::mem::replace(original, copy)));
+    }
+
+    /// Moves this part of a tree to new allocations.
+    pub(crate) fn reallocate_tree(&mut self, tree: &mut Tree) {
+        let ranks = self.range(tree.len());
+        if !ranks.is_empty() {
+            let copy = tree.copy_range(&ranks);
+            self.replace(tree, copy);
+        }
+    }
+}
+
+/// Moves one part of each search index to new allocations.
+type CopyIndexes<'c> = &'c mut dyn FnMut(&mut IndexPart);
 
 /// Returns the size class of a value.
 #[inline]
@@ -79,13 +122,21 @@ impl Defragmenter {
 
 impl Keyspace {
     /// Copies small values, in proportion to the larger ones that have replaced others since the
-    /// last call. `limit` is the memory limit in bytes. Returns the number of bytes copied.
-    pub(crate) fn defragment(&mut self, limit: u64) -> u64 {
-        self.defragmenter.observe(self.usage.bytes_by_size(), limit / GAPS_DIVISOR);
+    /// last call. `limit` is the memory limit in bytes, and `index_bytes` is the memory of the search
+    /// indexes. Returns the number of bytes copied.
+    pub(crate) fn defragment(
+        &mut self,
+        limit: u64,
+        index_bytes: u64,
+        copy_indexes: CopyIndexes<'_>,
+    ) -> u64 {
+        let mut used = *self.usage.bytes_by_size();
+        used[0] += index_bytes;
+        self.defragmenter.observe(&used, limit / GAPS_DIVISOR);
         let mut copied = 0;
         while let Some(rest) = self.defragmenter.due_bytes.checked_sub(BATCH_BYTES as u64) {
             self.defragmenter.due_bytes = rest;
-            copied += self.copy_batch() as u64;
+            copied += self.copy_batch(index_bytes as usize, copy_indexes) as u64;
         }
         if copied > 0 {
             self.defragmenter.class_max = 0;
@@ -93,10 +144,10 @@ impl Keyspace {
         copied
     }
 
-    fn copy_batch(&mut self) -> usize {
+    fn copy_batch(&mut self, index_bytes: usize, copy_indexes: CopyIndexes<'_>) -> usize {
         let Defragmenter { class_max, cursor: (db, slot, number), .. } = &mut self.defragmenter;
         let (mut old_values, mut old) = (Vec::new(), OldAllocations::default());
-        let (mut copied, mut visits) = (0, 0);
+        let (mut copied, mut visits, mut part) = (0, 0, IndexPart::default());
         while copied + visits * VISIT_BYTES < BATCH_BYTES {
             let in_use = |first| self.databases.find_from(first, |it| it.key_count() > 0);
             let Some(found) = in_use(*db).or_else(|| in_use(0)) else { break };
@@ -114,6 +165,11 @@ impl Keyspace {
                     continue;
                 }
                 copied += group.reallocate(*slot, &mut old);
+            }
+            if found == INDEXED_DB && usize::from(*slot) % SLOTS_PER_INDEX_PART == 0 {
+                part.number = usize::from(*slot) / SLOTS_PER_INDEX_PART;
+                copy_indexes(&mut part);
+                copied += index_bytes / INDEX_PARTS;
             }
             (*slot, *number) = ((*slot + 1) % SLOTS as u16, 0);
             *db += usize::from(*slot == 0);

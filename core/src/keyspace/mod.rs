@@ -39,6 +39,7 @@ use core::cell::{Cell, RefCell};
 pub use arena::GARBAGE_DIVISOR;
 pub(crate) use database::Database;
 pub(crate) use databases::{Databases, STAGING_DB, is_charged};
+pub(crate) use defrag::IndexPart;
 pub(crate) use slot_tables::slot_table_bytes;
 
 use changed_keys::ChangedKeys;

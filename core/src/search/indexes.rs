@@ -12,7 +12,7 @@ use crate::base::budget::{Budget, reserved_in_advance};
 use crate::base::cost::{SEARCH, VISIT, Work};
 use crate::base::error::Result;
 use crate::keyspace::changed_keys::{INDEXED_DB, KeyChange};
-use crate::keyspace::{Keyspace, Location};
+use crate::keyspace::{IndexPart, Keyspace, Location};
 use crate::types::value::ItemRef;
 
 /// Receives the inverse of each change, with the name of its index.
@@ -135,6 +135,11 @@ impl Indexes {
             self.all.get_mut(name).into_iter().for_each(|it| defer(it.remove_unused(is_commit)));
             !is_commit
         });
+    }
+
+    /// Moves a part of each index to new allocations. No result or charge changes.
+    pub(crate) fn reallocate(&mut self, part: &mut IndexPart) {
+        self.all.values_mut().for_each(|index| index.reallocate(part));
     }
 
     /// Gives a center to the largest vector field that needs one. This cannot be undone.

@@ -703,3 +703,30 @@ fn documents_that_one_request_adds_and_deletes_are_freed_at_once() {
     let charge = world.machine.last_charge();
     assert!(peak < 2 * charge, "{peak} bytes are allocated, and {charge} are charged");
 }
+
+#[test]
+fn index_is_defragmented_without_changing_any_result() {
+    let mut worlds = [world(), world()];
+    let mut copied = 0;
+    for number in 0..4100 {
+        let line = match number {
+            0 => "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru".to_owned(),
+            1 => CREATE.to_owned(),
+            // These keys are much smaller than their documents and their words.
+            ..4000 => {
+                format!("HSET {{d}}{number} n {number} text all,a{number},b{number},c{number}")
+            }
+            _ => format!("SET large{number} {}", "x".repeat(10_000)),
+        };
+        let [one, other] = worlds.each_mut().map(|world| {
+            world.now += 1000;
+            world.query(&line);
+            crate::eviction::evict_to_limit(world);
+            (number >= 4000).then(|| cost(world, "FT.SEARCH i all~(a3*|@n:[0~2000]) WITHSCORES"))
+        });
+        assert_eq!(one, other);
+        copied += worlds[0].machine.defragment();
+    }
+    assert!(copied > 4 << 20, "{copied} bytes");
+    assert_eq!(worlds[0].machine.digest(), worlds[1].machine.digest());
+}

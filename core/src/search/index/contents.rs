@@ -16,6 +16,7 @@ use super::versions::OldVersions;
 use super::words::{RetainedWords, Words};
 use super::{DocumentId, WordId};
 use crate::base::cost::Work;
+use crate::keyspace::IndexPart;
 use crate::search::quantizer::Quantizer;
 use crate::search::scalar::sortable_bits;
 use crate::search::schema::{FieldKind, Schema};
@@ -337,6 +338,15 @@ impl Contents {
         self.words.remove_unused(is_commit, &|id, word| {
             readers.iter().for_each(|reader| reader.keep_word(id, word));
         });
+    }
+
+    /// Moves a part of the contents to new allocations.
+    pub(super) fn reallocate(&mut self, part: &mut IndexPart) {
+        self.documents.reallocate(part, Document::deep_copy);
+        part.reallocate_tree(&mut self.keys);
+        part.reallocate_tree(&mut self.numbers);
+        self.words.reallocate(part);
+        self.codes.values_mut().for_each(|it| it.codes.reallocate(part, u8::clone));
     }
 
     /// Frees about `documents` documents, and subtracts them. Returns true when nothing is left.

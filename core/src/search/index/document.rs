@@ -20,6 +20,8 @@ const NUMBER_POSTING_BYTES: usize = 18;
 /// The temporary memory that a change needs for each word, and for each distinct word.
 const TEMPORARY_BYTES_PER_WORD: usize = 4;
 pub(super) const TEMPORARY_BYTES_PER_POSTING: usize = 48;
+/// A larger document is not defragmented, because 64 documents are copied at once.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 /// The encoding of a field whose value does not fit.
 pub(super) const INVALID_FIELD: &[u8] = &[0];
 /// The encoding of a field whose value exceeds a limit. The other fields still find the key.
@@ -141,6 +143,15 @@ impl Document {
         let mut fields: Vec<_> = self.encoded_fields().collect();
         fields[number] = content;
         Self { bytes: Self::new(self.key(), self.status(), &fields).bytes, ..*self }
+    }
+
+    /// Returns a copy in a new allocation, unless the document is large or already shared.
+    pub(super) fn deep_copy(&self) -> Self {
+        if self.bytes.len() > COPIED_BYTES_MAX || Rc::strong_count(&self.bytes) > 1 {
+            self.clone()
+        } else {
+            Self { bytes: Rc::from(&*self.bytes), ..*self }
+        }
     }
 
     pub(crate) fn key(&self) -> &[u8] {

@@ -37,7 +37,7 @@ use super::schema::Schema;
 use super::source::Source;
 use crate::base::cost::Work;
 use crate::base::error::Result;
-use crate::keyspace::Location;
+use crate::keyspace::{IndexPart, Location};
 use crate::types::FreeQueue;
 use crate::types::value::ItemRef;
 
@@ -289,6 +289,11 @@ impl Index {
     pub(super) fn remove_unused(&mut self, is_commit: bool) -> IndexCleanup {
         self.contents.borrow_mut().remove_unused_words(is_commit);
         IndexCleanup { schema: Rc::clone(&self.schema), contents: Rc::downgrade(&self.contents) }
+    }
+
+    /// Moves a part of the index to new allocations.
+    pub(super) fn reallocate(&mut self, part: &mut IndexPart) {
+        self.contents.borrow_mut().reallocate(part);
     }
 
     /// Frees about `documents` documents of a dropped index, and subtracts them from `documents`.

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use super::sparse::SparseArray;
 use super::{DocumentId, WordId};
 use crate::base::prefetch::prefetch;
+use crate::keyspace::IndexPart;
 use crate::types::packed::{put_entry, put_length, split_length};
 use crate::types::{FreeQueue, Tree};
 
@@ -269,6 +270,11 @@ impl Postings {
         }
         out.drain(..out.partition_point(|it| it.0 < first));
         last.map(|block| bound_of(block) + 1)
+    }
+
+    pub(super) fn reallocate(&mut self, part: &mut IndexPart) {
+        self.records.reallocate(part, WordRecord::clone);
+        part.reallocate_tree(&mut self.blocks);
     }
 
     /// Frees about `words` words, and subtracts them. Returns true when nothing is left.

@@ -5,6 +5,7 @@ use core::ops::Range;
 
 use roaring::RoaringBitmap;
 
+use crate::keyspace::IndexPart;
 use crate::search::quantizer::GROUP_CODES;
 
 const CHUNK_IDS: u32 = u64::BITS;
@@ -113,6 +114,19 @@ impl<T: Clone> SparseArray<T> {
         chunk.items.reserve_exact(capacity.saturating_sub(chunk.items.len()));
         chunk.items.splice(old, entry.iter().cloned());
         chunk.items.shrink_to(capacity);
+    }
+
+    /// Moves a part of the entries to new allocations. `copy` does the same for one item.
+    pub(super) fn reallocate(&mut self, part: &mut IndexPart, copy: impl Fn(&T) -> T)
+    where
+        T: 'static,
+    {
+        let range = part.range(self.chunks.len());
+        for chunk in &mut self.chunks[range] {
+            let mut items = Vec::with_capacity(chunk.items.capacity());
+            items.extend(chunk.items.iter().map(&copy));
+            part.replace(&mut chunk.items, items);
+        }
     }
 
     /// Frees about `entries` entries, and subtracts them. Returns true when nothing is left.

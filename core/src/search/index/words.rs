@@ -16,6 +16,7 @@ use super::postings::{Buffers, Postings, Word};
 use super::sparse::IdPool;
 use super::{DocumentId, WordId};
 use crate::base::xxh3::xxh3_64;
+use crate::keyspace::IndexPart;
 use crate::types::{FreeQueue, Tree};
 
 /// The size of a word's record and entry, and of the entry for its stem, without their texts.
@@ -260,6 +261,11 @@ impl Words {
         }
         scan.next = entries.next().map(Vec::from);
         scan.next.is_some()
+    }
+
+    pub(super) fn reallocate(&mut self, part: &mut IndexPart) {
+        part.reallocate_tree(&mut self.dictionary);
+        self.postings.reallocate(part);
     }
 
     /// Frees about `words` words, and subtracts them. Returns true when nothing is left.

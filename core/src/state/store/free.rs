@@ -6,7 +6,9 @@ use crate::state::State;
 impl State {
     /// Defragments the heap if there is a memory limit. Returns the number of bytes copied.
     pub(crate) fn defragment(&mut self) -> u64 {
-        self.memory_limit().map_or(0, |limit| self.replicated.keyspace.defragment(limit))
+        let Some(limit) = self.memory_limit() else { return 0 };
+        let (keyspace, indexes) = (&mut self.replicated.keyspace, &mut self.replicated.indexes);
+        keyspace.defragment(limit, indexes.used_bytes(), &mut |part| indexes.reallocate(part))
     }
 
     /// Queues all keys for freeing. The state must not be used afterwards, and must be replaced.

@@ -29,6 +29,7 @@ mod tests;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::cell::Cell;
+use core::ops::Range;
 
 pub(crate) use iter::{Iter, IterBack};
 pub(crate) use journal::Journal;
@@ -149,6 +150,26 @@ impl Node {
         }
     }
 
+    /// See [`Tree::copy_range`]. `first` is the rank of this node's first entry.
+    fn copy_range(&self, mut first: usize, ranks: &Range<usize>) -> Self {
+        match self {
+            Self::Leaf(leaf) if first < ranks.start => Self::Leaf(leaf.clone()),
+            Self::Leaf(leaf) => Self::Leaf(Leaf::from_bytes(leaf.bytes())),
+            Self::Inner(children) => {
+                let copy = |child: &Child| {
+                    let start = first;
+                    first += child.count;
+                    if start < ranks.end && ranks.start < first {
+                        Child { node: child.node.copy_range(start, ranks), ..*child }
+                    } else {
+                        child.clone()
+                    }
+                };
+                Self::Inner(children.iter().map(copy).collect())
+            }
+        }
+    }
+
     /// Returns the prefix of the first entry. The node must not be empty.
     fn prefix(&self) -> u64 {
         match self {
@@ -226,6 +247,12 @@ impl Tree {
     /// Like `clone`, but copies every node that is not shared with another tree already.
     pub(crate) fn deep_copy(&self) -> Self {
         let root = self.root.deep_copy();
+        Self { root, attachment: None, finger: Cell::new(None), ..*self }
+    }
+
+    /// Like `clone`, but copies the leaves that begin within `ranks`, and their ancestors.
+    pub(crate) fn copy_range(&self, ranks: &Range<usize>) -> Self {
+        let root = self.root.copy_range(0, ranks);
         Self { root, attachment: None, finger: Cell::new(None), ..*self }
     }
 

@@ -186,6 +186,29 @@ fn count_leaves(node: &Node) -> usize {
     }
 }
 
+fn leaf_addresses(node: &Node) -> Vec<*const u8> {
+    match node {
+        Node::Leaf(leaf) => vec![leaf.bytes().as_ptr()],
+        Node::Inner(children) => children.iter().flat_map(|it| leaf_addresses(&it.node)).collect(),
+    }
+}
+
+#[test]
+fn adjacent_ranges_copy_each_leaf_once() {
+    let (mut rng, mut tree) = (Rng::seeded(1), Tree::default());
+    let model: Model = (0..5000).map(|_| random_entry(&mut rng)).collect();
+    model.iter().for_each(|entry| tree.insert(tree.len(), entry));
+    let mut copies = vec![0; count_leaves(&tree.root)];
+    for first in (0..model.len()).step_by(70) {
+        let copy = tree.copy_range(&(first..first + 70));
+        let pairs = leaf_addresses(&tree.root).into_iter().zip(leaf_addresses(&copy.root));
+        copies.iter_mut().zip(pairs).for_each(|(it, (old, new))| *it += usize::from(old != new));
+        tree = copy;
+    }
+    assert!(copies.iter().all(|count| *count == 1));
+    assert_matches_model(&tree, &model);
+}
+
 #[test]
 fn sequential_inserts_fill_leaves() {
     for at_end in [true, false] {
