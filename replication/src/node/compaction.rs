@@ -49,6 +49,8 @@ pub(super) struct Compaction {
     snapshot_requested: bool,
     /// After a failed snapshot, the earliest tick at which to retry.
     snapshot_retry_at: u64,
+    /// After a snapshot that left the disk full, the earliest tick for another while it stays full.
+    full_disk_retry_at: u64,
     /// Compaction keeps no entry up to this index, not even for a lagging member.
     purge_index: u64,
 }
@@ -98,7 +100,9 @@ impl Compaction {
     ) {
         self.snapshot_requested |= raft.store().take_snapshot_request();
         let is_due = self.is_snapshot_due(raft, writes, repair, holds);
-        if is_due && !self.taking_snapshot && raft.ticks() >= self.snapshot_retry_at {
+        let may_retry = raft.ticks() >= self.snapshot_retry_at
+            && (raft.ticks() >= self.full_disk_retry_at || !writes.is_disk_full());
+        if is_due && !self.taking_snapshot && may_retry {
             (self.taking_snapshot, self.snapshot_requested) = (true, false);
             raft.emit(Output::TakeSnapshot);
         }
@@ -224,7 +228,7 @@ impl Compaction {
         compacted_to: u64,
     ) {
         self.taking_snapshot = false;
-        self.snapshot_retry_at =
+        self.full_disk_retry_at =
             if writes.is_disk_full() { raft.ticks() + SNAPSHOT_RETRY_TICKS } else { 0 };
         if meta.index < raft.snapshot_index() {
             // A snapshot from the leader was installed while the local snapshot was being saved, so

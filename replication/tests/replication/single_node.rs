@@ -15,7 +15,7 @@ use crate::harness::{new_voter, node_config, step_and_flush};
 /// load.
 #[test]
 fn snapshot_counts_despite_later_entries() {
-    let taken = snapshots_taken(node_config(1), 0, u64::MAX, None);
+    let taken = snapshots_taken(node_config(1), 0, u64::MAX, &[]);
     assert!((1..10).contains(&taken), "{taken} snapshots for 20,000 bytes of payloads");
 }
 
@@ -50,19 +50,33 @@ fn last_persist_number(outputs: &[Output]) -> Option<u64> {
 /// threshold is fixed or the disk is low on space.
 #[test]
 fn large_snapshots_are_taken_less_often() {
-    let fixed_count = snapshots_taken(node_config(1), 15_000, u64::MAX, None);
+    let fixed_count = snapshots_taken(node_config(1), 15_000, u64::MAX, &[]);
     assert!(fixed_count > 5, "{fixed_count}");
-    assert_eq!(snapshots_taken(growing_log_config(), 100, u64::MAX, None), fixed_count);
-    assert_eq!(snapshots_taken(growing_log_config(), 15_000, u64::MAX, None), 2);
-    assert_eq!(snapshots_taken(growing_log_config(), 15_000, 25_000, None), fixed_count);
+    assert_eq!(snapshots_taken(growing_log_config(), 100, u64::MAX, &[]), fixed_count);
+    assert_eq!(snapshots_taken(growing_log_config(), 15_000, u64::MAX, &[]), 2);
+    assert_eq!(snapshots_taken(growing_log_config(), 15_000, 25_000, &[]), fixed_count);
 }
 
 /// At startup, a node keeps every entry that follows a membership change in memory. It therefore
 /// takes an extra snapshot after the change to keep that part of the log short.
 #[test]
 fn membership_change_limits_log_growth() {
-    let taken = |join_round| snapshots_taken(growing_log_config(), 1_000_000, u64::MAX, join_round);
-    assert_eq!((taken(None), taken(Some(15))), (1, 2));
+    let taken = |events| snapshots_taken(growing_log_config(), 1_000_000, u64::MAX, events);
+    assert_eq!((taken(&[]), taken(&[(15, Event::LearnerJoins)])), (1, 2));
+}
+
+/// A snapshot that leaves the disk full delays the next one, but only while the disk stays full.
+#[test]
+fn snapshots_resume_when_the_disk_has_space_again() {
+    let taken = |events| snapshots_taken(node_config(1), 100, u64::MAX, events);
+    assert_eq!(taken(&[(2, Event::DiskFull(true))]), 1);
+    assert!(taken(&[(2, Event::DiskFull(true)), (10, Event::DiskFull(false))]) > 4);
+}
+
+#[derive(PartialEq)]
+enum Event {
+    LearnerJoins,
+    DiskFull(bool),
 }
 
 fn growing_log_config() -> NodeConfig {
@@ -70,18 +84,22 @@ fn growing_log_config() -> NodeConfig {
 }
 
 /// Writes about 20,000 bytes of log in 40 rounds and returns the number of snapshots that the node
-/// starts. Each snapshot is `bytes` long, and the disk has `free_bytes` free. If `join_round` is
-/// set, a learner joins in that round.
+/// starts. Each snapshot is `bytes` long, and the disk has `free_bytes` free. Each of `events`
+/// happens at the start of its round.
 fn snapshots_taken(
     config: NodeConfig,
     bytes: u64,
     free_bytes: u64,
-    join_round: Option<u64>,
+    events: &[(u64, Event)],
 ) -> usize {
     let mut node = new_voter(config, &[1]);
     let (mut applied, mut started, mut saved) = (0, 0, Vec::new());
     for round in 0..40 {
-        if join_round == Some(round) {
+        let event = events.iter().find(|it| it.0 == round).map(|it| &it.1);
+        if let Some(Event::DiskFull(is_full)) = event {
+            node.step(Duration::from_secs(1), 0, Input::NoSpace(*is_full));
+        }
+        if event == Some(&Event::LearnerJoins) {
             let info = MemberEntry {
                 storage_id: 2,
                 host: "two".to_owned(),
