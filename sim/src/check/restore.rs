@@ -47,9 +47,14 @@ pub fn check_undo(
     }
     let (mut expected, actual) = (contents(before_flush, now_ms), contents(after_undo, now_ms));
     expected.retain(|key, _| !before_flush.is_lock_like(0, key));
-    let missing = expected.keys().filter(|key| !actual.contains_key(*key)).count() as u64;
-    if missing > left_out + evicted {
-        let text = format!("{missing} keys are missing, but the undo has reported {left_out}");
+    let missing = expected.keys().filter(|key| !actual.contains_key(*key));
+    let missing: Vec<_> = missing.map(|key| readable(key)).collect();
+    // The entry with the flush can begin with evictions, which `before_flush` does not include.
+    let evicted_at_flush =
+        before_undo.statistics().evicted_keys - before_flush.statistics().evicted_keys;
+    if missing.len() as u64 > left_out + evicted + evicted_at_flush {
+        let names = missing.join(", ");
+        let text = format!("the undo has reported {left_out} keys, but these are missing: {names}");
         return Some(Violation::new("undo", text));
     }
     // The undo may have left room that is too small for the next key (known problem `full-undo`).

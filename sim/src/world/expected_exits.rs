@@ -44,6 +44,9 @@ pub(super) struct DiskDamage {
     pub(super) wiped: bool,
     /// The disk was restored from a backup.
     pub(super) restored: bool,
+    /// That backup was made before the node's first start had written the file `origin`, so it
+    /// cannot be told from one that was only partly unpacked.
+    pub(super) lacks_origin: bool,
 }
 
 impl DiskDamage {
@@ -53,6 +56,7 @@ impl DiskDamage {
         let contains_any = |known: &[&str]| known.iter().any(|known| message.contains(known));
         self.corrupted && contains_any(&CORRUPTION_MESSAGES)
             || self.restored && contains_any(&RESTORED_DISK_MESSAGES)
+            || self.lacks_origin && contains_any(&["a backup was only partly unpacked"])
             || (self.wiped || self.restored) && lacks_reserve && contains_any(&[DISK_FULL_MESSAGE])
     }
 }

@@ -305,7 +305,9 @@ impl World<'_> {
             if is_current {
                 self.damaged.remove(&id);
             } else {
-                self.damaged.entry(id).or_default().restored = true;
+                let damage = self.damaged.entry(id).or_default();
+                damage.restored = true;
+                damage.lacks_origin = image.lock().files().iter().all(|it| it.0 != "origin");
             }
             self.recorder.observations_of(id).borrow_mut().forget_node(id);
             self.poisons.borrow_mut().lose_record(id);
