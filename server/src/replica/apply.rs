@@ -425,6 +425,7 @@ impl Sink for ClientSink<'_, '_> {
         if !self.publishes.is_idle() {
             let ApplyContext { env, clients, activity, .. } = &mut self.cx;
             self.publishes.run(&mut Publisher {
+                early_messages: self.early_messages,
                 machine,
                 node: self.origin.node,
                 env,

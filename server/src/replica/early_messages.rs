@@ -1,8 +1,8 @@
 //! Delivers the messages that this node applies between reading a SUBSCRIBE and confirming it.
 //!
-//! Many clients publish without waiting for the confirmation. In a cluster, a PUBLISH on another
-//! node often reaches the log first. Such an *early* message is held, and sent after the
-//! confirmation. The client's other messages wait behind it, so that they stay in log order.
+//! Many clients publish, or read a result, without waiting for the confirmation. A PUBLISH on
+//! another node or in a transaction can reach the log first. Such an *early* message is held, and
+//! sent after the confirmation. The client's other messages wait behind it, to keep their order.
 //!
 //! Memory and matching work are limited. At a limit, all early messages are dropped, so that each
 //! subscription starts later but has no gap.

@@ -21,6 +21,7 @@ use steadfast_core::state::pubsub::{Subscriber, SubscriptionKind};
 use steadfast_core::txn::Handler;
 
 use super::Replica;
+use super::early_messages::EarlyMessages;
 use crate::client::{Client, Clients, ReplySlot, ReplyTo, WaitingRead};
 use crate::env::Env;
 use crate::frontend::Frontend;
@@ -107,17 +108,23 @@ pub(super) struct Publisher<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a Clients,
     pub(super) activity: &'a mut Activity,
+    pub(super) early_messages: &'a mut EarlyMessages,
 }
 
 impl<'a> Publisher<'a> {
-    fn new(machine: &'a State, node: u64, front: &'a mut Frontend) -> Self {
+    fn new(
+        machine: &'a State,
+        node: u64,
+        early_messages: &'a mut EarlyMessages,
+        front: &'a mut Frontend,
+    ) -> Self {
         let Frontend { env, clients, stats, .. } = front;
-        Self { machine, node, env, clients, activity: &mut stats.activity }
+        Self { machine, node, env, clients, activity: &mut stats.activity, early_messages }
     }
 
     /// Passes the command's reply to `reply`, and then sends its message.
     fn publish(
-        &self,
+        &mut self,
         spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
         now: Duration,
@@ -129,7 +136,7 @@ impl<'a> Publisher<'a> {
 
     /// Passes the number of receivers to `reply`, and then sends a message to this node's subscribers.
     fn send(
-        &self,
+        &mut self,
         is_shard: bool,
         (channel, payload): (&[u8], &[u8]),
         now: Duration,
@@ -146,7 +153,9 @@ impl<'a> Publisher<'a> {
         reply(Reply::Int(receivers as i64));
         let mut send = message_sender(self.env, self.clients, now);
         for (message, subscribers) in &routes {
-            subscribers.iter().filter(is_connected).for_each(|it| send(it.client, message));
+            for subscriber in subscribers.iter().filter(is_connected) {
+                self.early_messages.deliver(subscriber.client, message, &mut send);
+            }
         }
     }
 
@@ -187,6 +196,10 @@ impl<'a> Publisher<'a> {
 }
 
 impl Replica {
+    fn publisher<'a>(&'a mut self, front: &'a mut Frontend) -> Publisher<'a> {
+        Publisher::new(&self.machine, self.node_id(), &mut self.early_messages, front)
+    }
+
     /// Returns whether all subscribers are on this node.
     #[inline]
     fn publishes_locally(&self) -> bool {
@@ -195,18 +208,13 @@ impl Replica {
 
     /// Sends a message that was published on another shard to this node's subscribers.
     pub(crate) fn deliver_from_other_shard(
-        &self,
+        &mut self,
         front: &mut Frontend,
         channel: &[u8],
         payload: &[u8],
     ) {
         let now = front.env.now();
-        Publisher::new(&self.machine, self.node_id(), front).send(
-            false,
-            (channel, payload),
-            now,
-            drop,
-        );
+        self.publisher(front).send(false, (channel, payload), now, drop);
     }
 
     /// Returns whether a command publishes a message and needs no log entry, unless it is in a
@@ -242,8 +250,7 @@ impl Replica {
             front.stats.activity.restart_timer_if_stale(&front.env);
             let now = front.stats.activity.began();
             let reply = |reply| client.replies.borrow_mut().reply(protocol, &reply);
-            return Publisher::new(&self.machine, self.node_id(), front)
-                .publish(spec, argv, now, reply);
+            return self.publisher(front).publish(spec, argv, now, reply);
         }
         front.stats.activity.leave_untimed(); // the command is timed when it runs
         let waiting = WaitingRead { index: subscription.is_none().then_some(0), ..copy() };
@@ -288,10 +295,10 @@ impl Replica {
     }
 
     /// Runs the PUBLISH commands at the head of a client's reply queue. Returns false if none can run.
-    pub(crate) fn run_publishes(&self, front: &mut Frontend, client: &Rc<Client>) -> bool {
+    pub(crate) fn run_publishes(&mut self, front: &mut Frontend, client: &Rc<Client>) -> bool {
         let can_run = client.replies.borrow().has_publish_at_head();
         if can_run {
-            Publisher::new(&self.machine, self.node_id(), front).run_waiting(client);
+            self.publisher(front).run_waiting(client);
         }
         can_run
     }
@@ -299,7 +306,8 @@ impl Replica {
     /// Runs the PUBLISH commands that were waiting for a subscription which has ended outside an
     /// entry, for example by timing out.
     pub(crate) fn release_publishes(&mut self, front: &mut Frontend) {
-        let mut publisher = Publisher::new(&self.machine, self.node_id(), front);
+        let mut publisher =
+            Publisher::new(&self.machine, self.node_id(), &mut self.early_messages, front);
         self.publishes.run(&mut publisher);
     }
 
@@ -311,8 +319,7 @@ impl Replica {
         spec: &CommandSpec<Handler>,
         argv: &[&[u8]],
     ) {
-        // On a single node, PUBLISH waits for the subscription instead.
-        if !spec.flags.contains(Flags::SUBSCRIBES) || self.publishes_locally() {
+        if !spec.flags.contains(Flags::SUBSCRIBES) {
             return;
         }
         let kind = if spec.flags.contains(Flags::CHANNEL_PATTERNS) {

@@ -118,6 +118,30 @@ fn publish_waits_only_for_the_sync_of_a_subscription_to_its_channel() {
     );
 }
 
+/// Celery subscribes to a result, and reads its key without waiting for the confirmation.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn subscriber_that_misses_a_write_gets_its_message() {
+    let faults = Faults::new();
+    let node = faults.start("data", &[]);
+    let (mut worker, mut subscriber, mut other) = (node.client(), node.client(), node.client());
+    assert_eq!(query(&mut subscriber, "SUBSCRIBE a"), "[subscribe a 1]");
+    for line in ["MULTI", "SET result 1", "PUBLISH result 1", "PUBLISH a 2"] {
+        query(&mut worker, line);
+    }
+    faults.begin("syncs-hang");
+    worker.send_raw(b"EXEC\r\nPUBLISH a 3\r\n").expect("send request");
+    faults.wait_until_hanging();
+    subscriber.send_raw(b"PING\r\nSUBSCRIBE result\r\n").expect("send request");
+    next_reply(&mut subscriber);
+    assert_eq!(query(&mut other, "EXISTS result"), "0");
+    faults.end("syncs-hang");
+    assert_eq!(
+        [(); 4].map(|()| next_reply(&mut subscriber)),
+        ["[subscribe result 2]", "[message result 1]", "[message a 2]", "[message a 3]"]
+    );
+}
+
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn member_waits_for_its_own_name_and_can_be_stopped_meanwhile() {
