@@ -177,10 +177,8 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
     if status.disk_full() {
-        if !matches!(
-            progress.unavailability,
-            Some(Unavailability::DiskFull | Unavailability::DiskStalled)
-        ) {
+        let reason = progress.unavailability;
+        if !matches!(reason, Some(Unavailability::DiskFull | Unavailability::DiskStalled)) {
             warn("disk-full", "the disk is full, so writes are refused. Free some disk space");
         }
     } else if progress.lacks_disk_space {

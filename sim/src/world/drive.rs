@@ -112,7 +112,8 @@ impl World<'_> {
         let Some(leader) = persistence.leaders.last() else { return };
         let observations = &mut *group.observations.borrow_mut();
         // A node with a restored disk may not know yet that it is no longer the only voter.
-        let is_restored = |id| self.damaged.get(&id).is_some_and(|damage| damage.restored);
+        let is_restored =
+            |id| self.damaged.get(&id).is_some_and(|damage| damage.restored.is_some());
         let nodes = self.nodes[group.indexes()].iter();
         for node in nodes.filter(|it| it.down_until.is_none() && !is_restored(it.id)) {
             let Some(status) = observations.statuses.get(&node.id).and_then(Weak::upgrade) else {

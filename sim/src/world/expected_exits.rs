@@ -43,10 +43,16 @@ pub(super) struct DiskDamage {
     /// The disk was replaced with an empty one.
     pub(super) wiped: bool,
     /// The disk was restored from a backup.
-    pub(super) restored: bool,
-    /// That backup was made before the node's first start had written the file `origin`, so it
+    pub(super) restored: Option<RestoredBackup>,
+}
+
+/// The kind of backup from which a disk was restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RestoredBackup {
+    Complete,
+    /// The backup was made before the node's first start had written the file `origin`, so it
     /// cannot be told from one that was only partly unpacked.
-    pub(super) lacks_origin: bool,
+    WithoutOrigin,
 }
 
 impl DiskDamage {
@@ -54,10 +60,12 @@ impl DiskDamage {
     /// `lacks_reserve` is set if the disk has no space reserved for startup.
     fn explains_exit(self, message: &str, lacks_reserve: bool) -> bool {
         let contains_any = |known: &[&str]| known.iter().any(|known| message.contains(known));
+        let is_restored = self.restored.is_some();
         self.corrupted && contains_any(&CORRUPTION_MESSAGES)
-            || self.restored && contains_any(&RESTORED_DISK_MESSAGES)
-            || self.lacks_origin && contains_any(&["a backup was only partly unpacked"])
-            || (self.wiped || self.restored) && lacks_reserve && contains_any(&[DISK_FULL_MESSAGE])
+            || is_restored && contains_any(&RESTORED_DISK_MESSAGES)
+            || self.restored == Some(RestoredBackup::WithoutOrigin)
+                && contains_any(&["a backup was only partly unpacked"])
+            || (self.wiped || is_restored) && lacks_reserve && contains_any(&[DISK_FULL_MESSAGE])
     }
 }
 
@@ -117,7 +125,8 @@ mod tests {
     #[test]
     fn damage_explains_only_matching_exit_messages() {
         let corrupted = DiskDamage { corrupted: true, ..DiskDamage::default() };
-        let replaced = DiskDamage { restored: true, ..DiskDamage::default() };
+        let replaced =
+            DiskDamage { restored: Some(RestoredBackup::Complete), ..DiskDamage::default() };
         let message = "the disk of the data directory is full: write disk/meta: no";
         for (damage, lacks_reserve, expected) in
             [(replaced, true, true), (replaced, false, false), (corrupted, true, false)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::World;
 use super::active_faults::{ActiveFault, FaultEffect};
 use super::build::CLIENTS;
+use super::expected_exits::RestoredBackup;
 use super::stops::StopKind;
 use crate::plan::{
     CutDirection, CutFrom, DiskError, Fault, InjectedBug, PlannedFault, PlannedMemberChange,
@@ -305,9 +306,12 @@ impl World<'_> {
             if is_current {
                 self.damaged.remove(&id);
             } else {
-                let damage = self.damaged.entry(id).or_default();
-                damage.restored = true;
-                damage.lacks_origin = image.lock().files().iter().all(|it| it.0 != "origin");
+                let has_origin = image.lock().files().iter().any(|it| it.0 == "origin");
+                self.damaged.entry(id).or_default().restored = Some(if has_origin {
+                    RestoredBackup::Complete
+                } else {
+                    RestoredBackup::WithoutOrigin
+                });
             }
             self.recorder.observations_of(id).borrow_mut().forget_node(id);
             self.poisons.borrow_mut().lose_record(id);

@@ -255,7 +255,7 @@ impl World<'_> {
     fn can_repair_damage(&self, group: &Group) -> bool {
         let has_secret = !build::configured_secret(&self.plan.header).is_empty();
         let mut damaged = self.damaged.range(group.ids.clone());
-        let is_permanent = damaged.any(|(_, it)| it.restored || it.wiped && !has_secret);
+        let is_permanent = damaged.any(|(_, it)| it.restored.is_some() || it.wiped && !has_secret);
         let voters = self.members.range(group.ids.clone()).count();
         voters > 2 && group.plan.header.abandoned.is_empty() && !is_permanent
     }
