@@ -111,7 +111,9 @@ impl GoldenRunner {
 
     /// Applies one request from `client` on both machines.
     fn apply(&mut self, client: u64, batch: &[u8]) -> Resp2Reply {
-        let proposal = self.world.proposal(batch);
+        let is_closed = self.world.machine.suspended_clients(NODE).contains(&client);
+        assert!(!is_closed, "a node closes a connection whose script has exhausted its budget");
+        let proposal = self.world.pipelined_proposal(batch);
         let sink = self.entry(&proposal);
         if let Some(request_id) = sink.blocked {
             self.waiting.insert(request_id, client);

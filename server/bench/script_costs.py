@@ -56,7 +56,12 @@ class Subject:
             self._node.kill()
             self._start()
             raise Failure(problem)
-        return reply if isinstance(reply, str) else "an array", cpu_seconds(self._node) - before
+        seconds = cpu_seconds(self._node) - before
+        if isinstance(reply, str) and reply.startswith("-"):  # the node closes the connection of a stopped script
+            self._client.socket.close()
+            self._client = Client(self._node.port)
+            self._client.socket.settimeout(self._options.timeout)
+        return reply if isinstance(reply, str) else "an array", seconds
 
     def instructions_of(self, code):
         """Returns the charge of some code, and its CPU seconds. `os.clock` counts charged instructions."""

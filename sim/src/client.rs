@@ -214,7 +214,7 @@ impl Client {
         }
         self.trace_outcomes(requests, &outcomes);
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
-        if is_known {
+        if is_known && !outcomes.iter().any(Outcome::is_stopped_script) {
             self.connection = Some(connection);
         }
         outcomes

@@ -13,7 +13,7 @@ use crate::commands::TABLE;
 use crate::entry::{EntryError, Op, Request};
 use crate::state::departures::Departures;
 use crate::state::expire::expire_due;
-use crate::state::tables::suspended_clients::resume_scripts_of_node;
+use crate::state::tables::suspended_clients::end_suspensions;
 use crate::state::{State, load};
 
 impl Executor<'_> {
@@ -101,7 +101,7 @@ fn bootstrap(
 /// permanently.
 fn register(state: &mut State, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
     if state.gateways_mut().register(node, incarnation, announced) {
-        resume_scripts_of_node(state, node);
+        end_suspensions(state, node, None);
         state.raise_revision_to_log_time();
         load::interrupt(state, node, None);
         cancel_waiters(state, node, sink);
@@ -122,6 +122,7 @@ fn retire(state: &mut State, node: u64, incarnation: u64, sink: &mut dyn Sink) {
     if !state.expire_session(node, incarnation) {
         return;
     }
+    end_suspensions(state, node, None);
     cancel_waiters(state, node, sink);
     let subscribers = state.unsubscribe_node(node);
     if sink.is_local_gateway(node, incarnation) {

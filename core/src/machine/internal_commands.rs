@@ -6,7 +6,7 @@
 //!   CONFIG SET of replicated settings, changes to ACL users, FENCEFLOOR, RAFT PURGE, and CLIENT
 //!   UNBLOCK inside a transaction. Outside a transaction, CLIENT UNBLOCK has its own request type.
 //! * Commands that nodes generate themselves: EVICT, MAKEROOM, USED, REMOVED, CONFIGURE,
-//!   RESUMESCRIPTS, SHARD (`shard/mod.rs`) and `CLIENT KILL user`.
+//!   SHARD (`shard/mod.rs`) and `CLIENT KILL user`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,7 +17,6 @@ use super::admission::AbortReason;
 use super::blocking::{end_remote_waiters, end_waiter, waiters_of};
 use super::eviction::{apply_make_room, clear_capacity, evict, merge_read_reports};
 use super::request::execute;
-use super::script_suspension::RESUME_SCRIPTS;
 use super::shard::{self, SHARD};
 use super::start_config::{CONFIGURE, StartConfig, apply_start_config, parse_start_config};
 use super::{Executor, Invocation, Sink};
@@ -163,7 +162,6 @@ impl Executor<'_> {
             }
             [EVICT, pairs @ ..] => evict(self.state, db, pairs, self.sink),
             [MAKE_ROOM, bytes] => apply_make_room(self.state, source.node, bytes),
-            [RESUME_SCRIPTS, clients @ ..] => self.resume_scripts(source.node, clients),
             [REMOVED, node] => clear_capacity(self.state, node),
             [b"FENCEFLOOR", token] => {
                 self.state.raise_revision(parse_int(token).map_or(0, i64::unsigned_abs));

@@ -15,7 +15,7 @@ use crate::state::pubsub::Subscriber;
 use crate::state::scrub::Corruption;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::sort_for_return;
-use crate::state::tables::suspended_clients::resume_scripts_of_node;
+use crate::state::tables::suspended_clients::end_suspensions;
 use crate::txn::{Sandbox, Txn};
 
 impl StateMachine {
@@ -125,7 +125,7 @@ impl StateMachine {
         self.return_all_jobs(sink);
         for node in self.state.gateways_mut().clear() {
             load::interrupt(&mut self.state, node, None);
-            resume_scripts_of_node(&mut self.state, node);
+            end_suspensions(&mut self.state, node, None);
             cancel_waiters(&mut self.state, node, sink);
             self.state.unsubscribe_node(node);
         }

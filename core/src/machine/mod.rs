@@ -45,7 +45,6 @@ pub use reads::SearchOutcome;
 pub use reports::ExecutedCommand;
 pub use request_memory::{RequestMemory, may_fit, request_bytes_min};
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
@@ -144,6 +143,11 @@ pub trait Sink {
     fn user_disconnected(&mut self, _name: Vec<u8>) {}
     /// Called when the scripts of a local client are suspended (see [`script_suspension`]).
     fn scripts_suspended(&mut self, _client: u64) {}
+    /// Returns whether a logged script that only this node runs may start. It may not if its client
+    /// is gone, or after [`Self::scripts_suspended`].
+    fn may_run_local_script(&self, _client: u64) -> bool {
+        true
+    }
     /// Called when a client of any gateway runs `ACL LOAD`, or may have run it on another shard.
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal
@@ -256,8 +260,6 @@ pub struct StateMachine {
     /// The highest semantics level that this release supports.
     supported_level: u32,
     memory: LocalMemory,
-    /// Each `(node, client)` for which the logged scripts that only this node runs are suspended.
-    suspended_readers: BTreeSet<(u64, u64)>,
     /// The requests that were skipped since the last [`Op::Cancel`].
     skipped_requests: u64,
     /// Set if an entry failed after it was partly applied.
@@ -270,7 +272,6 @@ pub struct StateMachine {
 struct Executor<'a> {
     state: &'a mut State,
     memory: &'a mut LocalMemory,
-    suspended_readers: &'a mut BTreeSet<(u64, u64)>,
     skipped_requests: &'a mut u64,
     sandbox: &'a mut dyn Sandbox,
     sink: &'a mut dyn Sink,
@@ -302,7 +303,6 @@ impl From<State> for StateMachine {
             state,
             supported_level: SEMANTICS_LEVEL,
             memory: LocalMemory::unlimited(),
-            suspended_readers: BTreeSet::new(),
             skipped_requests: 0,
             failed: None,
             scrub: Scrub::default(),
@@ -343,11 +343,10 @@ impl StateMachine {
         let (stamp, ops) = entry::decode_entry(payload)?;
         // The decoded requests of a full entry take about a megabyte, which no budget counts.
         let ops: Vec<_> = ops.map(|op| self.check_op(op?)).collect::<Result<_, _>>()?;
-        let Self { state, memory, suspended_readers, skipped_requests, .. } = self;
+        let Self { state, memory, skipped_requests, .. } = self;
         let executor = Executor {
             state,
             memory,
-            suspended_readers,
             skipped_requests,
             sandbox,
             sink,

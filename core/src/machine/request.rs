@@ -25,7 +25,7 @@ use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::jobs::cancel_delivery;
 use crate::state::tables::sessions::result_of;
-use crate::state::tables::suspended_clients::has_suspended_scripts;
+use crate::state::tables::suspended_clients::{end_suspensions, has_suspended_scripts};
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
 use crate::state::{State, load};
@@ -144,6 +144,7 @@ impl Executor<'_> {
                     cancel_delivery(self.state, Subscriber { node: context.source.node, client });
                 }
                 if mode.is_disconnect() {
+                    end_suspensions(self.state, context.source.node, Some(client));
                     load::interrupt(self.state, context.source.node, Some(client));
                     return_jobs_of(self.state, context.source.node, Some(client), self.sink);
                 }

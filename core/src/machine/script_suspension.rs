@@ -1,6 +1,7 @@
 //! Keeps a pipeline from multiplying the script limit. Once a script has exhausted its work budget,
-//! the scripts of its connection are *suspended*: they fail without running. The gateway logs
-//! [`RESUME_SCRIPTS`] after the last request that the connection had in flight.
+//! the scripts of its connection are *suspended*: they fail without running. The gateway sends the
+//! outstanding replies and closes the connection. The suspension ends when the log records that the
+//! client or its node is gone.
 
 use alloc::vec::Vec;
 
@@ -9,25 +10,20 @@ use super::script_reads::{ScriptRead, execute_local_script};
 use super::{Executor, Sink, StateMachine};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::commands::TABLE;
 use crate::entry::{Call, INTERNAL_CLIENT, Principal, Request};
 use crate::spec::{Flags, Keys};
 use crate::state::State;
 use crate::state::tables::TableId;
-use crate::state::tables::suspended_clients::{resume_scripts, suspend_scripts, suspended_clients};
+use crate::state::tables::suspended_clients::{suspend_scripts, suspended_clients};
 use crate::state::waiters::RequestSource;
 use crate::txn::Handler;
-
-/// `RESUMESCRIPTS client [client ...]`: the internal command with which a gateway ends the
-/// suspension of its clients.
-pub const RESUME_SCRIPTS: &[u8] = b"RESUMESCRIPTS";
 
 /// The reply to a script of a connection whose scripts are suspended.
 pub const SCRIPT_NOT_RUN: ReplyError = ReplyError::from_static(
     "ERR the script was not run, because an earlier script in its pipeline exceeded its work limit; \
-     it was not applied. Fix the earlier script, and send this one again",
+     it was not applied. Fix the earlier script, and send this one on a new connection",
 );
 
 /// Returns whether a call runs or compiles Lua code.
@@ -56,15 +52,6 @@ pub(super) fn reject_scripts(request: &Request<'_>) -> Option<ReplyError> {
 }
 
 impl Executor<'_> {
-    /// Applies [`RESUME_SCRIPTS`] from `node`.
-    pub(super) fn resume_scripts(&mut self, node: u64, clients: &[&[u8]]) -> Reply<'static> {
-        for client in clients.iter().filter_map(|id| parse_int(id)).map(i64::unsigned_abs) {
-            resume_scripts(self.state, node, client);
-            self.suspended_readers.remove(&(node, client));
-        }
-        Reply::status("RESUMED")
-    }
-
     /// Runs a logged script that only its client's node runs. Other replicas do not learn whether
     /// such a script exhausts its budget, so it suspends only scripts of the same kind.
     pub(super) fn execute_logged_local_script(
@@ -72,15 +59,15 @@ impl Executor<'_> {
         read: &ScriptRead<'_>,
         earlier_bytes: u64,
     ) -> Result<Reply<'static>> {
-        let reader = (read.caller.node, read.caller.client);
-        if self.suspended_readers.contains(&reader) {
+        if !self.sink.may_run_local_script(read.caller.client) {
             return Err(SCRIPT_NOT_RUN);
         }
         let replicated = core::mem::take(&mut self.state.request.is_script_exhausted);
         let reply =
             execute_local_script(self.state, self.memory, read, earlier_bytes, self.sandbox);
-        if core::mem::replace(&mut self.state.request.is_script_exhausted, replicated) {
-            self.suspended_readers.insert(reader);
+        if core::mem::replace(&mut self.state.request.is_script_exhausted, replicated)
+            && read.caller.client != INTERNAL_CLIENT
+        {
             self.sink.scripts_suspended(read.caller.client);
         }
         reply
@@ -92,14 +79,11 @@ impl StateMachine {
     #[inline]
     pub fn has_suspended_clients(&self) -> bool {
         !self.state.tables.get(TableId::SuspendedClients).is_empty()
-            || !self.suspended_readers.is_empty()
     }
 
-    /// Returns the ids of the clients for which `node` has yet to log [`RESUME_SCRIPTS`].
+    /// Returns the ids of the clients of `node` whose scripts are suspended.
     pub fn suspended_clients(&self, node: u64) -> Vec<u64> {
-        let mut clients = suspended_clients(&self.state, node);
-        clients.extend(self.suspended_readers.range((node, 0)..=(node, u64::MAX)).map(|it| it.1));
-        clients
+        suspended_clients(&self.state, node)
     }
 }
 

@@ -1,6 +1,6 @@
 //! After a script has exhausted its budget, the scripts that its connection has in flight fail.
 
-use steadfast_core::entry::encode_register;
+use steadfast_core::entry::{encode_register, encode_retire};
 
 use crate::two_gateways::{OTHER_NODE, TwoGateways, code, local, remote};
 
@@ -40,8 +40,8 @@ fn every_kind_of_script_suspends_every_other_kind() {
         assert_eq!(cluster.ask(local(1), "SET n 0"), "Ok");
         cluster.send(remote(1), COUNT);
         assert_eq!(cluster.ask(local(2), COUNT), ":2");
-        cluster.query("RESUMESCRIPTS 1");
-        assert_eq!(cluster.ask(local(1), COUNT), ":3");
+        cluster.disconnect(local(1));
+        assert!(!cluster.world.machine.has_suspended_clients());
     }
 }
 
@@ -59,14 +59,17 @@ fn transactions_and_once_requests_are_covered() {
 }
 
 #[test]
-fn an_ordinary_error_suspends_nothing_and_a_restart_ends_a_suspension() {
-    let mut cluster = start();
-    cluster.send(remote(1), "EVAL error('x') 0");
-    cluster.send(remote(2), ENDLESS);
-    cluster.query("RESUMESCRIPTS 2"); // a client of another node
-    assert_eq!(cluster.world.machine.suspended_clients(OTHER_NODE), [2]);
-    cluster.entry(encode_register(OTHER_NODE, 2, ""));
-    assert!(!cluster.world.machine.has_suspended_clients());
+fn an_ordinary_error_suspends_nothing_and_the_end_of_a_node_ends_a_suspension() {
+    for end in [encode_register(OTHER_NODE, 2, ""), encode_retire(OTHER_NODE, 1)] {
+        let mut cluster = start();
+        cluster.send(remote(1), "EVAL error('x') 0");
+        cluster.send(remote(2), ENDLESS);
+        cluster.disconnect(local(2));
+        cluster.disconnect(remote(3));
+        assert_eq!(cluster.world.machine.suspended_clients(OTHER_NODE), [2]);
+        cluster.entry(end);
+        assert!(!cluster.world.machine.has_suspended_clients());
+    }
 }
 
 #[test]

@@ -11,8 +11,9 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
-    BatchPart, SEMANTICS_LEVEL, WatchedKey, encode_bootstrap, encode_entry, encode_level,
-    encode_proposal, encode_register, push_command, push_transaction,
+    BatchPart, INTERNAL_CLIENT, Request, RequestBody, SEMANTICS_LEVEL, UnblockMode, WatchedKey,
+    encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register, push_command,
+    push_transaction, push_unblock,
 };
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
@@ -136,6 +137,8 @@ impl Sandbox for TestSandbox {
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
 pub struct Recorded {
     pub muted: bool,
+    /// Set during a request with which [`World::proposal`] ends a connection.
+    pub is_reconnecting: bool,
     pub outcomes: Vec<(u64, u32, String)>,
     pub applied_proposals: Vec<u64>,
     /// Delivered messages, as `(client, message, number of outcomes recorded before it)`.
@@ -163,8 +166,14 @@ impl Sink for Recorded {
         node == NODE && !self.muted
     }
 
+    fn set_current_request(&mut self, request: Option<&Request<'_>>) {
+        self.is_reconnecting = request.is_some_and(|it| {
+            it.client == INTERNAL_CLIENT && matches!(it.body, RequestBody::Unblock { .. })
+        });
+    }
+
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
-        if outcome != Outcome::Reply(Reply::status("RESUMED")) {
+        if !self.is_reconnecting {
             self.outcomes.push((sequence, position, format_outcome(&outcome)));
         }
     }
@@ -367,18 +376,19 @@ impl World {
     }
 
     /// Encodes a complete batch as the next proposal, for clients that have read all earlier replies.
-    /// If their scripts are suspended, a proposal that resumes them comes first.
+    /// A client whose scripts are suspended reconnects first, and keeps its id.
     pub fn proposal(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut ops = Vec::new();
         for client in self.machine.suspended_clients(NODE) {
-            let resume = batch(0, &[split_args(&format!("RESUMESCRIPTS {client}"))]);
-            ops.extend(self.pipelined_proposal(&resume));
+            let mut close = Vec::new();
+            push_unblock(&mut close, INTERNAL_CLIENT, NO_LIMIT, client, UnblockMode::Disconnected);
+            ops.extend(self.pipelined_proposal(&close));
         }
         ops.extend(self.pipelined_proposal(bytes));
         ops
     }
 
-    /// Encodes a complete batch as the next proposal, without resuming any client's scripts.
+    /// Encodes a complete batch as the next proposal, without reconnecting any client.
     pub fn pipelined_proposal(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.sequence += 1;
         encode_proposal(NODE, 1, self.sequence, BatchPart::Whole, bytes)

@@ -71,9 +71,7 @@ pub(crate) struct Client {
     last_write: Cell<u64>,
     /// The bytes of unprocessed input, and the free capacity of the input buffer.
     input: Cell<(usize, usize)>,
-    /// Scripts whose reply slot has a lower ticket are rejected (`replica/blocked.rs`).
-    /// `u64::MAX` until the node has read the end of the pipeline.
-    scripts_suspended_until: Cell<u64>,
+    has_suspended_scripts: Cell<bool>,
     may_run_load: Cell<bool>,
     is_subscriber: Cell<bool>,
     has_input_ended: Cell<bool>,
@@ -95,7 +93,7 @@ impl Client {
             quota: Cell::new(ProposalQuota::None),
             last_write: Cell::new(0),
             input: Cell::new((0, 0)),
-            scripts_suspended_until: Cell::new(0),
+            has_suspended_scripts: Cell::new(false),
             may_run_load: Cell::new(false),
             is_subscriber: Cell::new(false),
             has_input_ended: Cell::new(false),
@@ -247,28 +245,19 @@ impl Client {
         self.may_run_load.get()
     }
 
-    /// Rejects the read-only scripts that the client has in flight.
+    /// Rejects the read-only scripts that the client has in flight, and closes the connection once it
+    /// has its outstanding replies.
     pub(crate) fn suspend_scripts(&self) {
-        self.scripts_suspended_until.set(u64::MAX);
-        self.replies.borrow_mut().wake();
+        self.has_suspended_scripts.set(true);
+        let mut replies = self.replies.borrow_mut();
+        replies.close_after_replies();
+        replies.wake();
     }
 
-    /// Allows the scripts that the client sends from now on.
-    pub(crate) fn resume_scripts(&self) {
-        self.scripts_suspended_until.set(self.replies.borrow().next_ticket());
-    }
-
-    /// Returns true between [`Self::suspend_scripts`] and [`Self::resume_scripts`].
+    /// Returns true after [`Self::suspend_scripts`].
     #[inline]
     pub(crate) fn has_suspended_scripts(&self) -> bool {
-        self.scripts_suspended_until.get() == u64::MAX
-    }
-
-    /// Returns true if the read at the head of the reply queue was in flight when the client's
-    /// scripts were suspended.
-    pub(crate) fn is_head_suspended(&self) -> bool {
-        let ticket = self.replies.borrow().head_read_ticket();
-        ticket.is_some_and(|ticket| ticket < self.scripts_suspended_until.get())
+        self.has_suspended_scripts.get()
     }
 
     /// Wakes a parked connection, and lets it add requests to a full queue until

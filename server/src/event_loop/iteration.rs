@@ -117,9 +117,6 @@ impl EventLoop {
         self.replica.report_applied();
         self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.advance_startup();
-        if self.machine().has_suspended_clients() {
-            self.replica.check_suspended_clients(&self.front);
-        }
         for transaction in self.replica.take_transactions() {
             self.finish_exec(transaction);
         }
@@ -167,6 +164,9 @@ impl EventLoop {
         for client in self.front.clients.take_disconnected() {
             self.replica.clean_up_client(&self.front.env, &client);
             self.timers.wake();
+        }
+        if self.machine().has_suspended_clients() {
+            self.replica.check_suspended_clients(&self.front);
         }
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.trim(&cx);

@@ -31,7 +31,7 @@ impl EventLoop {
     /// Runs the script at the head of a client's reply queue at log time `clock`. Returns true if
     /// the script was answered.
     pub(super) fn run_script_read(&mut self, client: &Rc<Client>, clock: UnixMillis) -> bool {
-        if client.is_head_suspended() {
+        if client.has_suspended_scripts() {
             return answer_head(
                 client,
                 self.machine().applied_index(),

@@ -145,6 +145,7 @@ impl Frontend {
         if client.is_replicated_subscriber()
             || client.block_state.has_proposed()
             || client.may_run_load()
+            || client.has_suspended_scripts()
         {
             // Leave the cleanup to the next flush. This code also runs while a simulated host is
             // being torn down, when the clock cannot be read.

@@ -539,6 +539,10 @@ impl Sink for ClientSink<'_, '_> {
         self.cx.clients.get(client).into_iter().for_each(|client| client.suspend_scripts());
     }
 
+    fn may_run_local_script(&self, client: u64) -> bool {
+        self.cx.clients.get(client).is_some_and(|client| !client.has_suspended_scripts())
+    }
+
     fn acl_file_loaded(&mut self) {
         self.users.is_file_loaded = true;
     }

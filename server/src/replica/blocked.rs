@@ -13,9 +13,8 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{self, UnblockMode};
+use steadfast_core::entry::{self, Principal, UnblockMode};
 use steadfast_core::machine::StateMachine;
-use steadfast_core::machine::script_suspension::RESUME_SCRIPTS;
 use steadfast_core::state::pubsub::Subscriber;
 
 use super::Replica;
@@ -30,8 +29,6 @@ use crate::resp::Protocol;
 /// subscriptions. These requests have no reply slot.
 pub(super) const UNBLOCK_TICKET: u64 = u64::MAX - 1;
 const UNSUBSCRIBE_TICKET: u64 = u64::MAX;
-/// The ticket of the cleanup request that resumes a connection's scripts.
-pub(super) const RESUME_TICKET: u64 = u64::MAX - 2;
 /// The commands that end all subscriptions of a client.
 const UNSUBSCRIBE_ALL: [&[u8]; 3] = [b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"];
 
@@ -42,7 +39,7 @@ const JOB_RETURN_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns true if the ticket belongs to a cleanup request.
 pub(super) const fn is_cleanup(ticket: u64) -> bool {
-    ticket >= RESUME_TICKET
+    ticket >= UNBLOCK_TICKET
 }
 
 /// The requests of this node that are blocked on keys.
@@ -165,11 +162,6 @@ impl Replica {
         let latest = UnixMillis(u64::MAX);
         self.proposals.push(env.deadline(), to, |open| match ticket {
             UNBLOCK_TICKET => entry::push_unblock(open, id, latest, id, mode),
-            RESUME_TICKET => {
-                let id = id.to_string();
-                let argv = [RESUME_SCRIPTS, id.as_bytes()];
-                entry::push_command(open, entry::INTERNAL_CLIENT, latest, 0, &argv);
-            }
             _ => push_unsubscribe(open, id, latest),
         });
         env.request_flush();
@@ -209,38 +201,29 @@ impl Replica {
         lost.into_values().for_each(|to| report_lost_reply(clients, &to));
     }
 
-    /// Resumes the scripts of a client whose whole pipeline has been queued
-    /// (`core/src/machine/script_suspension.rs`). The request follows all that it had in flight.
-    pub(crate) fn resume_scripts(&mut self, env: &Env, client: &Rc<Client>) {
-        client.resume_scripts();
-        self.propose_cleanup(env, ReplyTo::new(client, RESUME_TICKET));
-    }
-
-    /// Handles the suspensions that no connection is about to end: those of closed connections, and
-    /// those that this node has received in a snapshot.
+    /// Logs the end of each closed connection whose scripts are suspended. This cannot be done when
+    /// the connection closes, because its scripts may be applied later, or as part of a snapshot.
     #[cold]
     pub(crate) fn check_suspended_clients(&mut self, front: &Frontend) {
         let mut ids = BTreeSet::from_iter(self.machine.suspended_clients(self.node_id()));
-        if ids.is_empty() || !front.lifecycle.has_started() || front.lifecycle.is_closing() {
+        ids.retain(|id| front.clients.get(*id).inspect(|it| it.suspend_scripts()).is_none());
+        if ids.is_empty()
+            || front.lifecycle.is_closing()
+            || !self.may_send_proposals(front)
+            || !self.proposals.is_applied(self.departure_sequence)
+        {
             return;
         }
-        for to in self.proposals.owners() {
-            if to.ticket == RESUME_TICKET || to.client.is_closed() {
-                ids.remove(&to.client.id);
-            }
+        // The departure must follow the client's scripts, and must not return its job early.
+        let job_holders = self.blocked.job_holders.iter().map(|(_, client)| client);
+        for client in self.proposals.owners().map(|to| &to.client).chain(job_holders) {
+            ids.remove(&client.id);
         }
-        let mut argv = vec![RESUME_SCRIPTS.to_vec()];
+        let (latest, mode) = (UnixMillis(u64::MAX), UnblockMode::Disconnected);
         for id in ids {
-            match front.clients.get(id) {
-                Some(client) => client.suspend_scripts(),
-                None => argv.push(id.to_string().into_bytes()),
-            }
-        }
-        if argv.len() > 1
-            && self.may_send_proposals(front)
-            && self.proposals.is_applied(self.resume_sequence)
-        {
-            self.resume_sequence = self.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
+            self.departure_sequence = self.propose_now((Principal::INTERNAL, None), |batch| {
+                entry::push_unblock(batch, entry::INTERNAL_CLIENT, latest, id, mode);
+            });
         }
     }
 }

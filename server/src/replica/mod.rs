@@ -99,8 +99,8 @@ pub(crate) struct Replica {
     blocked: BlockedRequests,
     publishes: WaitingPublishes,
     early_messages: EarlyMessages,
-    /// The last proposal that ends the script suspensions of closed connections.
-    resume_sequence: u64,
+    /// The last proposal that logs the end of a connection whose scripts are suspended.
+    departure_sequence: u64,
     snapshots: Snapshots,
     /// Applied transactions whose node-local commands have yet to run.
     transactions: Vec<AppliedTransaction>,
@@ -134,7 +134,7 @@ impl Replica {
             blocked: BlockedRequests::default(),
             publishes: WaitingPublishes::default(),
             early_messages: EarlyMessages::default(),
-            resume_sequence: 0,
+            departure_sequence: 0,
             snapshots: Snapshots::default(),
             transactions: Vec::new(),
             refused: Vec::new(),

@@ -152,7 +152,10 @@ impl Replica {
         db: u16,
         argv: &[impl AsRef<[u8]>],
     ) -> u64 {
-        self.propose_now((Principal::INTERNAL, None), entry::INTERNAL_CLIENT, latest, db, argv)
+        let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
+        self.propose_now((Principal::INTERNAL, None), |batch| {
+            entry::push_command(batch, entry::INTERNAL_CLIENT, latest, db, &argv);
+        })
     }
 
     /// Proposes a command that has no connection on this node. The receiver gets its reply, or
@@ -173,28 +176,24 @@ impl Replica {
             && self.check_health().and_then(|()| self.admit_write(Flags::empty())).is_ok();
         can_propose.then(|| {
             let (sender, receiver) = oneshot::channel();
-            let sequence = self.propose_now(caller, entry::SHARD_CLIENT, latest, db, argv);
+            let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
+            let sequence = self.propose_now(caller, |batch| {
+                entry::push_command(batch, entry::SHARD_CLIENT, latest, db, &argv);
+            });
             self.awaited.insert(sequence, sender);
             front.env.request_flush();
             receiver
         })
     }
 
-    /// Numbers and sends a command ahead of the queue. Returns its last sequence number.
-    fn propose_now(
+    /// Numbers the request that `encode` writes, and sends it ahead of the queue. Returns its last
+    /// sequence number.
+    pub(super) fn propose_now(
         &mut self,
         (principal, password): (Principal<'_>, Option<&PasswordHash>),
-        client: u64,
-        latest: UnixMillis,
-        db: u16,
-        argv: &[impl AsRef<[u8]>],
+        encode: impl FnOnce(&mut Vec<u8>),
     ) -> u64 {
-        let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
-        let encode = |batch: &mut Vec<u8>| {
-            entry::push_as(batch, principal, password, |batch| {
-                entry::push_command(batch, client, latest, db, &argv);
-            });
-        };
+        let encode = |batch: &mut Vec<u8>| entry::push_as(batch, principal, password, encode);
         self.proposals.assign_sequence_internal(self.raft.origin(), encode, |sequence, op| {
             self.raft.send(DriverRequest::Proposal { sequence, op });
         })

@@ -147,6 +147,7 @@ def test_registered_script_runs_after_script_flush(client):
 def test_endless_script_is_aborted(client):
     with pytest.raises(redis.ResponseError, match="script"):
         client.eval("while true do end", 0)
+    client.connection_pool.disconnect()  # the node closes the connection
 
 
 def test_scan_and_keys(client):

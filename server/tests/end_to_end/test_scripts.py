@@ -49,7 +49,7 @@ def test_budget_stops_an_endless_comparison_of_long_strings(nodes, budget):
         client.config_set("script-instructions-max", budget)
     with pytest.raises(redis.ResponseError, match="budget of instructions"):
         client.eval(ENDLESS_COMPARISON, 0)
-    assert client.incr("writes") == 1
+    assert connect(nodes[0]).incr("writes") == 1
     restart(nodes)
     assert [connect(node).mget("started", "writes") for node in nodes] == [[None, b"1"]] * len(nodes)
 
@@ -94,6 +94,7 @@ def test_similar_long_strings_cost_no_more_than_different_ones(node):
             return client.eval("return #redis.call('LRANGE', KEYS[1], 0, -1)", 1, key) == jobs
         except redis.ResponseError as error:
             assert "budget of instructions" in str(error)
+            client.connection_pool.disconnect()  # the node closes the connection
             return False
 
     budget = next(jobs << doublings for doublings in range(12) if fits("different", jobs << doublings))

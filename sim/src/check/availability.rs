@@ -86,7 +86,7 @@ fn problem(
             too_slow.then(|| format!("a request took {slow:?}"))
         }
         Outcome::NotApplied(text) if text == TRUNCATED_BY_CLIENT => None,
-        Outcome::NotApplied(_) if operation.was_rejected_for_script(all) => None,
+        _ if operation.was_rejected_for_script(all) => None,
         Outcome::NotApplied(_) => Some("a request was rejected".to_owned()),
         // If there is no return time, the client disconnected or the run ended.
         Outcome::Unknown(_) => took.map(|_| "a request had an unknown outcome".to_owned()),

@@ -275,6 +275,12 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Returns whether a script has exhausted its budget, after which a node closes the connection.
+    pub fn is_stopped_script(&self) -> bool {
+        let is_stopped = |reply: &Value| reply.is_error("ERR the script was stopped");
+        self.reply().is_some_and(|it| is_stopped(it) || it.elements().iter().any(is_stopped))
+    }
+
     /// Returns the reply, if there is one.
     pub fn reply(&self) -> Option<&Value> {
         match self {
@@ -391,12 +397,15 @@ impl Operation {
     }
 
     /// Whether a running script, which is not a fault, caused a rejection: of this request, or of
-    /// an earlier `WATCH` on its connection. `all` has all operations of the run.
+    /// an earlier `WATCH` on its connection. A node also runs no further request of a connection
+    /// whose script it has stopped. `all` has all operations of the run.
     pub fn was_rejected_for_script(&self, all: &[Self]) -> bool {
         let has = |it: &Self, part| matches!(&it.outcome, Outcome::NotApplied(text) if text.contains(part));
         let is_earlier =
             |it: &&Self| it.connection == self.connection && it.invoked <= self.invoked;
+        let is_closed = matches!(&self.outcome, Outcome::Unknown(text) if text == CLOSED);
         has(self, "BUSY ")
+            || is_closed && all.iter().filter(is_earlier).any(|it| it.outcome.is_stopped_script())
             || has(self, "WATCH failed") && all.iter().filter(is_earlier).any(|it| has(it, "BUSY "))
     }
 }

@@ -4,8 +4,8 @@ use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::shard::SlotSet;
 
 use super::{ExecutedRequest, Item, Model, fields, scripts};
+use crate::history::needs_all_shards;
 use crate::history::value::{Argv, Value, overwrite, range, slices};
-use crate::history::{ConnectionId, needs_all_shards};
 
 pub(super) fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -288,15 +288,6 @@ impl Model {
                 slices(call)[..],
                 [b"EVAL" | b"EVALSHA" | b"EVAL_RO", ..] | [b"SCRIPT", b"LOAD", _]
             )
-    }
-
-    /// Executes an internal call of `gateway`, if that call resumes scripts.
-    pub(super) fn resume_scripts(&mut self, gateway: ConnectionId, call: &Argv) {
-        if let [b"RESUMESCRIPTS", clients @ ..] = &slices(call)[..] {
-            for client in clients.iter().filter_map(|id| number(id)).map(i64::unsigned_abs) {
-                self.suspended.remove(&ConnectionId { client, ..gateway });
-            }
-        }
     }
 
     /// Emulates the workloads' scripts. `args` holds the keys, followed by the arguments.

@@ -259,10 +259,11 @@ impl Model {
         }
     }
 
-    /// Removes the waiters and subscriptions of a node, and returns its pending jobs.
+    /// Removes the waiters, subscriptions and suspensions of a node, and returns its pending jobs.
     fn remove_clients(&mut self, node: u64, executed: &mut Vec<ExecutedRequest>) {
         self.remove_waiters(executed, |request| request.node == node);
         self.channels.forget_node(node);
+        self.suspended.retain(|connection| connection.node != node);
         self.return_jobs_of(|owner| owner.node == node);
         self.serve(executed);
     }
@@ -296,6 +297,7 @@ impl Model {
             self.queues.cancel_delivery(target);
         }
         self.remove_waiters(executed, |blocked| blocked.connection() == target);
+        self.suspended.remove(&target);
         self.return_jobs_of(|owner| owner == target);
         self.serve(executed);
     }
@@ -340,7 +342,6 @@ impl Model {
             }
             let is_internal = request.client == entry::INTERNAL_CLIENT;
             if is_internal && calls.first().is_some_and(is_node_report) {
-                self.resume_scripts(caller, &calls[0]);
                 continue;
             }
             if calls.first().is_some_and(|call| self.shard_command(call, is_late, executed)) {
@@ -657,7 +658,6 @@ fn is_node_report(call: &Argv) -> bool {
         || is(0, b"MAKEROOM")
         || is(0, b"CONFIGURE")
         || is(0, b"REMOVED")
-        || is(0, b"RESUMESCRIPTS")
         || is(0, b"CONFIG") && is(2, b"room-bytes")
 }
 

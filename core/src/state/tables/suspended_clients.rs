@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::{TableId, delete_row, delete_rows, put_row};
+use super::{TableId, delete_rows, put_row};
 use crate::base::stamp::NEVER;
 use crate::state::{Replicated, State};
 
@@ -32,13 +32,10 @@ pub(crate) fn suspend_scripts(state: &mut State, node: u64, client: u64) {
     state.commit();
 }
 
-/// Ends the suspension of a node's client.
-pub(crate) fn resume_scripts(state: &mut State, node: u64, client: u64) {
-    delete_row(state, TableId::SuspendedClients, &row_key(node, client));
-}
-
-/// Ends the suspensions of all clients of a node, between two requests.
-pub(crate) fn resume_scripts_of_node(state: &mut State, node: u64) {
-    delete_rows(state, TableId::SuspendedClients, &node.to_be_bytes());
+/// Ends the suspensions of a node's clients, or only that of one `client`, between two requests.
+pub(crate) fn end_suspensions(state: &mut State, node: u64, client: Option<u64>) {
+    let key = row_key(node, client.unwrap_or(0));
+    let prefix = if client.is_some() { &key[..] } else { &key[..size_of::<u64>()] };
+    delete_rows(state, TableId::SuspendedClients, prefix);
     state.commit();
 }

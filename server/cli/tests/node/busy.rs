@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use steadfast_core::script::sha1_hex;
 
 use crate::harness::{
-    Client, Node, TempDir, format_reply, next_reply, query, wait_for, wait_for_log,
+    Client, Node, TempDir, format_reply, next_reply, query, steadfast, wait_for, wait_for_log,
 };
-use crate::history::files_with;
 use crate::three_nodes::Cluster;
 
 pub(crate) const FLAGS: [&str; 2] = ["--lua-time-limit", "1"];
@@ -280,6 +279,7 @@ fn a_follower_is_busy_without_diverging() {
     // Repeat the round if the script ends before the follower's client observes it.
     wait_for("UNKILLABLE", || {
         rounds += 1;
+        let mut writer = cluster.nodes[leader].client();
         let script =
             format!("EVAL 'redis.call(\"INCR\", \"undone\") {ENDLESS}' 0\r\nINCR rounds\r\n");
         writer.send_raw(script.as_bytes()).expect("send request");
@@ -316,47 +316,58 @@ fn a_waiting_read_gets_busy() {
 const STOPPED: &str = "-ERR the script was stopped";
 const NOT_RUN: &str = "-ERR the script was not run";
 
-/// `BLPOP` keeps the rest of the pipeline in the connection's input until the first script has ended.
 #[test]
-fn a_pipeline_exhausts_the_script_limit_once() {
+fn a_pipeline_exhausts_the_script_limit_once_and_its_connection_closes() {
     let cluster = Cluster::start(&["--script-instructions-max", "100000"]);
     let (endless, read_only) = (format!("EVAL '{ENDLESS}' 0"), format!("EVAL_RO '{ENDLESS}' 0"));
     for node in &cluster.nodes {
-        let mut client = node.client();
-        let mut steps = vec![(&*endless, STOPPED), (&endless, NOT_RUN), ("BLPOP q 0.001", "")];
-        steps.extend(std::iter::repeat_n((&*endless, NOT_RUN), 700));
-        steps.extend([("SET k v", "OK"), (&read_only, NOT_RUN)]);
-        check(&mut client, &steps);
-        check(&mut client, &[("EVAL_RO 'return 1' 0", "1"), ("EVAL 'return 2' 0", "2")]);
-
-        check(&mut client, &[(&read_only, STOPPED), (&read_only, NOT_RUN)]);
+        let check_and_close = |steps: &[(&str, &str)]| {
+            let mut client = node.client();
+            check(&mut client, steps);
+            client.assert_closed();
+        };
+        let (mut steps, write) = (vec![(&*endless, STOPPED)], ("SET k v", "OK"));
+        steps.extend(std::iter::repeat_n((&*endless, NOT_RUN), 20));
+        steps.extend([write, (&read_only, NOT_RUN)]);
+        check_and_close(&steps);
+        check(&mut node.client(), &[("EVAL_RO 'return 1' 0", "1"), ("EVAL 'return 2' 0", "2")]);
 
         // Only the client's node has this script, and the writes take its calls into the log.
         let body = "repeat until false";
-        check(&mut client, &[(&format!("EVAL_RO '{body}' 0"), STOPPED)]);
+        check_and_close(&[(&format!("EVAL_RO '{body}' 0"), STOPPED)]);
         let call = format!("EVALSHA_RO {} 0", sha1_hex(body.as_bytes()).escape_ascii());
-        let write = ("SET k v", "OK");
-        for _ in 0..2 {
-            check(&mut client, &[write, (&call, STOPPED), (&call, NOT_RUN), write]);
-        }
+        check_and_close(&[write, (&call, STOPPED), (&call, NOT_RUN), write]);
     }
     cluster.assert_equal();
+}
+
+/// The client reads nothing until it has sent more than the socket buffers hold. `BLPOP` keeps the
+/// rest of the pipeline from running.
+#[test]
+fn a_client_that_is_still_sending_gets_the_error() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
+    let (mut client, rest) = (node.client(), "INCR n\r\n".repeat(2 << 20));
+    let pipeline = format!("EVAL '{ENDLESS}' 0\r\nBLPOP q 0.2\r\n{rest}");
+    client.send_raw(pipeline.as_bytes()).expect("send request");
+    assert!(next_reply(&mut client).starts_with(STOPPED));
+    client.receive().expect("BLPOP gets its reply");
+    let end = client.receive().expect_err("the node sends no further reply");
+    assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof);
+    check(&mut node.client(), &[("EXISTS n", "0")]);
 }
 
 #[test]
 fn a_closed_connection_leaves_no_suspension_behind() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
-    let mut client = node.client();
-    let is_resumed = || !files_with(dir.path(), "RESUMESCRIPTS").is_empty();
-    // The incomplete request keeps the pipeline from ending.
-    client.send_raw(format!("EVAL '{ENDLESS}' 0\r\nPI").as_bytes()).expect("send request");
-    assert!(next_reply(&mut client).starts_with(STOPPED));
-    check(&mut node.client(), &[("INCR n", "1")]);
-    assert!(!is_resumed());
-    drop(client);
-    wait_for("the suspension is removed", || {
-        query(&mut node.client(), "INCR n");
-        is_resumed().then_some(())
+    let mut open = node.client();
+    check(&mut open, &[(&format!("EVAL '{ENDLESS}' 0"), STOPPED)]);
+    node.client().send(&["EVAL", ENDLESS, "0"]).expect("send request");
+    wait_for("the end of both connections is logged", || {
+        let mut inspect = steadfast(&["inspect", "log", "--from", "1"]);
+        let output = inspect.arg(dir.path()).output().expect("run steadfast");
+        let log = String::from_utf8_lossy(&output.stdout).into_owned();
+        (log.matches("unblock client").count() == 2).then_some(())
     });
 }

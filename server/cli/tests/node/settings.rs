@@ -155,7 +155,11 @@ fn all_nodes_publish_the_same_events() {
         let script = "while(true)do(redis.call)('set','k','v')end";
         let error = query(&mut writer, &format!("EVAL {script} 0"));
         assert!(error.contains("script-instructions-max"), "{error}");
-        assert_eq!(query(&mut writer, "DEL k"), "0", "the script was rolled back");
+        assert_eq!(
+            query(&mut cluster.nodes[2].client(), "DEL k"),
+            "0",
+            "the script was rolled back"
+        );
     }
     cluster.assert_equal();
 }

@@ -256,6 +256,11 @@ impl ReplyQueue {
         self.recharge();
     }
 
+    /// Sends no further messages.
+    pub(crate) fn mute(&mut self) {
+        self.state.insert(QueueFlags::MUTED);
+    }
+
     /// Sends no further messages, and closes the connection once the outstanding replies are sent.
     pub(crate) fn mute_and_close(&mut self) {
         self.state.insert(QueueFlags::MUTED | QueueFlags::CLOSING);

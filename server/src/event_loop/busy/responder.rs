@@ -76,7 +76,7 @@ impl<'a> Responder<'a> {
         // pending messages must not be sent.
         let may_be_revoked =
             client.is_subscriber() && self.access.state.users().digest() != self.node.users_digest;
-        // A client must not see a script's error before the rest of its pipeline has been read.
+        // Only its own task can close a connection with suspended scripts without a reset.
         !is_script_caller
             && !may_be_revoked
             && !client.is_dumping()

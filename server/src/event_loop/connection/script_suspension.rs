@@ -1,45 +1,74 @@
-//! Finds the end of a pipeline whose scripts are suspended (`replica/blocked.rs`).
+//! Closes a connection whose scripts are suspended (`core/src/machine/script_suspension.rs`).
 //!
-//! The connection reads all available input before it sends more replies. A script that the client
-//! sends in response to the error can therefore not be mistaken for a part of the pipeline.
+//! The client may still be sending its pipeline. Closing a socket that has unread input resets the
+//! connection, which can discard the replies. The connection therefore sends its outstanding replies,
+//! ends its output, and discards its input until the client closes too.
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::task::{Context, Poll};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::sleep;
 
 use super::Connection;
-use super::input::ReadReason;
-use crate::event_loop::EventLoop;
+
+/// How long the client has to finish sending and to read its replies, once all of them are sent.
+const LINGER: Duration = Duration::from_secs(2);
+/// The most input that is discarded before other tasks run.
+const DISCARDED_BYTES_MAX: usize = 16 << 10;
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Reads more of the pipeline, or resumes the client's scripts if no input is left. Returns
-    /// `None` if the output may be sent, and otherwise the result of [`Self::poll`].
+    /// Takes the next steps to close the connection. Returns the result of [`Self::poll`].
     #[cold]
-    pub(super) fn read_suspended_pipeline(
+    #[inline(never)]
+    pub(super) fn close_without_reset(
         &mut self,
         context: &mut Context<'_>,
-        is_stalled: bool,
-    ) -> Option<ControlFlow<()>> {
-        let has_yielded = std::mem::take(&mut self.has_yielded);
-        if is_stalled || self.client.has_input_ended() {
-            return None; // the rest of the pipeline may be waiting for the output to be sent
-        }
-        match self.read(context, ReadReason::NextRequest) {
-            Poll::Ready(Ok(true)) => {}
-            Poll::Ready(Ok(false)) => self.client.end_input(),
-            Poll::Ready(Err(_)) => return Some(Break(())),
-            // The runtime has not polled the socket while the script was running.
-            Poll::Pending if !has_yielded => self.has_yielded = true,
-            Poll::Pending => {
-                if self.unread() == 0 {
-                    let EventLoop { replica, front, .. } = &mut *self.event_loop.borrow_mut();
-                    replica.resume_scripts(&front.env, &self.client);
-                }
-                return None;
-            }
-        }
+    ) -> Poll<ControlFlow<()>> {
+        self.reader = None; // no further command runs
         self.release_reader();
-        Some(Continue(()))
+        if self.write(context).is_err() {
+            return Poll::Ready(Break(()));
+        }
+        let resumes = self.client.replies.borrow_mut().try_resume_reads();
+        if resumes {
+            self.event_loop.borrow_mut().run_reads(&self.client);
+            return Poll::Ready(Continue(()));
+        }
+        let replies = self.client.replies.borrow();
+        let has_sent_all = replies.is_empty() && replies.output_bytes() == 0;
+        drop(replies);
+        if has_sent_all && self.end_output(context).is_ready() {
+            return Poll::Ready(Break(()));
+        }
+        if !self.client.has_input_ended() {
+            return self.discard_input(context);
+        }
+        let is_done = has_sent_all || self.client.block_state.is_blocked();
+        if is_done { Poll::Ready(Break(())) } else { Poll::Pending }
+    }
+
+    /// Shuts down the sending side of the socket. Becomes ready [`LINGER`] after the first call.
+    fn end_output(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.client.replies.borrow_mut().mute();
+        // A failure shows in the next read.
+        let _ = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER))).as_mut().poll(context)
+    }
+
+    /// Reads from the socket once, and drops the bytes.
+    fn discard_input(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
+        let mut space = [0; DISCARDED_BYTES_MAX];
+        let mut buffer = ReadBuf::new(&mut space);
+        if ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer)).is_err() {
+            return Poll::Ready(Break(()));
+        }
+        match buffer.filled().len() {
+            0 => self.client.end_input(),
+            bytes => self.traffic.receive(bytes),
+        }
+        Poll::Ready(Continue(()))
     }
 }
