@@ -4,6 +4,7 @@
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
+use steadfast_core::machine::control::{Capacity, Control};
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
 
@@ -15,7 +16,7 @@ const DOCUMENT: &[u8] =
 const DEFINITION: &str = "FT.CREATE i ON JSON SCHEMA $.t AS t TEXT $.g[*] AS g TAG $.n AS n NUMERIC $.p AS p GEO \
     $.v AS v VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC COSINE";
 /// A path can select a node exponentially often, and the fuzzer's memory is limited.
-const MEMORY_BYTES: &str = "1000000";
+const MEMORY_BYTES: u64 = 1_000_000;
 
 /// A state machine with an index and one document, at the key `d`.
 struct Fixture {
@@ -29,7 +30,10 @@ impl Fixture {
         let mut fixture =
             Self { machine: StateMachine::new(), sandbox: LuaSandbox::new(), sequence: 0 };
         fixture.apply(&entry::encode_register(1, 1, ""));
-        fixture.write(&[b"CONFIG", b"SET", b"room-bytes", MEMORY_BYTES.as_bytes()]);
+        let (capacity, mut batch) =
+            (Capacity { bytes: MEMORY_BYTES, ..Capacity::default() }, Vec::new());
+        Control::SetCapacity(capacity).push(&mut batch, 1, UnixMillis(u64::MAX));
+        fixture.propose(&batch);
         fixture.machine.limit_reads(16 << 20);
         fixture.write(&DEFINITION.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         fixture.write(&[b"JSON.SET", b"d", b"$", DOCUMENT]);
@@ -48,8 +52,12 @@ impl Fixture {
     fn write(&mut self, argv: &[&[u8]]) {
         let mut batch = Vec::new();
         entry::push_command(&mut batch, 1, UnixMillis(u64::MAX), 0, argv);
+        self.propose(&batch);
+    }
+
+    fn propose(&mut self, batch: &[u8]) {
         self.sequence += 1;
-        self.apply(&entry::encode_proposal(1, 1, self.sequence, BatchPart::Whole, &batch));
+        self.apply(&entry::encode_proposal(1, 1, self.sequence, BatchPart::Whole, batch));
     }
 
     fn read(&self, argv: &[&[u8]]) -> Reply<'static> {

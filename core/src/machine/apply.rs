@@ -216,7 +216,7 @@ fn likely_key<'e>(request: &Request<'e>) -> Option<(usize, &'e [u8])> {
     let call = match &request.body {
         RequestBody::Command(call) => *call,
         RequestBody::Transaction(transaction) => transaction.calls().next()?,
-        RequestBody::Unblock { .. } => return None,
+        RequestBody::Unblock { .. } | RequestBody::Control(_) => return None,
     };
     Some((usize::from(call.db), call.likely_key()?))
 }

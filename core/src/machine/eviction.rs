@@ -4,13 +4,13 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::control::{Control, KeyList};
 use super::reports::{gather_deliveries, report_changes};
 use super::request::{calls_of, reject_if_any};
 use super::request_memory::LEADING_ARGUMENTS;
 use super::{Sink, StateMachine};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::ReplyError;
-use crate::base::number::parse_int;
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
@@ -21,7 +21,7 @@ use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::Flags;
 use crate::state::State;
 use crate::state::eviction::{
-    Chooser, EvictionOrder, USED, Victim, VictimSearch, confirm_victim, evict_key,
+    Chooser, EvictionOrder, Victim, VictimSearch, confirm_victim, evict_key,
 };
 use crate::state::local::lru::lru_word;
 
@@ -71,22 +71,26 @@ impl StateMachine {
         self.state.local.lru.report_reads(enabled && is_relevant);
     }
 
-    /// Returns one `USED` command per database. Each command lists keys that this node has read
+    /// Returns one [`Control::ReportReads`] per database. Each lists keys that this node has read
     /// recently and that would soon be evicted if the reads went unreported.
-    pub fn take_read_reports(&self) -> BTreeMap<u16, Vec<Vec<u8>>> {
-        let mut calls = BTreeMap::new();
+    pub fn take_read_reports(&self) -> Vec<Control> {
+        let mut by_db: BTreeMap<u16, Vec<_>> = BTreeMap::new();
         for (db, key) in self.state.local.lru.take_unreported() {
             let Some(location) = self.state.keyspace.find(usize::from(db), &key) else { continue };
-            let lru_word = lru_word(&self.state, location).to_le_bytes().to_vec();
-            let call = calls.entry(db).or_insert_with(|| alloc::vec![USED.to_vec()]);
-            call.extend([key.into_vec(), lru_word]);
+            by_db.entry(db).or_default().push((key, u64::from(lru_word(&self.state, location))));
         }
-        calls
+        let lists = by_db.iter().map(|(db, keys)| {
+            KeyList::new(*db, keys.iter().map(|(key, lru_word)| (&key[..], *lru_word)))
+        });
+        lists.map(Control::ReportReads).collect()
     }
 }
 
 /// Returns the total size of a request's arguments.
 pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
+    if let RequestBody::Control(bytes) = body {
+        return bytes.len() as u64;
+    }
     calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
 }
 
@@ -102,25 +106,19 @@ fn has_flag(call: &Call<'_>, flag: Flags) -> bool {
     resolve(&argv).is_ok_and(|spec| spec.flags.intersects(flag))
 }
 
-/// Applies `EVICT`. If the work of one command does not suffice for all keys, the leader has to
-/// propose the rest again.
-pub(super) fn evict(
-    state: &mut State,
-    db: usize,
-    pairs: &[&[u8]],
-    sink: &dyn Sink,
-) -> Reply<'static> {
-    let (pairs, _) = pairs.as_chunks::<2>();
+/// Applies [`Control::Evict`]. If the work of one command does not suffice for all keys, the leader
+/// has to propose the rest again.
+pub(super) fn evict(state: &mut State, victims: &KeyList, sink: &dyn Sink) -> Reply<'static> {
+    let (db, mut upcoming) = (victims.db as usize, victims.keys());
     let (mut evicted, start) = (0, state.work().mark());
-    for (index, [key, revision]) in pairs.iter().enumerate() {
+    for (index, (key, revision)) in victims.keys().enumerate() {
         if !state.work().is_below(start, EXCESS_MAX) {
             break;
         }
         if index % PREFETCHED_KEYS_MAX == 0 {
-            let next = pairs[index..].iter().map(|[key, _]| (db, *key));
+            let next = upcoming.by_ref().take(PREFETCHED_KEYS_MAX).map(|(key, _)| (db, key));
             state.keyspace.prefetch(PrefetchIntent::Write, next);
         }
-        let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         // An expired key must get its `expired` event.
         if let Some(location) = confirm_victim(state, db, key, revision)
             && state.keyspace.item(location).record.is_live(state.stamp.time.0)
@@ -135,14 +133,12 @@ pub(super) fn evict(
     Reply::Int(evicted)
 }
 
-/// Applies `MAKEROOM`.
-pub(super) fn apply_make_room(state: &mut State, node: u64, bytes: &[u8]) -> Reply<'static> {
-    let bytes = parse_int(bytes).map_or(0, i64::unsigned_abs);
+/// Applies [`Control::MakeRoom`].
+pub(super) fn make_room(state: &mut State, node: u64, bytes: u64) {
     // Another node may have asked first.
     let available = state.free_bytes_max().saturating_sub(state.gateways.room_bytes(Some(node)));
     let is_granted = bytes <= available && state.total_bytes_max().is_some();
     state.gateways_mut().set_room(node, if is_granted { bytes } else { 0 });
-    Reply::Ok
 }
 
 fn evicted_keys_max(state: &State) -> u64 {
@@ -212,23 +208,12 @@ fn evict_bytes(
     freed
 }
 
-/// Applies `USED` by merging a gateway's reported reads into the local LRU data. The replicated
+/// Applies [`Control::ReportReads`] by merging the reads into the local LRU data. The replicated
 /// state does not change.
-pub(super) fn merge_read_reports(state: &State, db: usize, pairs: &[&[u8]]) -> Reply<'static> {
-    let (pairs, _) = pairs.as_chunks::<2>();
-    for [key, lru_word] in pairs {
-        let encoded = lru_word.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
-        state.local.lru.merge_reported(&state.keyspace, db, key, encoded);
+pub(super) fn merge_read_reports(state: &State, reads: &KeyList) {
+    for (key, lru_word) in reads.keys() {
+        state.local.lru.merge_reported(&state.keyspace, reads.db as usize, key, lru_word as u32);
     }
-    Reply::Ok
-}
-
-/// Applies `REMOVED`.
-pub(super) fn clear_capacity(state: &mut State, node: &[u8]) -> Reply<'static> {
-    if let Some(node) = parse_int(node) {
-        state.gateways_mut().clear_capacity(node.unsigned_abs());
-    }
-    Reply::Ok
 }
 
 /// Returns an error if the request may allocate, and either memory is full or eviction could not make

@@ -13,10 +13,12 @@ mod admission;
 mod apply;
 mod backfill;
 mod blocking;
+pub mod control;
+mod control_requests;
 mod eviction;
 mod executor;
+mod gateway_commands;
 pub mod inspect;
-mod internal_commands;
 mod jobs;
 pub mod key_usage;
 mod local_memory;
@@ -31,7 +33,7 @@ mod request_memory;
 pub mod script_reads;
 pub mod script_suspension;
 pub mod shard;
-pub mod start_config;
+mod start_config;
 mod transaction_budget;
 
 pub use crate::commands::search::results::{CursorOptions, SearchResults};
@@ -48,7 +50,7 @@ pub use request_memory::{RequestMemory, may_fit, request_bytes_min};
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-use internal_commands::Deferred;
+use gateway_commands::Deferred;
 use local_memory::LocalMemory;
 
 use crate::acl::{AclCaller, AclContext, Denial, UserChange, Users};

@@ -8,6 +8,7 @@
 use alloc::vec::Vec;
 
 use super::blocking::{finish_waiter, move_waiter};
+use super::control::Control;
 use super::{Outcome, RequestStatus, Sink, StateMachine};
 use crate::acl::DEFAULT;
 use crate::base::canary::{Canary, is_injected};
@@ -93,7 +94,8 @@ pub(super) fn check_once(
     source: RequestSource,
     sink: &mut dyn Sink,
 ) -> Option<RequestStatus> {
-    let (session, is_settle) = (session_of(request, id), request.body.is_settle());
+    let session = session_of(request, id);
+    let is_settle = matches!(Control::of(&request.body), Some(Control::Settle(_)));
     let fail = |error| Some(replied(Reply::Error(error)));
     let reply = match last_request(state, &session) {
         None if !can_add_session(state, user_of(request), &session) => {

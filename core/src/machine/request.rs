@@ -1,4 +1,4 @@
-//! Runs one request from the log: a command, a transaction, or an unblock request.
+//! Runs one request from the log: a command, a transaction, an unblock request or a control request.
 
 use alloc::vec::Vec;
 
@@ -49,21 +49,14 @@ impl Executor<'_> {
         }
         self.state.local.counters.requests += 1;
         let (mut slot, mut once_slot) = (None, None);
-        if self.state.shard().is_some() {
-            if request.client == entry::SHARD_CLIENT
-                && let Some(reply) = self.move_step(&request.body)
-            {
-                return RequestStatus::Outcome(Outcome::Reply(reply));
-            }
-            if request.once.is_some() || matches!(request.body, RequestBody::Transaction(_)) {
-                slot = match self.check_slot(request, argv) {
-                    Ok(slot) => slot,
-                    Err(error) => {
-                        return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
-                    }
-                };
-                once_slot = shard::slot_of_request(request, slot);
-            }
+        if self.state.shard().is_some()
+            && (request.once.is_some() || matches!(request.body, RequestBody::Transaction(_)))
+        {
+            slot = match self.check_slot(request, argv) {
+                Ok(slot) => slot,
+                Err(error) => return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error))),
+            };
+            once_slot = shard::slot_of_request(request, slot);
         }
         if let Some(id) = request.once
             && let Some(status) =
@@ -155,6 +148,9 @@ impl Executor<'_> {
                     client,
                     mode,
                 )))
+            }
+            RequestBody::Control(_) => {
+                self.run_control(&request.body, context.source.node, evicts_for).map(Some)
             }
         };
         if self.state.request.is_script_exhausted {
@@ -270,7 +266,7 @@ impl Executor<'_> {
             Ok(spec) => spec,
             Err(error) => {
                 let caller = context.acl_caller();
-                let reply = self.internal_command(context.source, db, caller, argv)?;
+                let reply = self.run_gateway_command(context.source, caller, argv)?;
                 return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
@@ -451,7 +447,7 @@ pub(super) fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<
     let (single, several) = match body {
         RequestBody::Command(call) => (Some(*call), None),
         RequestBody::Transaction(transaction) => (None, Some(transaction.calls())),
-        RequestBody::Unblock { .. } => (None, None),
+        RequestBody::Unblock { .. } | RequestBody::Control(_) => (None, None),
     };
     single.into_iter().chain(several.into_iter().flatten())
 }

@@ -10,6 +10,7 @@ mod map;
 mod moves;
 mod slot_set;
 mod slots;
+pub mod steps;
 
 pub use crate::base::key_hash::tag_for_slot;
 pub(crate) use layout::LayoutRecord;

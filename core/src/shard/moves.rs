@@ -152,18 +152,10 @@ impl Batch {
         self.frozen_at.saturating_add(ms)
     }
 
-    /// Returns the form in which the steps on the target name the batch.
-    pub fn to_bytes(self) -> alloc::vec::Vec<u8> {
-        prost::Message::encode_to_vec(&self)
-    }
-
-    /// The inverse of [`Self::to_bytes`].
-    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let is_valid = |it: &Self| {
-            it.start < it.end
-                && it.end as usize <= crate::base::key_hash::SLOTS
-                && it.epoch < u64::MAX
-        };
-        <Self as prost::Message>::decode(bytes).ok().filter(is_valid)
+    /// Returns whether a batch that another shard has named has slots, and can move.
+    pub(crate) const fn is_valid(&self) -> bool {
+        self.start < self.end
+            && self.end as usize <= crate::base::key_hash::SLOTS
+            && self.epoch < u64::MAX
     }
 }

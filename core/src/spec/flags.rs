@@ -66,6 +66,8 @@ bitflags::bitflags! {
         const ALL_SHARDS = 1 << 47;
         /// Lists or deletes all keys, so a shard does not run it while some of its slots are moving.
         const ALL_SLOTS = 1 << 48;
+        /// Lists all shards of a deployment, and so confirms that a recovered shard has forgotten none.
+        const LISTS_SHARDS = 1 << 60;
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;

@@ -13,7 +13,7 @@ use steadfast_core::entry::{
     push_transaction, push_unblock, raise_latest,
 };
 use steadfast_core::machine::Sink;
-use steadfast_core::machine::start_config::CONFIGURE;
+use steadfast_core::machine::control::{Control, StartConfig, StartValue};
 use steadfast_core::state::settings::Settings;
 use steadfast_lua::LuaEngine;
 
@@ -279,7 +279,7 @@ fn apply_rejects_a_revoked_password() {
     assert_eq!(increment(&mut world, b"new"), refused);
 }
 
-/// CONFIGURE applies its values and its startup record atomically. The record survives a snapshot
+/// A starting node applies its values and its start record atomically. The record survives a snapshot
 /// and a restart of the node.
 #[test]
 fn startup_values_and_record_are_applied_atomically() {
@@ -287,8 +287,10 @@ fn startup_values_and_record_are_applied_atomically() {
     let mut password = Vec::new();
     Users::from_password(b"secret").write(&mut password);
     let configure = |world: &mut World, maxmemory: &[u8]| {
-        let argv = [CONFIGURE, b"record", b"requirepass", &password, b"maxmemory", maxmemory];
-        world.run(0, &[argv.map(<[u8]>::to_vec).to_vec()]).replies().concat()
+        let values = [("requirepass", &password[..]), ("maxmemory", maxmemory)];
+        let values = values.map(|(name, it)| StartValue { name: name.into(), value: it.into() });
+        let config = StartConfig { record: Some(b"record".into()), values: values.into() };
+        world.control(&Control::Configure(config)).replies().concat()
     };
     let state = |world: &World| {
         let machine = &world.machine;

@@ -138,7 +138,7 @@ impl Fixture {
         let payloads =
             keys.iter().map(dump).chain([4_000, 200_000].map(compressed_string)).collect();
         let capacity = 2 * world.machine.used_bytes() + (4 << 20);
-        world.query(&format!("CONFIG SET room-bytes {capacity}"));
+        world.set_capacity(capacity);
         world.machine.limit_reads(8 << 20);
         // Allocate the slot table of database 0 now, so that it is not measured.
         world.run(

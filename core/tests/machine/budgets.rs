@@ -227,7 +227,7 @@ fn a_long_shebang_is_rejected() {
 #[test]
 fn repeated_flushes_are_charged() {
     let mut world = world();
-    world.query("CONFIG SET room-bytes 100000000");
+    world.set_capacity(100_000_000);
     world.query("CONFIG SET script-instructions-max 1000000");
     let body = "while true do redis.call('SET', 'x', 1) redis.call('FLUSHDB') end";
     let outcome = eval(&mut world, body, &[]);
@@ -239,7 +239,7 @@ fn repeated_flushes_are_charged() {
 fn script_writes_are_limited() {
     let mut world = world();
     world.query("SET old value");
-    world.query("CONFIG SET room-bytes 200000000");
+    world.set_capacity(200_000_000);
     world.query("CONFIG SET script-instructions-max 2000000000");
     for body in [
         "for i = 1, 1e9 do redis.call('SETRANGE', 'x' .. i, 50000000, 'a') end",
@@ -257,7 +257,7 @@ fn script_writes_are_limited() {
 #[test]
 fn freed_memory_is_not_charged() {
     let mut world = populated_world();
-    world.query("CONFIG SET room-bytes 200000000");
+    world.set_capacity(200_000_000);
     let body = "local v = string.rep('x', 2 ^ 20) for i = 1, 4000 do redis.call('SET', 'new', v) end return 'ran'";
     assert_eq!(eval(&mut world, body, &[]), "ran", "with the default budgets");
     world.query("CONFIG SET script-instructions-max 2000000000");
@@ -277,7 +277,7 @@ fn freed_memory_is_not_charged() {
 #[ignore = "long"]
 fn long_lua_garbage_is_not_charged() {
     let mut world = world();
-    world.query("CONFIG SET room-bytes 60000000");
+    world.set_capacity(60_000_000);
     world.query("CONFIG SET script-instructions-max 2000000000");
     for (body, expected) in [
         ("for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end return 'ran'", "ran"),

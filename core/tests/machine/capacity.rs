@@ -1,18 +1,18 @@
 //! Tests which nodes limit the size of the data, and which are too small for it.
 
 use steadfast_core::entry::{BatchPart, encode_proposal, encode_register};
+use steadfast_core::machine::control::{Capacity, Control};
 
-use crate::world::{World, batch, split_args};
+use crate::world::{World, batch, control_batch, split_args};
 
 const MB: u64 = 1_000_000;
 
 /// Restarts node `10 + number` with a capacity in megabytes. `voters` lists numbers too.
 fn start(world: &mut World, number: u64, megabytes: u64, voters: &[u64]) {
     let (node, incarnation) = (10 + number, world.machine.applied_index());
-    let numbers = std::iter::once(megabytes * MB).chain(voters.iter().map(|voter| 10 + voter));
-    let mut argv = split_args("CONFIG SET room-bytes");
-    argv.push(numbers.map(|it| it.to_string()).collect::<Vec<_>>().join(" ").into_bytes());
-    let report = encode_proposal(node, incarnation, 1, BatchPart::Whole, &batch(0, &[argv]));
+    let voters = voters.iter().map(|voter| 10 + voter).collect();
+    let report = Control::SetCapacity(Capacity { bytes: megabytes * MB, voters, can_spill: false });
+    let report = encode_proposal(node, incarnation, 1, BatchPart::Whole, &control_batch(&report));
     world.entry(&[encode_register(node, incarnation, ""), report]);
 }
 

@@ -19,7 +19,7 @@ fn is_stopped(world: &mut World, setup: &str, call: &str, instructions: u64) -> 
 #[test]
 fn no_command_gets_more_arguments_than_fit_in_memory() {
     let mut world = lua_world();
-    world.query("CONFIG SET room-bytes 1000000");
+    world.set_capacity(1_000_000);
     for spec in TABLE.specs() {
         let script = eval(&format!(
             "local long, call = string.rep('x', 50000), {{'{}'}}

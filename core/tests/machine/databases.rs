@@ -154,7 +154,7 @@ fn a_snapshot_covers_high_databases() {
 /// Returns a world with 1024 databases and a data limit of 8 MiB. A request may use 16 MiB more.
 fn small_world() -> World {
     let mut world = world_with(1024);
-    assert_eq!(world.query(&format!("CONFIG SET room-bytes {}", 8 * MIB)), "Ok");
+    world.set_capacity(8 * MIB);
     world
 }
 

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_retire;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::machine::control::Control;
 use steadfast_core::snapshot::SnapshotDecoder;
-use steadfast_core::state::eviction::{self, Victim};
+use steadfast_core::state::eviction::Victim;
 
-use crate::world::{Argv, NODE, World, split_args};
+use crate::world::{Argv, NODE, World, batch, control_batch, split_args};
 
 const OOM_ERROR: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
@@ -18,10 +19,6 @@ pub fn configured_world(settings: &str) -> World {
     let mut world = World::new();
     assert_eq!(world.query(&format!("CONFIG SET {settings}")), "Ok");
     world
-}
-
-pub fn evict_call(victims: &[Victim]) -> Vec<Vec<u8>> {
-    eviction::evict_argv(victims).into_iter().map(<[u8]>::to_vec).collect()
 }
 
 pub fn choose_victims(world: &World, bytes: u64, count: usize, seed: u64) -> Vec<Victim> {
@@ -42,7 +39,7 @@ pub fn evict_to_limit(world: &mut World) -> Vec<String> {
         }
         for victim in &victims {
             evicted.push(String::from_utf8_lossy(&victim.key).into_owned());
-            world.run(victim.db, &[evict_call(std::slice::from_ref(victim))]);
+            world.control(&Control::evict(std::slice::from_ref(victim)));
         }
     }
     evicted
@@ -70,9 +67,9 @@ fn replicas_evict_the_logged_victims() {
             let victims =
                 if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
             for victim in victims {
-                let argv = evict_call(std::slice::from_ref(&victim));
-                leader.run(victim.db, std::slice::from_ref(&argv));
-                other.run(victim.db, &[argv]);
+                let eviction = Control::evict(&[victim]);
+                leader.control(&eviction);
+                other.control(&eviction);
             }
             assert_eq!(leader.machine.digest(), other.machine.digest(), "{policy}");
         }
@@ -147,25 +144,28 @@ fn reads_on_other_nodes_count() {
         let (mut reported, mut missed) = (0, 0);
         for number in 100..3000_u64 {
             let set = split_args(&format!("SET key:{number} {number:0>60}"));
-            let mut calls: Vec<(u16, Argv)> = vec![(0, set)];
+            let mut batches = vec![batch(0, &[set])];
             let excess = leader.machine.used_bytes().saturating_sub(20_000);
             let victims =
                 if excess > 0 { choose_victims(&leader, excess, 8, number) } else { Vec::new() };
-            calls.push((0, evict_call(&victims)));
+            batches.push(control_batch(&Control::evict(&victims)));
             for key in 0..20 {
                 if other.read(&format!("GET key:{key}")) == "Nil" {
-                    calls.push((0, split_args(&format!("SET key:{key} {key:0>60}"))));
+                    batches.push(batch(0, &[split_args(&format!("SET key:{key} {key:0>60}"))]));
                     missed += 1;
                 }
             }
-            let reports = other.machine.take_read_reports();
-            reported += reports.values().map(|argv| argv.len() / 2).sum::<usize>();
-            calls.extend(reports);
+            for report in other.machine.take_read_reports() {
+                let Control::ReportReads(reads) = &report else { panic!("{report}") };
+                reported += reads.keys().count();
+                batches.push(control_batch(&report));
+            }
             for world in [&mut leader, &mut other] {
                 world.now += 500;
-                calls
-                    .iter()
-                    .for_each(|(db, call)| drop(world.run(*db, std::slice::from_ref(call))));
+                for batch in &batches {
+                    let proposal = world.proposal(batch);
+                    world.entry(&[proposal]);
+                }
             }
         }
         assert_eq!(leader.machine.digest(), other.machine.digest());
@@ -190,13 +190,12 @@ fn modified_victim_is_not_evicted() {
     assert_eq!(victims.len(), 2);
     world.query("CONFIG SET maxmemory 100000");
     world.query("SET a 2");
-    let call = evict_call(&victims);
-    assert_eq!(world.run(0, std::slice::from_ref(&call)).replies(), [":1"]);
+    assert_eq!(world.control(&Control::evict(&victims)).replies(), [":1"]);
     assert_eq!((world.query("GET a"), world.query("GET b")), ("2".to_owned(), "Nil".to_owned()));
     world.query("CONFIG SET maxmemory 1");
     let victims = choose_victims(&world, 1000, 9, 1);
     world.query("CONFIG SET maxmemory-policy noeviction");
-    assert_eq!(world.run(0, &[evict_call(&victims)]).replies(), [":0"]);
+    assert_eq!(world.control(&Control::evict(&victims)).replies(), [":0"]);
 }
 
 /// When memory is full, commands that may allocate are rejected, as are transactions that contain
@@ -259,7 +258,7 @@ fn writes_are_rejected_while_protected_keys_fill_the_memory() {
 fn smallest_node_sets_the_memory_limit() {
     let mut world = configured_world("maxmemory 5000");
     assert_eq!(world.machine.memory_limit(), Some(5000));
-    world.query("CONFIG SET room-bytes 1000");
+    world.set_capacity(1000);
     let limit = world.machine.memory_limit();
     assert!(
         limit.is_some_and(|limit| (500..1000).contains(&limit))
@@ -276,7 +275,7 @@ fn smallest_node_sets_the_memory_limit() {
     world.query("CONFIG SET maxmemory 0");
     world.entry(&[encode_retire(NODE, 1)]);
     assert_eq!(world.machine.memory_limit(), limit, "a node that is down may return");
-    world.query(&format!("REMOVED {NODE}"));
+    world.control(&Control::ClearCapacity(NODE));
     assert_eq!(world.machine.memory_limit(), None);
 }
 

@@ -2,9 +2,10 @@
 //! collections without a TTL (up to theirs), and keys that the operator has named.
 
 use steadfast_core::entry::{encode_bootstrap, encode_register};
+use steadfast_core::machine::control::Control;
 use steadfast_core::state::settings::Settings;
 
-use crate::eviction::{choose_victims, configured_world, evict_call, evict_to_limit};
+use crate::eviction::{choose_victims, configured_world, evict_to_limit};
 use crate::world::{Argv, NODE, World, split_args};
 
 const POLICIES: [&str; 7] = [
@@ -120,7 +121,7 @@ fn a_victim_that_has_become_protected_stays() {
     let victims = choose_victims(&world, u64::MAX, 1000, 1);
     assert!(victims.len() > 150);
     world.query(&format!("CONFIG SET maxmemory {}", 2 * LIMIT));
-    world.run(0, &[evict_call(&victims)]);
+    world.control(&Control::evict(&victims));
     let left = world.machine.lock_like_bytes();
     assert!((LIMIT / 10 - 100..=LIMIT / 10).contains(&left), "{left}");
 }
@@ -285,7 +286,7 @@ fn stream_with_blocked_reader_is_evicted_last() {
     assert_eq!(world.read("EXISTS jobs"), ":1");
     world.query("CONFIG SET maxmemory 1000");
     while let [victim] = &choose_victims(&world, 1, 1, world.sequence)[..] {
-        let served = world.run(0, &[evict_call(std::slice::from_ref(victim))]).served;
+        let served = world.control(&Control::evict(std::slice::from_ref(victim))).served;
         assert_eq!(served.len(), usize::from(victim.key == b"jobs"));
         assert_eq!(victim.key == b"jobs", world.machine.key_count(0) == 0);
     }
@@ -314,8 +315,8 @@ fn named_keys_are_never_evicted() {
             [10, 10, 0]
         );
     }
-    let mut world =
-        configured_world("maxmemory-policy allkeys-lru evict-protect-keys a:* room-bytes 25000000");
+    let mut world = configured_world("maxmemory-policy allkeys-lru evict-protect-keys a:*");
+    world.set_capacity(25_000_000);
     flood(&mut world, 200, &format!("SET a:# {0:0>40000};SET c:# {0:0>40000}{0:0>40000}", 1));
     assert_eq!(world.query("SETRANGE large 12000000 x"), ":12000001");
     assert_eq!(count_existing(&world, "a", 200), 200);
@@ -343,7 +344,7 @@ fn patterns_are_part_of_the_state() {
         let refused = world.query(&format!("CONFIG SET evict-protect-keys {bad}"));
         assert!(refused.starts_with("-ERR CONFIG SET failed"), "{refused}");
     }
-    world.query("CONFIG SET room-bytes 1000000");
+    world.set_capacity(1_000_000);
     let calls = ["CONFIG SET evict-protect-keys other", "SETRANGE large 100000000 x"];
     assert!(world.exec(&[], &calls.map(|line| (0, split_args(line)))).starts_with("-OOM"));
     assert_eq!(world.machine.settings(), &settings);

@@ -3,6 +3,7 @@
 
 use steadfast_core::entry::{self, BatchPart, encode_proposal, encode_register, encode_retire};
 use steadfast_core::machine::RequestMemory;
+use steadfast_core::machine::control::{Capacity, Control};
 
 use crate::eviction::{configured_world, evict_to_limit};
 use crate::world::{Argv, CLIENT, NODE, World, batch, split_args};
@@ -12,8 +13,10 @@ const MIB: usize = 1 << 20;
 
 /// Returns a node that is full with 40 MiB of data. The keys `hot:0` to `hot:99` were written first
 /// and read last.
-fn full_node(settings: &str) -> World {
-    let mut world = configured_world(&format!("room-bytes {} {settings}", 40 * MIB));
+fn full_node(policy: &str, can_spill: bool) -> World {
+    let mut world = configured_world(&format!("maxmemory-policy {policy}"));
+    let capacity = Capacity { bytes: 40 << 20, voters: Vec::new(), can_spill };
+    world.control(&Control::SetCapacity(capacity));
     for (prefix, count, bytes) in [("hot", 100, 10), ("page", 1040, 40_000)] {
         let lines = (0..count).map(|number| format!("SETRANGE {prefix}:{number} {bytes} x"));
         world.run(0, &lines.map(|line| split_args(&line)).collect::<Vec<_>>());
@@ -77,9 +80,9 @@ fn estimated_room_suffices_and_comes_from_idle_keys() {
         transaction(30_000, "HSET key:# field #;EXPIRE key:# 100"),
     ];
     for (number, request) in requests.iter().enumerate() {
-        let mut world = full_node("maxmemory-policy allkeys-lru");
+        let mut world = full_node("allkeys-lru", false);
         let room = memory_of(&world, request).expect("the request can fit").room_bytes;
-        world.query(&format!("MAKEROOM {room}"));
+        world.control(&Control::MakeRoom(room));
         assert!(!evict_to_limit(&mut world).is_empty(), "{number}");
         assert!(!run_in_parts(&mut world, request).starts_with('-'), "{number}");
         let used = request.len() as u64 + world.machine.last_charge();
@@ -92,8 +95,8 @@ fn estimated_room_suffices_and_comes_from_idle_keys() {
 #[test]
 fn room_survives_a_snapshot_but_not_its_gateway() {
     for departure in [encode_register(NODE, 2, ""), encode_retire(NODE, 1)] {
-        let mut world = full_node("maxmemory-policy allkeys-lru");
-        world.query(&format!("MAKEROOM {}", 20 * MIB));
+        let mut world = full_node("allkeys-lru", false);
+        world.control(&Control::MakeRoom(20 << 20));
         let mut world = world.restored(usize::MAX);
         assert!(world.machine.room_shortfall() > 4 << 20);
         world.entry(&[departure]);
@@ -103,9 +106,9 @@ fn room_survives_a_snapshot_but_not_its_gateway() {
 
 #[test]
 fn nothing_is_evicted_for_a_request_that_cannot_fit() {
-    let mut world = full_node("maxmemory-policy allkeys-lru evict-protect-keys page:*");
+    let mut world = full_node("allkeys-lru evict-protect-keys page:*", false);
     assert_eq!(memory_of(&world, &with_value("SET large", 12)), None);
-    world.query(&format!("MAKEROOM {}", 20 * MIB));
+    world.control(&Control::MakeRoom(20 << 20));
     assert!(evict_to_limit(&mut world).is_empty());
 
     // One collection can be evicted, but not the large one.
@@ -117,7 +120,7 @@ fn nothing_is_evicted_for_a_request_that_cannot_fit() {
     let mut world = configured_world("maxmemory 1mb maxmemory-policy allkeys-lru");
     assert!(run_in_parts(&mut world, &with_value("SET large", 2)).starts_with("-OOM"));
 
-    let mut world = full_node("maxmemory-policy allkeys-lru can-spill yes");
+    let mut world = full_node("allkeys-lru", true);
     let endless: Vec<_> = (0..100).map(|number| format!("SETRANGE new:{number} {MIB} x")).collect();
     assert!(world.script(&endless.join(";")).starts_with("-OOM"));
     assert_eq!(world.machine.statistics().evicted_keys, 0);
@@ -126,7 +129,7 @@ fn nothing_is_evicted_for_a_request_that_cannot_fit() {
 /// These requests are too small to announce their size, and arrive faster than the leader evicts.
 #[test]
 fn fallback_accepts_every_write_and_does_not_single_out_old_keys() {
-    let mut world = full_node("maxmemory-policy allkeys-lru");
+    let mut world = full_node("allkeys-lru", false);
     for number in 0..12 {
         assert_eq!(world.query(&format!("SETRANGE new:{number} {} x", MIB - 1)), format!(":{MIB}"));
     }
@@ -140,10 +143,10 @@ fn fallback_accepts_every_write_and_does_not_single_out_old_keys() {
 #[test]
 fn script_may_use_the_reserve_only_if_the_data_does_not_grow() {
     let temporary = format!("DEL page:0;SETRANGE temporary {} x;DEL temporary", 24 * MIB);
-    let mut world = full_node("can-spill yes");
+    let mut world = full_node("noeviction", true);
     assert!(world.script(&format!("{temporary};SETRANGE new 100000 x")).starts_with("-OOM"));
     assert_eq!(world.read("EXISTS page:0 new"), ":1");
     assert_eq!(world.restored(usize::MAX).script(&temporary), ":1");
     // A node that cannot spill would run out of memory.
-    assert!(full_node("can-spill no").script(&temporary).starts_with("-OOM"));
+    assert!(full_node("noeviction", false).script(&temporary).starts_with("-OOM"));
 }

@@ -101,7 +101,8 @@ fn a_feed_does_not_grow_or_fail_a_write_when_memory_is_full() {
 
 #[test]
 fn a_request_with_too_many_entries_leaves_a_marker() {
-    let mut world = configured_world("room-bytes 50000000");
+    let mut world = World::new();
+    world.set_capacity(50_000_000);
     world.query("FEED SET feed CHANNELS *");
     let publish = format!("PUBLISH channel {};", "x".repeat(1_500_000));
     assert_eq!(world.script(&publish.repeat(4)), ":0");
@@ -120,7 +121,8 @@ fn the_number_of_feeds_is_limited() {
 /// The entries need more memory than the evicted keys.
 #[test]
 fn eviction_for_a_large_request_is_recorded() {
-    let mut world = configured_world("room-bytes 40000000 maxmemory-policy allkeys-lru");
+    let mut world = configured_world("maxmemory-policy allkeys-lru");
+    world.set_capacity(40_000_000);
     let name = "k".repeat(10_000);
     (0..3800).for_each(|key| assert_eq!(world.query(&format!("SET {name}{key} 1")), "Ok"));
     world.query("FEED SET feed EVENTS e");
@@ -161,7 +163,8 @@ fn a_message_that_is_larger_than_the_feed_leaves_a_marker() {
 /// The events of one entry need more memory than the buffer has.
 #[test]
 fn keys_that_expire_together_do_not_overflow_the_buffer() {
-    let mut world = configured_world("room-bytes 100000000");
+    let mut world = World::new();
+    world.set_capacity(100_000_000);
     world.query("FEED SET feed EVENTS x");
     let name = "k".repeat(8000);
     (0..1000).for_each(|key| drop(world.query(&format!("SET {name}{key} value PX 1"))));

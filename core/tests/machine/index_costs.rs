@@ -59,9 +59,10 @@ fn incremental_updates_and_rollbacks_match_a_rebuilt_index() {
         "SET K string PX 1",
     ];
     let mut world = world_after(&[
-        "CONFIG SET room-bytes 1000000 script-instructions-max 50000",
+        "CONFIG SET script-instructions-max 50000",
         "FT.CREATE i SCHEMA t TEXT n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2",
     ]);
+    world.set_capacity(1_000_000);
     let mut seed = 1;
     let mut below = |bound: usize| split_mix64(&mut seed) as usize % bound;
     for _ in 0..600 {
@@ -107,12 +108,12 @@ fn unchanged_text_is_not_indexed_again() {
 #[test]
 fn rollback_costs_no_more_than_the_deletion() {
     let mut world = world_after(&[
-        "CONFIG SET room-bytes 10000000",
         "FT.CREATE i SCHEMA t TEXT",
         "FT.CREATE j ON JSON SCHEMA $[?($[?($[?(@==1)])])] AS n NUMERIC",
         &format!("HSET h t run,{}", "the,".repeat(20_000)),
         &format!("JSON.SET j $ [{}0]", "0,".repeat(100)),
     ]);
+    world.set_capacity(10_000_000);
     let total = work_of(&mut world, &format!("EVAL redis.call('DEL','h','j'){ROLL_BACK} 0"));
     let rollback = world.machine.rollback_instructions();
     assert!(rollback > 0 && rollback <= total / 2, "{rollback} of {total} instructions");
@@ -178,9 +179,10 @@ fn backfill_resumes_within_a_key_that_changes_and_moves() {
 
 #[test]
 fn backfill_that_does_not_fit_is_idle_until_it_can_continue() {
+    const MORE_MEMORY: &str = "more memory";
     for remedy in [
         "CONFIG SET maxmemory-policy volatile-lru",
-        "CONFIG SET room-bytes 30000000",
+        MORE_MEMORY,
         "DEL s0 s1 s2 s3",
         "JSON.SET j $ {}",
     ] {
@@ -191,14 +193,11 @@ fn backfill_that_does_not_fit_is_idle_until_it_can_continue() {
             world.query(&format!("EXPIRE s{key} 100000"));
         }
         let (idle, limit) = (world.machine.next_deadline(), world.machine.stored_bytes() + 100_000);
-        for line in [
-            "SWAPDB 0 1",
-            "FT.CREATE i ON JSON SCHEMA $.a TAG",
-            &format!("CONFIG SET room-bytes {limit}"),
-            "SWAPDB 0 1",
-        ] {
+        for line in ["SWAPDB 0 1", "FT.CREATE i ON JSON SCHEMA $.a TAG"] {
             assert_eq!(world.query(line), "Ok");
         }
+        world.set_capacity(limit);
+        assert_eq!(world.query("SWAPDB 0 1"), "Ok");
         finish_backfill(&mut world);
         world = world.restored(1 << 20);
         assert_eq!(world.machine.next_deadline(), idle);
@@ -207,7 +206,11 @@ fn backfill_that_does_not_fit_is_idle_until_it_can_continue() {
         world.entry(&[encode_tick()]);
         assert_eq!(world.machine.work_instructions(), before);
         assert!(read(&world, "FT.SEARCH i *").starts_with("-OOM the index is incomplete"));
-        world.query(remedy);
+        if remedy == MORE_MEMORY {
+            world.set_capacity(30_000_000);
+        } else {
+            world.query(remedy);
+        }
         crate::eviction::evict_to_limit(&mut world);
         assert!(world.machine.next_deadline() < idle, "{remedy}");
         finish_backfill(&mut world);

@@ -15,7 +15,7 @@ const MIB: usize = 1 << 20;
 /// may be data.
 fn world_with_capacity(mebibytes: usize) -> World {
     let mut world = World::new();
-    assert_eq!(world.query(&format!("CONFIG SET room-bytes {}", mebibytes * MIB)), "Ok");
+    world.set_capacity((mebibytes * MIB) as u64);
     world
 }
 
@@ -141,7 +141,7 @@ fn appending_does_not_double_a_string() {
         .map(|key| format!("APPEND {key} x;"))
         .collect::<Vec<_>>()
         .concat();
-    world.query(&format!("CONFIG SET room-bytes {}", 8 * MIB));
+    world.set_capacity((8 * MIB) as u64);
     let (reply, peak) = peak_of(|| world.script(&body));
     assert!(reply == ":1501" && peak < 1500 * 1000, "{reply} {peak}");
 }
@@ -196,7 +196,7 @@ fn many_deletions_are_undone() {
     let keys = fill(&mut world, 20);
     world.query("DEL k1 k2 k3");
     world.query("EXPIRE k5 100");
-    world.query(&format!("CONFIG SET room-bytes {}", 2 * MIB));
+    world.set_capacity((2 * MIB) as u64);
     world.query(&format!("SET k7 {}", "v".repeat(1000)));
     let body = keys.iter().map(|key| format!("DEL {key};")).collect::<Vec<_>>().concat();
     let before = world.read("KEYS *");

@@ -98,7 +98,7 @@ fn replies_are_erased_only_if_their_user_loses_a_permission() {
 #[test]
 fn one_user_cannot_take_all_sessions() {
     let mut cluster = TwoGateways::new();
-    cluster.query("CONFIG SET room-bytes 131072");
+    cluster.set_capacity(131_072);
     cluster.query(&format!("SET k {}", "x".repeat(120)));
     // The second round stores the longest replies that are always kept.
     for (number, line) in [(1, "DEL n"), (2, "GETEX k PERSIST")] {
@@ -173,7 +173,7 @@ fn a_large_reply_is_discarded_but_the_request_does_not_run_again() {
 #[test]
 fn new_sessions_are_rejected_when_their_memory_is_full() {
     let mut cluster = TwoGateways::new();
-    assert_eq!(cluster.query("CONFIG SET room-bytes 65536"), "Ok");
+    cluster.set_capacity(65_536);
     let names = "a b c d e f g h i j k l m n o p q r s t".split(' ');
     let replies: Vec<_> = names.map(|it| cluster.ask(local(1).once(it, 1), "DEL n")).collect();
     let admitted = replies.iter().take_while(|reply| *reply == ":0").count();

@@ -74,9 +74,9 @@ impl Program {
         let mut world = World::with(std::mem::take(sandbox));
         let (preparations, command) = self.commands();
         world.run(0, &preparations);
-        let budgets =
-            format!("CONFIG SET room-bytes 8000000 script-instructions-max {instructions}");
+        let budgets = format!("CONFIG SET script-instructions-max {instructions}");
         assert_eq!(world.query(&budgets), "Ok");
+        world.set_capacity(8_000_000);
         let before = world.machine.work_instructions();
         let reply =
             with_script_memory(memory_bytes, || world.run(0, &[command])).replies().concat();

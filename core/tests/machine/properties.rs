@@ -11,6 +11,7 @@ use steadfast_core::entry::{
     decode_op, encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register,
     encode_retire, encode_tick, encode_unreachable, push_command, push_transaction,
 };
+use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::SnapshotDecoder;
 
@@ -165,6 +166,7 @@ fn walk(payload: &[u8]) {
                     transaction.calls().for_each(|call| call.argv_into(&mut argv));
                 }
                 RequestBody::Unblock { .. } => {}
+                RequestBody::Control(_) => drop(Control::of(&request.body)),
             }
             assert!(
                 argv.len() <= payload.len(),

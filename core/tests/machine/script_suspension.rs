@@ -75,7 +75,7 @@ fn an_ordinary_error_suspends_nothing_and_the_end_of_a_node_ends_a_suspension() 
 #[test]
 fn running_out_of_memory_suspends_scripts_only_after_much_work() {
     let mut cluster = TwoGateways::with_lua();
-    cluster.query("CONFIG SET room-bytes 65536");
+    cluster.set_capacity(65_536);
     for (rounds, next) in [(1, ":1"), (20_000_000, NOT_RUN)] {
         let line = format!("EVAL for\ti=1,{rounds}\tdo\tend\tredis.call('setrange','k',1e8,'x') 0");
         assert_eq!(code(&cluster.ask(local(1), &line)), "-OOM");

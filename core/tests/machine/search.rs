@@ -8,6 +8,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::aliases::RenamedCommands;
 use steadfast_core::entry::{Principal, encode_tick, push_as, push_command};
 use steadfast_core::machine::ReadOutcome;
+use steadfast_core::machine::control::Control;
 use steadfast_lua::LuaEngine;
 
 use crate::allocations::peak_of;
@@ -377,13 +378,10 @@ fn write_whose_index_entries_do_not_fit_is_rolled_back() {
     let mut world = world();
     let fields = (0..8)
         .fold(String::new(), |all, number| all + " text AS t" + &number.to_string() + " TEXT");
-    for line in [
-        &format!("FT.CREATE i SCHEMA{fields}"),
-        "HSET k text small",
-        "CONFIG SET room-bytes 1000000",
-    ] {
+    for line in [&format!("FT.CREATE i SCHEMA{fields}"), "HSET k text small"] {
         world.query(line);
     }
+    world.set_capacity(1_000_000);
     let before = world.machine.used_bytes();
     let text: Vec<String> = (0..100_000).map(|number| format!("w{number}")).collect();
     let write = format!("HSET k text {}", text.join(","));
@@ -400,7 +398,7 @@ fn eviction_removes_keys_from_the_index() {
         world.query(line);
     }
     let victims = crate::eviction::choose_victims(&world, 8000, 100, 1);
-    world.run(0, &[crate::eviction::evict_call(&victims)]);
+    world.control(&Control::evict(&victims));
     let keys = world.machine.key_count(0);
     assert!((50..90).contains(&keys), "index memory counts as freed: {keys} keys are left");
     assert_eq!(read(&world, "FT.SEARCH i * LIMIT 0 0"), format!("[:{keys}]"));

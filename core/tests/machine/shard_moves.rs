@@ -3,12 +3,12 @@
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::{
-    SEMANTICS_LEVEL, SHARD_CLIENT, encode_bootstrap, encode_level, encode_register,
-};
+use steadfast_core::entry::{SEMANTICS_LEVEL, encode_bootstrap, encode_level, encode_register};
+use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{
     SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
 };
+use steadfast_core::shard::steps::{Abort, Discard, MoveStep, Repair, Stage};
 use steadfast_core::shard::{Batch, BatchPhase, Layout};
 
 use crate::two_gateways::{TwoGateways, code, local, served};
@@ -18,6 +18,8 @@ use crate::world::{NODE, Recorded, World};
 const SLOT: u16 = 3300;
 /// A time at which log time determines the revision.
 const NOW: u64 = 1_800_000_000_000;
+const FREEZE: MoveStep = MoveStep::Freeze(());
+const REPAIR: MoveStep = MoveStep::Repair(Repair { revision: 0, open_number: 0 });
 const HOUR_MS: u64 = 3_600_000;
 
 fn world<const ID: u128>() -> World {
@@ -31,8 +33,8 @@ fn world<const ID: u128>() -> World {
 fn shards() -> (TwoGateways, TwoGateways) {
     assert_eq!(slot_of(b"b"), SLOT);
     let assign = |name: &str, mut shard: TwoGateways| {
-        assert_eq!(shard.query(&format!("SHARD NAME {name}")), "Ok");
-        assert_eq!(shard.query("SHARD ASSIGN a a 0 8191 - b b 8192 16383 -"), "Ok");
+        assert_eq!(shard.name_shard(name), "Ok");
+        assert_eq!(shard.query("CLUSTER ASSIGN a a 0 8191 - b b 8192 16383 -"), "Ok");
         shard
     };
     (assign("a", TwoGateways::of(world::<0xA>)), assign("b", TwoGateways::of(world::<0xB>)))
@@ -42,17 +44,17 @@ fn layout(shard: &TwoGateways) -> &Layout {
     shard.world.machine.shard().expect("the group is a shard")
 }
 
-fn step(shard: &mut TwoGateways, arguments: &[&[u8]]) -> Recorded {
-    shard.send_argv(local(SHARD_CLIENT), 0, &[&[&b"MOVESTEP"[..]], arguments].concat())
+fn step(shard: &mut TwoGateways, step: MoveStep) -> Recorded {
+    shard.control(&step.into())
 }
 
-fn ask(shard: &mut TwoGateways, line: &str) -> String {
-    shard.ask(local(SHARD_CLIENT), &format!("MOVESTEP {line}"))
+fn ask(shard: &mut TwoGateways, step: MoveStep) -> String {
+    shard.control(&step.into()).replies().concat()
 }
 
 fn plan(source: &mut TwoGateways, slots: &str) {
     let target = if layout(source).name() == "a" { "b" } else { "a" };
-    assert_eq!(source.query(&format!("SHARD MOVESLOTS {target} {slots}")), "Ok");
+    assert_eq!(source.query(&format!("CLUSTER MOVESLOTS {target} {slots}")), "Ok");
 }
 
 /// A frozen batch with its data, which a late step may still carry.
@@ -64,8 +66,8 @@ impl Frozen {
     }
 
     fn stage_part(&self, target: &mut TwoGateways, start: usize, end: usize) -> String {
-        let (batch, offset) = (self.0.to_bytes(), start.to_string());
-        step(target, &[b"STAGE", &batch, offset.as_bytes(), &self.1[start..end]]).replies().concat()
+        let bytes = self.1[start..end].to_vec().into();
+        ask(target, MoveStep::Stage(Stage { batch: self.0, offset: start as u64, bytes }))
     }
 
     fn stage(&self, target: &mut TwoGateways) -> String {
@@ -73,33 +75,35 @@ impl Frozen {
     }
 
     fn activate(&self, target: &mut TwoGateways) -> String {
-        step(target, &[b"ACTIVATE", &self.0.to_bytes()]).replies().concat()
+        ask(target, MoveStep::Activate(self.0))
     }
 
     /// Runs a step on the source that takes only the number of the batch.
-    fn run(&self, source: &mut TwoGateways, name: &str) -> Recorded {
-        step(source, &[name.as_bytes(), self.0.number.to_string().as_bytes()])
+    fn run(&self, source: &mut TwoGateways, kind: fn(u64) -> MoveStep) -> Recorded {
+        step(source, kind(self.0.number))
     }
 
     fn abort(&self, source: &mut TwoGateways, error: &str) {
-        step(source, &[b"ABORT", self.0.number.to_string().as_bytes(), error.as_bytes()]);
+        let error = error.to_owned().into();
+        step(source, MoveStep::Abort(Abort { number: self.0.number, error }));
     }
 
     fn discard(&self, target: &mut TwoGateways) {
-        assert_eq!(ask(target, &format!("DISCARD {} {}", self.0.source, self.0.number)), "Ok");
+        let Batch { source, number, .. } = self.0;
+        assert_eq!(ask(target, MoveStep::Discard(Discard { source, number })), "Ok");
     }
 
     fn complete(&self, source: &mut TwoGateways, target: &mut TwoGateways) -> Recorded {
         assert_eq!(self.stage(target), "Ok");
-        self.run(source, "COMMIT");
+        self.run(source, MoveStep::Commit);
         assert_eq!(self.activate(target), "Ok");
-        self.run(source, "FINISH")
+        self.run(source, MoveStep::Finish)
     }
 }
 
 fn freeze(source: &mut TwoGateways) -> Frozen {
     plan(source, &SLOT.to_string());
-    assert_eq!(ask(source, "FREEZE"), "Ok");
+    assert_eq!(ask(source, FREEZE), "Ok");
     Frozen::of(source).expect("a batch is frozen")
 }
 
@@ -107,7 +111,7 @@ fn freeze(source: &mut TwoGateways) -> Frozen {
 fn run_plan(source: &mut TwoGateways, target: &mut TwoGateways) -> usize {
     let mut batches = 0;
     while layout(source).plan().is_some_and(|plan| plan.is_running) {
-        assert_eq!(ask(source, "FREEZE"), "Ok");
+        assert_eq!(ask(source, FREEZE), "Ok");
         batches += Frozen::of(source).map(|it| it.complete(source, target)).iter().count();
     }
     batches
@@ -120,21 +124,22 @@ fn move_slot(source: &mut TwoGateways, target: &mut TwoGateways) {
 
 fn copy_definitions(from: &TwoGateways, to: &mut TwoGateways) {
     let copy = from.world.machine.shared_definitions();
-    let version = copy.version.to_string();
-    to.send_argv(local(1), 0, &[b"SHARD", b"DEFINITIONS", version.as_bytes(), &copy.bytes]);
+    let copy = DefinitionsCopy { version: copy.version, bytes: copy.bytes.into() };
+    to.control(&Control::InstallDefinitions(copy));
 }
 
 fn merge(to: &mut TwoGateways, from: &TwoGateways) -> String {
-    to.send_argv(local(1), 0, &[b"SHARD", b"MERGE", &layout(from).encode()]).replies().concat()
+    to.control(&Control::MergeLayout(layout(from).encode().into())).replies().concat()
 }
 
 fn repair(shard: &mut TwoGateways, other: &mut TwoGateways) {
     let source = layout(shard).local_index().expect("the shard has joined");
     let number = layout(other).last_batch_of(source).max(shard.world.now);
-    assert_eq!(ask(other, &format!("DISCARD {source} {number}")), "Ok");
+    assert_eq!(ask(other, MoveStep::Discard(Discard { source: source as u32, number })), "Ok");
     assert_eq!(merge(shard, other), "Ok");
-    let open = layout(other).outgoing().map_or(0, |batch| batch.number);
-    assert_eq!(ask(shard, &format!("REPAIR {} {open}", other.world.machine.revision_max())), "Ok");
+    let open_number = layout(other).outgoing().map_or(0, |batch| batch.number);
+    let revision = other.world.machine.revision_max();
+    assert_eq!(ask(shard, MoveStep::Repair(Repair { revision, open_number })), "Ok");
 }
 
 fn token(shard: &mut TwoGateways, key: &str) -> u64 {
@@ -216,13 +221,13 @@ fn abort_restores_the_keys_and_closes_the_batch() {
     assert_eq!(code(&target.query("GET b")), "-TRYAGAIN");
 
     frozen.abort(&mut source, "TRYAGAIN");
-    frozen.run(&mut source, "COMMIT");
+    frozen.run(&mut source, MoveStep::Commit);
     assert_eq!(READS.map(|line| source.query(line)), expected);
     frozen.discard(&mut target);
     assert_eq!(code(&frozen.stage(&mut target)), "-TRYAGAIN");
     assert_eq!(code(&frozen.activate(&mut target)), "-TRYAGAIN");
     assert_eq!(layout(&target).incoming(), None);
-    frozen.run(&mut source, "FINISH");
+    frozen.run(&mut source, MoveStep::Finish);
     assert_eq!(run_plan(&mut source, &mut target), 1);
     assert_eq!(target.query("GET {b}number"), "12");
 }
@@ -233,16 +238,16 @@ fn first_decision_counts_and_a_late_commit_aborts() {
     source.query("SET b 1");
     let frozen = freeze(&mut source);
     source.advance(frozen.0.deadline() - NOW + 1);
-    frozen.run(&mut source, "COMMIT");
+    frozen.run(&mut source, MoveStep::Commit);
     assert_eq!(source.query("GET b"), "1");
-    frozen.run(&mut source, "FINISH");
+    frozen.run(&mut source, MoveStep::Finish);
 
-    ask(&mut source, "FREEZE");
+    ask(&mut source, FREEZE);
     let next = Frozen::of(&source).unwrap();
-    frozen.run(&mut source, "COMMIT");
+    frozen.run(&mut source, MoveStep::Commit);
     assert_eq!(layout(&source).outgoing().unwrap().phase(), BatchPhase::Frozen);
     assert_eq!(next.stage(&mut target), "Ok");
-    next.run(&mut source, "COMMIT");
+    next.run(&mut source, MoveStep::Commit);
     next.abort(&mut source, "TRYAGAIN");
     assert_eq!(code(&source.query("GET b")), "-TRYAGAIN");
 }
@@ -275,7 +280,7 @@ fn once_request_runs_once_on_either_shard() {
     assert_eq!(source.ask(local(1).once("later", 2), "INCR c"), ":1");
     source.send(local(2).once("blocked", 1), "BLPOP {b}list 0");
     plan(&mut source, &SLOT.to_string());
-    let recorded = step(&mut source, &[b"FREEZE"]);
+    let recorded = step(&mut source, FREEZE);
     assert!(served(&recorded)[0].contains("does not serve slot 3300"));
     Frozen::of(&source).unwrap().complete(&mut source, &mut target);
 
@@ -416,7 +421,7 @@ fn acknowledgement_that_follows_its_slot_spares_another_job() {
 fn target_refuses_what_it_cannot_serve() {
     let (mut source, mut target) = shards();
     source.query("SETRANGE b 300000 x");
-    target.query("CONFIG SET room-bytes 200000");
+    target.set_capacity(200_000);
     let frozen = freeze(&mut source);
     let reply = frozen.stage(&mut target);
     assert!(reply.contains("no room"), "{reply}");
@@ -430,7 +435,7 @@ fn target_refuses_what_it_cannot_serve() {
 #[test]
 fn batches_are_small_and_an_oversized_slot_is_skipped() {
     let (mut source, mut target) = shards();
-    source.query("CONFIG SET room-bytes 12000000");
+    source.set_capacity(12_000_000);
     (0..11).for_each(|part| drop(source.query(&format!("SETRANGE {{b}}{part} 1000000 x"))));
     source.query("SET c small");
     plan(&mut source, "3000-7400");
@@ -447,7 +452,7 @@ fn recovered_source_gives_up_what_it_has_forgotten_giving_away() {
         forgetful.query("SET b old");
         let frozen = freeze(&mut source);
         (steps > 0).then(|| freeze(&mut forgetful));
-        (steps > 1).then(|| frozen.run(&mut forgetful, "COMMIT"));
+        (steps > 1).then(|| frozen.run(&mut forgetful, MoveStep::Commit));
         frozen.complete(&mut source, &mut target);
 
         forgetful.recover();
@@ -467,7 +472,7 @@ fn recovered_source_keeps_a_batch_that_the_target_has_not_activated() {
     source.query("SET b 1");
     let frozen = freeze(&mut source);
     frozen.stage(&mut target);
-    frozen.run(&mut source, "COMMIT");
+    frozen.run(&mut source, MoveStep::Commit);
     source.recover();
     repair(&mut source, &mut target);
     assert_eq!(code(&frozen.activate(&mut target)), "-TRYAGAIN");
@@ -501,22 +506,22 @@ fn recovered_target_serves_its_slots_and_never_reuses_a_token() {
 fn shard_joins_without_slots_and_leaves_without_them() {
     let (mut a, mut b) = shards();
     let mut c = TwoGateways::of(world::<0xC>);
-    c.query("SHARD NAME c");
+    c.name_shard("c");
     assert!(merge(&mut c, &a).contains("does not list this shard"));
-    assert!(b.query("SHARD ADDSHARD c c -").contains("only the configuration shard"));
-    assert!(a.query("SHARD ADDSHARD b c -").contains("has this name"));
-    assert_eq!([0; 2].map(|_| a.query("SHARD ADDSHARD c c -")), ["Ok"; 2]);
+    assert!(b.query("CLUSTER ADDSHARD c c -").contains("only the configuration shard"));
+    assert!(a.query("CLUSTER ADDSHARD b c -").contains("has this name"));
+    assert_eq!([0; 2].map(|_| a.query("CLUSTER ADDSHARD c c -")), ["Ok"; 2]);
     assert_eq!([merge(&mut c, &a), merge(&mut b, &a)], ["Ok"; 2]);
 
-    assert!(b.query("SHARD LEAVE").contains("cannot leave"));
+    assert!(b.query("CLUSTER LEAVE").contains("cannot leave"));
     b.query("SET a 1");
-    assert_eq!(b.query("SHARD MOVESLOTS c 8192-16383"), "Ok");
+    assert_eq!(b.query("CLUSTER MOVESLOTS c 8192-16383"), "Ok");
     run_plan(&mut b, &mut c);
-    assert_eq!([b.query("SHARD LEAVE"), merge(&mut a, &b), c.query("GET a")], ["Ok", "Ok", "1"]);
+    assert_eq!([b.query("CLUSTER LEAVE"), merge(&mut a, &b), c.query("GET a")], ["Ok", "Ok", "1"]);
     assert_eq!(layout(&a).members().collect::<Vec<_>>(), [0, 2]);
     assert_eq!(layout(&a).slots_of(2).to_string(), "8192-16383");
-    assert!(a.query("SHARD MOVESLOTS b 0").contains("not another shard"));
-    assert_eq!(a.query("SHARD ADDSHARD b d -"), "Ok");
+    assert!(a.query("CLUSTER MOVESLOTS b 0").contains("not another shard"));
+    assert_eq!(a.query("CLUSTER ADDSHARD b d -"), "Ok");
     assert_eq!([merge(&mut c, &a), merge(&mut a, &c)], ["Ok"; 2]);
     assert_eq!(layout(&a).map_digest(), layout(&c).map_digest());
 }
@@ -524,9 +529,9 @@ fn shard_joins_without_slots_and_leaves_without_them() {
 #[test]
 fn recovered_configuration_shard_can_give_up_a_shard_that_is_gone() {
     let (mut a, _) = shards();
-    assert!(a.query("SHARD LEAVE b").contains("only a recovered configuration shard"));
+    assert!(a.query("CLUSTER LEAVE b").contains("only a recovered configuration shard"));
     a.recover();
-    assert_eq!([a.query("SHARD LEAVE b"), ask(&mut a, "REPAIR 0 0")], ["Ok"; 2]);
+    assert_eq!([a.query("CLUSTER LEAVE b"), ask(&mut a, REPAIR)], ["Ok"; 2]);
     assert_eq!([a.query("SET a 1"), a.query("SET b 1")], ["Ok"; 2]);
 }
 
@@ -534,9 +539,9 @@ fn recovered_configuration_shard_can_give_up_a_shard_that_is_gone() {
 fn shard_that_has_given_up_the_others_can_be_recovered_again() {
     let (mut a, _) = shards();
     a.recover();
-    assert_eq!(a.query("SHARD LEAVE b"), "Ok");
+    assert_eq!(a.query("CLUSTER LEAVE b"), "Ok");
     a.recover();
-    assert_eq!([a.query("SHARD ASSIGN a a 0 16383 -"), ask(&mut a, "REPAIR 0 0")], ["Ok"; 2]);
+    assert_eq!([a.query("CLUSTER ASSIGN a a 0 16383 -"), ask(&mut a, REPAIR)], ["Ok"; 2]);
     assert_eq!(a.query("SET a 1"), "Ok");
 }
 
@@ -545,25 +550,22 @@ fn recovered_only_shard_serves_once_it_knows_whether_there_are_others() {
     let [mut a, mut alone, mut forgetful] = [0; 3].map(|_| {
         let mut shard = TwoGateways::of(world::<0xA>);
         assert_eq!(
-            ["SET b old", "SHARD ASSIGN a a 0 16383 -"].map(|it| shard.query(it)),
+            ["SET b old", "CLUSTER ASSIGN a a 0 16383 -"].map(|it| shard.query(it)),
             ["Ok"; 2]
         );
         shard
     });
     let mut b = TwoGateways::of(world::<0xB>);
-    assert_eq!([a.query("SHARD ADDSHARD b b -"), b.query("SHARD NAME b")], ["Ok"; 2]);
+    assert_eq!([a.query("CLUSTER ADDSHARD b b -"), b.name_shard("b")], ["Ok"; 2]);
     assert_eq!(merge(&mut b, &a), "Ok");
     for shard in [&mut alone, &mut forgetful] {
         shard.recover();
-        assert_eq!(code(&ask(shard, "REPAIR 0 0")), "-TRYAGAIN");
-        for line in ["GET b", "FLUSHALL", "SHARD ADDSHARD c c -", "ACL DELUSER ann"] {
+        assert_eq!(code(&ask(shard, REPAIR)), "-TRYAGAIN");
+        for line in ["GET b", "FLUSHALL", "CLUSTER ADDSHARD c c -", "ACL DELUSER ann"] {
             assert!(shard.query(line).contains("may have forgotten other shards"), "{line}");
         }
     }
-    assert_eq!(
-        [alone.query("SHARD ASSIGN a a 0 16383 -"), ask(&mut alone, "REPAIR 0 0")],
-        ["Ok"; 2]
-    );
+    assert_eq!([alone.query("CLUSTER ASSIGN a a 0 16383 -"), ask(&mut alone, REPAIR)], ["Ok"; 2]);
     assert_eq!(alone.query("GET b"), "old");
 
     move_slot(&mut a, &mut b);
@@ -578,7 +580,7 @@ fn remaining_shards_stay_ahead_of_the_tokens_of_a_removed_one() {
     plan(&mut b, "8192-16383");
     run_plan(&mut b, &mut a);
     b.advance(HOUR_MS);
-    assert_eq!([b.query("SHARD LEAVE"), merge(&mut a, &b)], ["Ok"; 2]);
+    assert_eq!([b.query("CLUSTER LEAVE"), merge(&mut a, &b)], ["Ok"; 2]);
     assert!(a.world.machine.revision_max() >= b.world.machine.revision_max());
 }
 
@@ -586,8 +588,11 @@ fn remaining_shards_stay_ahead_of_the_tokens_of_a_removed_one() {
 fn request_that_was_blocked_before_the_group_became_a_shard_runs_once() {
     let (mut a, mut b) = (TwoGateways::of(world::<0xA>), TwoGateways::of(world::<0xB>));
     a.send(local(2).once("s", 1), "BLPOP c 0");
-    assert_eq!([a.query("SHARD ASSIGN a a 0 16383 -"), a.query("SHARD ADDSHARD b b -")], ["Ok"; 2]);
-    assert_eq!([b.query("SHARD NAME b"), merge(&mut b, &a)], ["Ok"; 2]);
+    assert_eq!(
+        [a.query("CLUSTER ASSIGN a a 0 16383 -"), a.query("CLUSTER ADDSHARD b b -")],
+        ["Ok"; 2]
+    );
+    assert_eq!([b.name_shard("b"), merge(&mut b, &a)], ["Ok"; 2]);
     move_slot(&mut a, &mut b);
     a.query("RPUSH c first second");
     plan(&mut a, &slot_of(b"c").to_string());
@@ -598,15 +603,15 @@ fn request_that_was_blocked_before_the_group_became_a_shard_runs_once() {
 #[test]
 fn slots_that_were_on_their_way_to_a_lost_shard_get_an_owner() {
     let (mut a, mut b) = shards();
-    assert_eq!([a.query("SHARD ADDSHARD c c -"), merge(&mut b, &a)], ["Ok"; 2]);
-    assert_eq!([b.query("SHARD MOVESLOTS c 9000"), ask(&mut b, "FREEZE")], ["Ok"; 2]);
+    assert_eq!([a.query("CLUSTER ADDSHARD c c -"), merge(&mut b, &a)], ["Ok"; 2]);
+    assert_eq!([b.query("CLUSTER MOVESLOTS c 9000"), ask(&mut b, FREEZE)], ["Ok"; 2]);
     let frozen = Frozen::of(&b).expect("a batch is frozen");
-    frozen.run(&mut b, "COMMIT");
+    frozen.run(&mut b, MoveStep::Commit);
     a.recover();
-    assert_eq!(a.query("SHARD LEAVE c"), "Ok");
+    assert_eq!(a.query("CLUSTER LEAVE c"), "Ok");
     repair(&mut a, &mut b);
     assert_eq!(merge(&mut b, &a), "Ok");
-    frozen.run(&mut b, "FINISH");
+    frozen.run(&mut b, MoveStep::Finish);
     repair(&mut a, &mut b);
     assert_eq!(merge(&mut b, &a), "Ok");
     assert!(layout(&a).serves(9000) && layout(&b).owner_of(9000) == Some(0));

@@ -6,6 +6,7 @@ use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_tick;
+use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{SearchOutcome, SearchScope, StepLimits, SteppedSearch};
 
 use crate::search::{command, read, world};
@@ -39,8 +40,9 @@ impl Deployment {
             ids[index] = "c1"; // the cluster id of every test world
             let [a, b, c] = ids;
             let layout = format!("a {a} 0 5999 - b {b} 6000 11999 - c {c} 12000 16383 -");
-            assert_eq!(write(&mut shard, &format!("SHARD NAME {}", ["a", "b", "c"][index])), "Ok");
-            assert_eq!(write(&mut shard, &format!("SHARD ASSIGN {layout}")), "Ok");
+            let name = Control::NameShard(["a", "b", "c"][index].into());
+            assert_eq!(shard.control(&name).replies(), ["Ok"]);
+            assert_eq!(write(&mut shard, &format!("CLUSTER ASSIGN {layout}")), "Ok");
             shard
         });
         let mut deployment = Self { shards, whole: world() };

@@ -2,9 +2,10 @@
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::encode_register;
+use steadfast_core::machine::control::{Control, DefinitionsCopy, StartConfig, StartValue};
 
 use crate::two_gateways::{TwoGateways, code, local, remote};
-use crate::world::{NODE, World, split_args};
+use crate::world::{NODE, World};
 
 /// Shard `a` owns the slots of the keys `b` and `c`, and shard `b` those of `a` and `d`.
 const A: usize = 0;
@@ -14,17 +15,16 @@ const B: usize = 1;
 fn shard(index: usize) -> TwoGateways {
     let mut cluster = TwoGateways::with_lua();
     let (name, [a, b]) = [("a", ["c1", "2"]), ("b", ["2", "c1"])][index];
-    assert_eq!(cluster.query(&format!("SHARD NAME {name}")), "Ok");
-    assert_eq!(cluster.query(&format!("SHARD ASSIGN a {a} 0 8191 - b {b} 8192 16383 -")), "Ok");
+    assert_eq!(cluster.name_shard(name), "Ok");
+    assert_eq!(cluster.query(&format!("CLUSTER ASSIGN a {a} 0 8191 - b {b} 8192 16383 -")), "Ok");
     cluster
 }
 
 /// Installs the definitions of `from`, and returns the reply.
 pub(crate) fn install(to: &mut World, from: &World) -> String {
     let copy = from.machine.shared_definitions();
-    let mut argv = split_args(&format!("SHARD DEFINITIONS {}", copy.version));
-    argv.push(copy.bytes);
-    to.run(0, &[argv]).replies().concat()
+    let copy = DefinitionsCopy { version: copy.version, bytes: copy.bytes.into() };
+    to.control(&Control::InstallDefinitions(copy)).replies().concat()
 }
 
 #[test]
@@ -32,23 +32,23 @@ fn group_with_data_can_become_only_the_first_shard() {
     for line in ["SET k 1", "QUEUE SET q", "FEED SET feed CHANNELS *", "BLPOP a b 0"] {
         let mut cluster = TwoGateways::new();
         cluster.send(remote(1), line);
-        assert!(cluster.query("SHARD NAME a").starts_with("-ERR only an empty group"), "{line}");
-        let several = "SHARD ASSIGN a c1 0 9 - b 2 10 16383 -";
+        assert!(cluster.name_shard("a").starts_with("-ERR only an empty group"), "{line}");
+        let several = "CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 -";
         assert!(cluster.query(several).contains("not part of a shard"), "{line}");
-        assert_eq!(cluster.query("SHARD ASSIGN a c1 0 16383 -"), "Ok", "{line}");
+        assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 16383 -"), "Ok", "{line}");
     }
     let mut cluster = TwoGateways::new();
     cluster.query("QUEUE SET jobs DEADLETTER failed");
-    assert!(cluster.query("SHARD ASSIGN a c1 0 16383 -").contains("dead-letter list"));
+    assert!(cluster.query("CLUSTER ASSIGN a c1 0 16383 -").contains("dead-letter list"));
     let mut cluster = TwoGateways::new();
-    assert_eq!(cluster.query("SHARD NAME a"), "Ok");
+    assert_eq!(cluster.name_shard("a"), "Ok");
     assert_eq!(code(&cluster.query("SET k 1")), "-CLUSTERDOWN");
 }
 
 #[test]
 fn layout_gives_each_slot_to_one_shard_and_is_assigned_once() {
     let mut cluster = TwoGateways::new();
-    cluster.query("SHARD NAME a");
+    cluster.name_shard("a");
     for layout in [
         "a c1 0 16382 -",
         "a c1 1 16383 -",
@@ -60,13 +60,13 @@ fn layout_gives_each_slot_to_one_shard_and_is_assigned_once() {
         "a c1 0 65535 -",
         "a c1 0 16383",
     ] {
-        let reply = cluster.query(&format!("SHARD ASSIGN {layout}"));
+        let reply = cluster.query(&format!("CLUSTER ASSIGN {layout}"));
         assert!(reply.starts_with("-ERR the layout is invalid"), "{layout}: {reply}");
     }
-    assert!(cluster.query("SHARD ASSIGN a 7 0 16383 -").contains("does not list this shard"));
-    assert_eq!(cluster.query("SHARD ASSIGN a c1 0 9 - b 2 10 16383 old"), "Ok");
-    assert!(cluster.query("SHARD ASSIGN a c1 0 10 - b 2 11 16383 -").contains("another layout"));
-    assert_eq!(cluster.query("SHARD ASSIGN a c1 0 9 - b 2 10 16383 new"), "Ok");
+    assert!(cluster.query("CLUSTER ASSIGN a 7 0 16383 -").contains("does not list this shard"));
+    assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 old"), "Ok");
+    assert!(cluster.query("CLUSTER ASSIGN a c1 0 10 - b 2 11 16383 -").contains("another layout"));
+    assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 new"), "Ok");
     assert_eq!(cluster.world.machine.shard().unwrap().shards()[B].nodes, "new");
 }
 
@@ -123,9 +123,9 @@ fn sort_patterns_stay_in_the_slot_of_the_key() {
 fn once_session_does_not_record_a_refusal() {
     let mut cluster = shard(A);
     assert_eq!(code(&cluster.ask(local(1).once("s", 5), "INCR a")), "-TRYAGAIN");
-    assert_eq!(code(&cluster.ask(local(1).once("s", 5), "ONCE a")), "-TRYAGAIN");
+    assert_eq!(code(&cluster.ask(local(1).once("s", 5), "ONCE KEY a")), "-TRYAGAIN");
     assert_eq!(cluster.ask(local(1).once("s", 1), "INCR b"), ":1");
-    assert_eq!(cluster.ask(local(1).once("s", 1), "ONCE b"), ":1");
+    assert_eq!(cluster.ask(local(1).once("s", 1), "ONCE KEY b"), ":1");
     assert_eq!(code(&cluster.ask(local(1).once("a", 1), "PUBLISH news 1")), "-TRYAGAIN");
     assert_eq!(cluster.ask(local(1).once("b", 1), "PUBLISH news 1"), ":0");
 }
@@ -171,7 +171,7 @@ fn definitions_change_in_the_first_shard_and_are_copied_in_order() {
     for line in [
         "ACL SETUSER resetchannels bob on",
         "CONFIG SET maxmemory 100mb",
-        "CONFIGURE - once-window 5",
+        "CONFIG SET once-window 5",
         "LOAD CONFIG lfu-log-factor 3",
         "QUEUE SET q",
         "QUEUE DEL q",
@@ -182,14 +182,21 @@ fn definitions_change_in_the_first_shard_and_are_copied_in_order() {
         assert!(!a.query(line).starts_with('-') && version(&a) > before, "{line}");
         copies.push(a.world.restored(4096));
     }
-    assert_eq!(b.query("CONFIG SET announced host:1"), "Ok");
+    assert_eq!(b.control(&Control::Announce("host:1".into())).replies(), ["Ok"]);
     for (at, expected) in [(4, 4), (1, 4), (6, 6), (5, 6)] {
         assert_eq!(install(&mut b.world, &copies[at]), "Ok");
         let expected = copies[expected].machine.shared_definitions();
         assert_eq!(b.world.machine.shared_definitions(), expected);
     }
-    assert_eq!(b.world.query("SHARD DEFINITIONS 9000000000000 damaged"), "-ERR syntax error");
+    let damaged = DefinitionsCopy { version: 9_000_000_000_000, bytes: "damaged".into() };
+    let recorded = b.world.control(&Control::InstallDefinitions(damaged));
+    assert_eq!(recorded.replies(), ["-ERR syntax error"]);
     assert_eq!(version(&b), version(&a));
+    let values = vec![StartValue { name: "once-window".into(), value: "6".into() }];
+    let flags = Control::Configure(StartConfig { record: None, values });
+    assert_eq!(code(b.world.control(&flags).replies()[0]), "-TRYAGAIN");
+    assert_eq!(a.control(&flags).replies(), ["Ok"]);
+    assert!(version(&a) > version(&b));
     let large = format!("ACL SETUSER resetchannels {}", "x".repeat(1 << 20));
     assert!(a.query(&large).contains("limit of 1 MiB"));
 }

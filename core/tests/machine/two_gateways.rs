@@ -2,12 +2,13 @@
 //! checks that a replica without clients and a restored snapshot have the same state.
 
 use steadfast_core::entry::{
-    BatchPart, OnceId, Principal, UnblockMode, WatchedKey, encode_proposal, encode_register,
-    encode_tick, push_as, push_command, push_once, push_transaction, push_unblock,
+    BatchPart, OnceId, Principal, SHARD_CLIENT, UnblockMode, WatchedKey, encode_proposal,
+    encode_register, encode_tick, push_as, push_command, push_once, push_transaction, push_unblock,
 };
+use steadfast_core::machine::control::{Control, Settle};
 use steadfast_lua::LuaEngine;
 
-use crate::world::{NO_LIMIT, NODE, Recorded, TestSandbox, World, split_args};
+use crate::world::{NO_LIMIT, NODE, Recorded, TestSandbox, World, capacity, split_args};
 
 /// The second gateway. Its clients get no replies, like clients whose node has died.
 pub const OTHER_NODE: u64 = 2;
@@ -112,8 +113,12 @@ impl TwoGateways {
         self.entry(proposal)
     }
 
-    /// Sends a command whose arguments are separated by spaces.
+    /// Sends a command whose arguments are separated by spaces. As in a gateway, `ONCE` and
+    /// `ONCE KEY key` settle the sender's request.
     pub fn send(&mut self, sender: Sender, line: &str) -> Recorded {
+        if line == "ONCE" || line.starts_with("ONCE KEY ") {
+            return self.settle(sender, line.strip_prefix("ONCE KEY "));
+        }
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         self.send_argv(sender, 0, &argv)
     }
@@ -131,6 +136,27 @@ impl TwoGateways {
     /// Sends a command from a client that does nothing else, and returns its reply.
     pub fn query(&mut self, line: &str) -> String {
         self.ask(local(99), line)
+    }
+
+    /// Sends a control request from the local gateway.
+    pub fn control(&mut self, control: &Control) -> Recorded {
+        self.request(local(SHARD_CLIENT), |batch| control.push(batch, SHARD_CLIENT, NO_LIMIT))
+    }
+
+    /// Reports that the local node can hold `bytes` of data.
+    pub fn set_capacity(&mut self, bytes: u64) {
+        assert_eq!(self.control(&capacity(bytes)).replies(), ["Ok"]);
+    }
+
+    /// Makes the group a shard without slots, and returns the reply.
+    pub fn name_shard(&mut self, name: &str) -> String {
+        self.control(&Control::NameShard(name.into())).replies().concat()
+    }
+
+    /// Sends `ONCE` without a command. Only a shard needs `key`.
+    fn settle(&mut self, sender: Sender, key: Option<&str>) -> Recorded {
+        let settle = Control::Settle(Settle { key: key.map(Into::into) });
+        self.request(sender, |batch| settle.push(batch, sender.client, NO_LIMIT))
     }
 
     /// Sends a transaction, and returns its reply if the client is local.

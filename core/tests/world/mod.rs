@@ -15,6 +15,7 @@ use steadfast_core::entry::{
     encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register, push_command,
     push_transaction, push_unblock,
 };
+use steadfast_core::machine::control::{Capacity, Control};
 use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
 use steadfast_core::script::functions::Function;
 use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
@@ -279,6 +280,18 @@ pub fn batch_of(client: u64, db: u16, commands: &[Argv]) -> Vec<u8> {
     bytes
 }
 
+/// Encodes a batch with one control request.
+pub fn control_batch(control: &Control) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    control.push(&mut bytes, INTERNAL_CLIENT, NO_LIMIT);
+    bytes
+}
+
+/// Returns the report of a node that can hold `bytes` of data.
+pub fn capacity(bytes: u64) -> Control {
+    Control::SetCapacity(Capacity { bytes, ..Capacity::default() })
+}
+
 /// Returns a complete snapshot. Equal bytes mean equal state, including the order of keys.
 pub fn snapshot_of(machine: &StateMachine) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -410,6 +423,17 @@ impl World {
     pub fn query(&mut self, line: &str) -> String {
         let recorded = self.run(0, &[split_args(line)]);
         recorded.replies().first().expect("every request gets a reply").to_string()
+    }
+
+    /// Applies a control request.
+    pub fn control(&mut self, control: &Control) -> Recorded {
+        let proposal = self.proposal(&control_batch(control));
+        self.entry(&[proposal])
+    }
+
+    /// Reports that the gateway's node can hold `bytes` of data.
+    pub fn set_capacity(&mut self, bytes: u64) {
+        assert_eq!(self.control(&capacity(bytes)).replies(), ["Ok"]);
     }
 
     /// Applies an EVAL of `body` and returns its reply as text.

@@ -4,6 +4,7 @@
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart, OnceId};
+use steadfast_core::machine::control::{Capacity, Control};
 use steadfast_core::machine::{ExecutedCommand, ReadOutcome, Sink, StateMachine};
 use steadfast_core::script::ScriptEngine;
 use steadfast_core::state::pubsub::SubscriptionKind;
@@ -15,7 +16,8 @@ use crate::counters::{Sampler, Usage, measure};
 use crate::limits::Charge;
 
 /// Small limits, so that a quick input can reach them.
-const SETTINGS: &str = "CONFIG SET room-bytes 2000000 script-instructions-max 5000000";
+const SETTINGS: &str = "CONFIG SET script-instructions-max 5000000";
+const CAPACITY_BYTES: u64 = 2_000_000;
 const READ_BYTES_MAX: u64 = 16 << 20;
 /// With these settings, notifications and feed entries each have a buffer of about this size. They
 /// are not charged to the request (`state/memory.rs`).
@@ -89,7 +91,12 @@ impl Replica {
         replica.apply(&entry::encode_register(1, 1, ""), None);
         let settings = Request::Command(SETTINGS.split(' ').map(Into::into).collect());
         replica.apply(&replica.proposal(&settings, 0, false), None);
-        assert!(replica.machine.is_limited_by_capacity(), "the settings were rejected");
+        let (capacity, mut batch) =
+            (Capacity { bytes: CAPACITY_BYTES, ..Capacity::default() }, Vec::new());
+        Control::SetCapacity(capacity).push(&mut batch, entry::INTERNAL_CLIENT, NO_DEADLINE);
+        let sequence = replica.gateway.sequence + 1;
+        replica.apply(&entry::encode_proposal(1, 1, sequence, BatchPart::Whole, &batch), None);
+        assert!(replica.machine.is_limited_by_capacity(), "the capacity was rejected");
         replica
     }
 

@@ -11,8 +11,8 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{
     BatchPart, encode_bootstrap, encode_entry, encode_proposal, encode_register, push_command,
 };
+use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{Outcome, ReadOutcome, Sink, StateMachine};
-use steadfast_core::state::eviction::evict_argv;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
@@ -103,7 +103,9 @@ impl Node {
             self.run(BATCH, std::slice::from_ref(batch));
             let excess = self.machine.used_bytes().saturating_sub(limit);
             let victims = self.machine.choose_victims(excess, KEYS, NOW, self.sequence);
-            self.call(&evict_argv(&victims));
+            let mut eviction = Vec::new();
+            Control::evict(&victims).push(&mut eviction, 7, UnixMillis(u64::MAX));
+            self.run(BATCH, &[eviction]);
         }
         assert_eq!(self.machine.statistics().evicted_keys, times as u64, "each SET evicts one key");
     }

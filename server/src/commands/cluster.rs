@@ -5,7 +5,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::{SLOTS, slot_of};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::shard::{NOT_A_SHARD, SHARD};
+use steadfast_core::machine::shard::NOT_A_SHARD;
 use steadfast_core::spec::local_commands::{
     CLUSTER_ADDSHARD, CLUSTER_ASSIGN, CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS,
 };
@@ -47,7 +47,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             reply_ok,
         )),
         CLUSTER_ADDSHARD.with_handler(LocalHandler::Logged(change_layout)),
-        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(change_layout)),
+        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(change_layout)).with(Flags::LISTS_SHARDS),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
@@ -163,7 +163,7 @@ fn reply_ok(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Ok)
 }
 
-/// Rewrites a subcommand into the internal command of the same name.
+/// Checks a subcommand that changes the layout against this node's flags, and returns it for the log.
 fn change_layout(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError> {
     if !config.shard.is_on() {
         return Err(NOT_A_SHARD);
@@ -176,7 +176,7 @@ fn change_layout(config: &Config, argv: &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyE
         ));
     }
     let arguments = argv[2..].iter().map(|argument| argument.to_vec());
-    Ok([SHARD.to_vec(), subcommand].into_iter().chain(arguments).collect())
+    Ok([b"CLUSTER".to_vec(), subcommand].into_iter().chain(arguments).collect())
 }
 
 /// Parses the slot argument. Fails with `error_text` if the slot is out of range.

@@ -3,11 +3,12 @@
 //!
 //! A command that mixes both kinds is atomic. It is validated first, the replicated settings then
 //! go through the log, and the local settings are applied last. The announced client address is a
-//! local setting, but it also goes through the log so that the other nodes learn it.
+//! local setting. The node logs a new one afterwards, so that the other nodes learn it.
 
 use steadfast_core::acl::{AclPart, Users};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::machine::control::Control;
 use steadfast_core::spec::wrong_arity;
 use steadfast_core::state::settings::{self, Settings};
 
@@ -33,7 +34,7 @@ pub(crate) fn config_change(
     if !remainder.is_empty() {
         return Err(wrong_arity("config|set"));
     }
-    let (before, mut config, mut replicated) = (config.announced(), config.clone(), head.to_vec());
+    let (mut config, mut replicated) = (config.clone(), head.to_vec());
     let (requirepass, mut password) = (AclPart::DefaultPasswords.name().as_bytes(), Vec::new());
     for (at, [name, value]) in pairs.iter().enumerate() {
         if pairs.iter().take(at).any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
@@ -61,10 +62,6 @@ pub(crate) fn config_change(
     if !password.is_empty() {
         replicated.extend([requirepass, &password]);
     }
-    let announced = config.announced();
-    if announced != before {
-        replicated.extend([&b"announced"[..], announced.as_bytes()]);
-    }
     let logged_argv = (replicated.len() > head.len())
         .then(|| replicated.into_iter().map(<[u8]>::to_vec).collect());
     Ok((config, logged_argv))
@@ -76,17 +73,11 @@ pub(crate) fn config_change(
 /// Fails if the listeners cannot use the new certificates or addresses. In that case, no setting is
 /// changed.
 pub(super) fn configure(node: &mut Context<'_>, config: Config) -> Result<(), ListenError> {
-    if let Err(error) = node.listeners.apply(node.front.env.config(), &config) {
-        // Another program may have taken the new port while the new address was being committed. If
-        // the new address has already been announced, revert to the old one.
-        let (old, new) = (node.config().announced(), config.announced());
-        if old != new
-            && node.machine().gateways().announced(node.replica.node_id()).unwrap_or("") == new
-        {
-            let args = ["CONFIG", "SET", "announced", &old].map(|arg| arg.as_bytes().to_vec());
-            node.replica.propose_internal_until(UnixMillis(u64::MAX), 0, &args);
-        }
-        return Err(error);
+    node.listeners.apply(node.front.env.config(), &config)?;
+    let address = config.announced();
+    if address != node.config().announced() {
+        // It needs no deadline, because the node's next registration has an address too.
+        node.replica.propose_control_until(UnixMillis(u64::MAX), &Control::Announce(address));
     }
     if config.logs != node.config().logs {
         node.front.env.process().configure_logging(&config.logs);
@@ -141,14 +132,8 @@ mod tests {
         let replicated = "config set notify-keyspace-events KEA script-instructions-max 9";
         assert_eq!(mixed, Ok((5, Some(replicated.to_owned()))));
         let announced = config_set("CONFIG SET cluster-announce-ip a cluster-announce-port 7");
-        assert_eq!(announced, Ok((10_000, Some("CONFIG SET announced a:7".to_owned()))));
-        assert_eq!(
-            config_set("CONFIG SET replica-announce-port 7"),
-            Ok((10_000, None)),
-            "a port without a host is not announced"
-        );
+        assert_eq!(announced, Ok((10_000, None)));
         for (line, expected_error) in [
-            ("CONFIG SET announced a:7", "Unknown option"),
             ("CONFIG SET maxclients 5 notify-keyspace-events q", "Invalid event class character"),
             ("CONFIG SET notify-keyspace-events A maxclients q", "'maxclients'"),
             ("CONFIG SET notify-keyspace-events A nonsense q", "Unknown option"),

@@ -318,7 +318,7 @@ pub(crate) fn describe_value(name: &str) -> &str {
     }
 }
 
-/// Returns all replicated values, in the format that CONFIGURE takes.
+/// Returns all replicated values, in the format that `Control::Configure` takes.
 pub(crate) fn values_of(settings: &Settings, users: &Users) -> ReplicatedValues {
     let parts = AclPart::ALL.map(|part| (part.name(), value_of(part, users)));
     settings.all().map(|(name, value)| (name, value.into_bytes())).chain(parts).collect()

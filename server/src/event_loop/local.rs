@@ -9,6 +9,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::{self, OnceId, UnblockMode};
+use steadfast_core::machine::control::{Control, Settle};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
 use super::dispatch::{CallState, send_reply};
@@ -248,13 +249,15 @@ impl EventLoop {
         let before = config.as_ref().unwrap_or_else(|| self.config());
         let set = if is_set { config_change(before, argv).ok() } else { None };
         let Some((after, replicated)) = set else { return Ok(None) };
-        if replicated.is_some() && self.listeners.check(before, &after).is_err() {
+        let needs_log = replicated.is_some() || after.announced() != before.announced();
+        if needs_log && self.listeners.check(before, &after).is_err() {
             return Ok(None); // the command is rejected locally, without a proposal
         }
         *config = Some(after);
-        let Some(args) = replicated else { return Ok(None) };
-        self.check_may_propose()?;
-        Ok(Some(args))
+        if needs_log {
+            self.check_may_propose()?;
+        }
+        Ok(replicated)
     }
 
     /// Proposes the replicated part of a command. The whole command runs on this node once that
@@ -272,10 +275,10 @@ impl EventLoop {
             only_last_reply: true,
         };
         let exec = Some(Box::new(exec));
-        match shard::is_shared_setting(self, &replicated) {
-            Ok(false) => {}
-            Ok(true) => return shard::forward(self, client, call, &replicated, exec),
-            Err(error) => return send_reply(client, call, &Reply::Error(error)),
+        if shard::shares_definitions(self)
+            && find(argv).is_ok_and(|found| found.flags().contains(Flags::CHANGES_DEFINITIONS))
+        {
+            return shard::forward(self, client, call, &replicated, exec);
         }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
@@ -299,13 +302,10 @@ impl EventLoop {
             return send_reply(client, call, &Reply::Error(error));
         }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });
-        // Only a shard needs the key, and older releases do not expect one.
-        let key = query.key.filter(|_| self.machine().shard().is_some());
-        let argv: Vec<&[u8]> = [entry::SETTLE_ONCE].into_iter().chain(key).collect();
+        let key = query.key.filter(|_| self.machine().shard().is_some()).map(<[u8]>::to_vec);
+        let settle = Control::Settle(Settle { key });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_once(batch, Some(&query.id), |batch| {
-                entry::push_command(batch, id, latest, 0, &argv);
-            });
+            entry::push_once(batch, Some(&query.id), |batch| settle.push(batch, id, latest));
         });
     }
 

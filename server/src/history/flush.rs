@@ -79,7 +79,7 @@ impl FlushCandidates {
                 match request.body {
                     RequestBody::Command(call) => add(call, true),
                     RequestBody::Transaction(calls) => calls.calls().for_each(|it| add(it, false)),
-                    RequestBody::Unblock { .. } => {}
+                    RequestBody::Unblock { .. } | RequestBody::Control(_) => {}
                 }
             }
         }

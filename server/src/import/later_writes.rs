@@ -217,7 +217,7 @@ impl<'a> RequestReader<'a> {
                 transaction.calls().for_each(|call| self.add_call(&call, has_run, may_be_retry));
                 self.writes.with_consumers.extend(hashes_of_jobs(transaction.calls()));
             }
-            RequestBody::Unblock { .. } => {}
+            RequestBody::Unblock { .. } | RequestBody::Control(_) => {}
         }
     }
 

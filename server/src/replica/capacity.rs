@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::machine::RequestMemory;
-use steadfast_core::state::eviction::{MAKE_ROOM, REMOVED};
+use steadfast_core::machine::control::{Capacity, Control};
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::Role;
 
@@ -93,7 +93,7 @@ impl Replica {
             && !self.has_timed_out(&front.env)
     }
 
-    /// Proposes `MAKEROOM` if the room that this node needs has changed.
+    /// Proposes [`Control::MakeRoom`] if the room that this node needs has changed.
     pub(crate) fn update_room(&mut self, front: &Frontend) {
         // A request in flight is about to take its room, which ends the reservation.
         if !self.proposals.is_applied(self.room_sequence)
@@ -107,8 +107,7 @@ impl Replica {
         {
             coverage::reached(Mark::RoomRequested);
             self.report_reads(front);
-            let argv = [MAKE_ROOM.to_vec(), bytes.to_string().into_bytes()];
-            self.room_sequence = self.propose_internal(&front.env, 0, &argv);
+            self.room_sequence = self.propose_control(&front.env, &Control::MakeRoom(bytes));
         }
     }
 
@@ -140,12 +139,8 @@ impl CapacityReporter {
         let is_recorded = gateways.capacity_of(replica.node_id()) == capacity
             && gateways.can_spill(replica.node_id()) == can_spill;
         if !is_recorded || replica.is_too_small() && capacity >= replica.required_capacity() {
-            let numbers = std::iter::once(capacity).chain(replica.voters());
-            let value = numbers.map(|it| it.to_string()).collect::<Vec<_>>().join(" ");
-            let can_spill = if can_spill { "yes" } else { "no" };
-            let argv =
-                ["CONFIG", "SET", "room-bytes", &value, "can-spill", can_spill].map(Vec::from);
-            self.sequence = replica.propose_internal(&front.env, 0, &argv);
+            let report = Capacity { bytes: capacity, voters: replica.voters(), can_spill };
+            self.sequence = replica.propose_control(&front.env, &Control::SetCapacity(report));
             warn_if_limiting(replica, front, capacity);
         } else if replica.is_too_small() {
             self.stay_out_of_service(replica, front, capacity);
@@ -188,8 +183,7 @@ impl CapacityReporter {
         let removed = smaller.find(|node| replica.status().is_former_member(*node));
         drop(smaller);
         if let Some(node) = removed.filter(|_| front.lifecycle.has_started()) {
-            let argv = [REMOVED.to_vec(), node.to_string().into_bytes()];
-            self.sequence = replica.propose_internal(&front.env, 0, &argv);
+            self.sequence = replica.propose_control(&front.env, &Control::ClearCapacity(node));
         }
     }
 }

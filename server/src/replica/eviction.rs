@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::state::eviction::{Victim, evict_argv};
+use steadfast_core::machine::control::Control;
+use steadfast_core::state::eviction::Victim;
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types::Role;
 
@@ -104,9 +105,8 @@ impl Evictor {
     fn evict(&mut self, replica: &mut Replica, front: &Frontend, mut victims: Vec<Victim>) {
         victims.sort_by_key(|victim| victim.db); // each request addresses one database
         for same_db in victims.chunk_by(|one, other| one.db == other.db) {
-            let db = same_db[0].db;
-            self.last_eviction_sequence =
-                replica.propose_internal(&front.env, db, &evict_argv(same_db));
+            let eviction = Control::evict(same_db);
+            self.last_eviction_sequence = replica.propose_control(&front.env, &eviction);
         }
     }
 

@@ -91,7 +91,7 @@ pub(crate) struct Replica {
     health: StateHealth,
     raft: RaftHandle,
     proposals: Proposals<ReplyTo>,
-    /// The sequence number of the last `MAKEROOM`.
+    /// The sequence number of the last `Control::MakeRoom`.
     room_sequence: u64,
     awaited: AwaitedReplies,
     progress: StallTracker,

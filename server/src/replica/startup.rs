@@ -5,8 +5,7 @@
 
 use steadfast_core::acl::AclPart;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::machine::shard::SHARD;
-use steadfast_core::machine::start_config::{CONFIGURE, NO_RECORD};
+use steadfast_core::machine::control::{Control, StartConfig, StartValue};
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout};
 
 use super::Replica;
@@ -16,7 +15,7 @@ use crate::config::start_values::{
 use crate::frontend::Frontend;
 use crate::lifecycle::FatalError;
 
-/// The progress of a node's CONFIGURE requests.
+/// The progress of a node's [`Control::Configure`] requests.
 #[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools)] // the flags belong to different steps
 pub(crate) struct Startup {
@@ -40,8 +39,8 @@ pub(crate) struct Startup {
 enum SharedChanges {
     #[default]
     Unknown,
-    /// The CONFIGURE request that the event loop has yet to send.
-    Due(Vec<Vec<u8>>),
+    /// The [`Control::Configure`] request that the event loop has yet to send.
+    Due(StartConfig),
     Sent,
     Applied,
 }
@@ -108,8 +107,8 @@ impl Startup {
                 return true;
             }
             "" => {
-                let argv = [SHARD, b"NAME", name.as_bytes()];
-                self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
+                let control = Control::NameShard(name.clone());
+                self.sequence = replica.propose_control_until(UnixMillis(u64::MAX), &control);
                 self.has_proposed_shard = true;
                 return false;
             }
@@ -119,13 +118,13 @@ impl Startup {
         false
     }
 
-    /// Takes the CONFIGURE request that must be sent to the configuration shard, if there is one.
+    /// Takes the [`Control::Configure`] request that must be sent to the configuration shard, if there is one.
     /// Startup continues after [`Self::finish_shared_changes`].
-    pub(crate) fn take_shared_changes(&mut self) -> Option<Vec<Vec<u8>>> {
-        let SharedChanges::Due(argv) = &mut self.shared_changes else { return None };
-        let argv = std::mem::take(argv);
+    pub(crate) fn take_shared_changes(&mut self) -> Option<StartConfig> {
+        let SharedChanges::Due(config) = &mut self.shared_changes else { return None };
+        let config = std::mem::take(config);
         self.shared_changes = SharedChanges::Sent;
-        Some(argv)
+        Some(config)
     }
 
     /// Records that this shard has the values from [`Self::take_shared_changes`].
@@ -218,8 +217,7 @@ impl Startup {
                 || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
         };
         if !changes.is_empty() && replica.machine.shard().is_some_and(is_shared) {
-            self.shared_changes =
-                SharedChanges::Due(configure_request(NO_RECORD.to_vec(), changes));
+            self.shared_changes = SharedChanges::Due(start_config(None, changes));
             return;
         }
         let record = record.encode(replica.incarnation());
@@ -243,22 +241,22 @@ impl Startup {
         }
     }
 
-    /// Proposes a CONFIGURE request. It has no deadline: the node waits for it indefinitely, and
-    /// its next registration cancels it.
+    /// Proposes a [`Control::Configure`] request. It has no deadline: the node waits for it
+    /// indefinitely, and its next registration cancels it.
     fn propose_start_config(
         &mut self,
         replica: &mut Replica,
         record: Vec<u8>,
         changes: ReplicatedValues,
     ) {
-        let argv = configure_request(record, changes);
-        self.sequence = replica.propose_internal_until(UnixMillis(u64::MAX), 0, &argv);
+        let control = Control::Configure(start_config(Some(record), changes));
+        self.sequence = replica.propose_control_until(UnixMillis(u64::MAX), &control);
     }
 }
 
-fn configure_request(record: Vec<u8>, changes: ReplicatedValues) -> Vec<Vec<u8>> {
-    let pairs = changes.into_iter().flat_map(|(name, value)| [name.into(), value]);
-    [CONFIGURE.to_vec(), record].into_iter().chain(pairs).collect()
+fn start_config(record: Option<Vec<u8>>, changes: ReplicatedValues) -> StartConfig {
+    let values = changes.into_iter().map(|(name, value)| StartValue { name: name.into(), value });
+    StartConfig { record, values: values.collect() }
 }
 
 fn start_kind(front: &Frontend, has_record: bool) -> StartKind {

@@ -11,6 +11,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
+use steadfast_core::machine::control::Control;
 use steadfast_core::spec::Flags;
 use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
@@ -34,7 +35,7 @@ const INFLIGHT_MAX_CLUSTER: usize = 8;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Placeholder for a request's `latest` stamp until the request gets its sequence number.
 const LATEST_UNSET: UnixMillis = UnixMillis(0);
-/// The most awaited commands in flight. They bypass the other limits, as internal commands do.
+/// The most awaited requests in flight. They bypass the other limits, as control requests do.
 const AWAITED_MAX: usize = 8;
 
 /// For each sequence number of [`Replica::propose_awaited`], where to send the reply.
@@ -133,40 +134,26 @@ impl Replica {
         env.request_flush();
     }
 
-    /// Proposes an internal command immediately, ahead of the queue. Returns its last sequence
-    /// number.
-    pub(super) fn propose_internal(
-        &mut self,
-        env: &Env,
-        db: u16,
-        argv: &[impl AsRef<[u8]>],
-    ) -> u64 {
-        self.propose_internal_until(self.deadlines_by_size(env)(0).0, db, argv)
+    /// Proposes a control request immediately, ahead of the queue. Returns its last sequence number.
+    pub(super) fn propose_control(&mut self, env: &Env, control: &Control) -> u64 {
+        self.propose_control_until(self.deadlines_by_size(env)(0).0, control)
     }
 
-    /// Proposes an internal command that may be applied only until log time `latest`. Returns its
+    /// Proposes a control request that may be applied only until log time `latest`. Returns its
     /// last sequence number.
-    pub(crate) fn propose_internal_until(
-        &mut self,
-        latest: UnixMillis,
-        db: u16,
-        argv: &[impl AsRef<[u8]>],
-    ) -> u64 {
-        let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
+    pub(crate) fn propose_control_until(&mut self, latest: UnixMillis, control: &Control) -> u64 {
         self.propose_now((Principal::INTERNAL, None), |batch| {
-            entry::push_command(batch, entry::INTERNAL_CLIENT, latest, db, &argv);
+            control.push(batch, entry::INTERNAL_CLIENT, latest);
         })
     }
 
-    /// Proposes a command that has no connection on this node. The receiver gets its reply, or
-    /// `None` if log time has passed `latest`. Returns `None` if the node cannot propose it now.
+    /// Proposes the request that `encode` writes, which has no connection on this node. The receiver
+    /// gets its reply, or `None` if it was too late. Returns `None` if the node cannot propose it now.
     pub(crate) fn propose_awaited(
         &mut self,
         front: &Frontend,
         caller: (Principal<'_>, Option<&PasswordHash>),
-        latest: UnixMillis,
-        db: u16,
-        argv: &[impl AsRef<[u8]>],
+        encode: impl FnOnce(&mut Vec<u8>),
     ) -> Option<oneshot::Receiver<Option<Reply<'static>>>> {
         self.awaited.retain(|sequence, _| !self.proposals.is_applied(*sequence));
         let can_propose = self.awaited.len() < AWAITED_MAX
@@ -176,10 +163,7 @@ impl Replica {
             && self.check_health().and_then(|()| self.admit_write(Flags::empty())).is_ok();
         can_propose.then(|| {
             let (sender, receiver) = oneshot::channel();
-            let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
-            let sequence = self.propose_now(caller, |batch| {
-                entry::push_command(batch, entry::SHARD_CLIENT, latest, db, &argv);
-            });
+            let sequence = self.propose_now(caller, encode);
             self.awaited.insert(sequence, sender);
             front.env.request_flush();
             receiver

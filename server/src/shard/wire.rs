@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::control::StartConfig;
+use steadfast_core::shard::steps::StepMessage;
 use steadfast_core::shard::{MESSAGE_BYTES_MAX, USERS_BYTES_MAX};
 
 /// The most bytes of a search's reply in one frame.
@@ -86,7 +88,7 @@ pub(super) struct Published {
 /// A request of a later release has no kind.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct RequestFrame {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6")]
     pub(super) kind: Option<Request>,
 }
 
@@ -107,7 +109,10 @@ pub(crate) enum Request {
     Layout(()),
     /// Log a step of a move, and then send the layout.
     #[prost(message, tag = "5")]
-    MoveStep(Command),
+    MoveStep(StepMessage),
+    /// Apply the changed flags and config files of a starting node.
+    #[prost(message, tag = "6")]
+    Configure(StartConfig),
 }
 
 impl From<Request> for Body {

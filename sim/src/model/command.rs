@@ -1,9 +1,10 @@
 //! The model of string and scripting commands, written from the Redis documentation.
 
 use steadfast_core::base::key_hash::slot_of;
+use steadfast_core::machine::control::DefinitionsCopy;
 use steadfast_core::shard::SlotSet;
 
-use super::{ExecutedRequest, Item, Model, fields, scripts};
+use super::{Item, Model, fields, scripts};
 use crate::history::needs_all_shards;
 use crate::history::value::{Argv, Value, overwrite, range, slices};
 
@@ -93,35 +94,30 @@ impl Model {
 
     /// Executes a call if it changes a shard's layout or definitions, and returns whether it is
     /// such a call. Its client may belong to another shard, so `check/shard` checks the reply.
-    pub(super) fn shard_command(
-        &mut self,
-        call: &Argv,
-        is_late: bool,
-        executed: &mut Vec<ExecutedRequest>,
-    ) -> bool {
+    pub(super) fn shard_command(&mut self, call: &Argv, is_late: bool) -> bool {
         match slices(call)[..] {
-            [b"SHARD", b"NAME", name] if !is_late => self.shard.name = Some(name.to_vec()),
-            [b"SHARD", b"ASSIGN", ref shards @ ..] if !is_late => {
+            [b"CLUSTER", b"ASSIGN", ref shards @ ..] if !is_late => {
                 self.moves.join(self.position.0, self.shard.assigned_slots(shards));
             }
-            [b"SHARD", b"MERGE", _] if !is_late => {
+            [b"CLUSTER", b"MERGE", _] if !is_late => {
                 self.moves.join(self.position.0, SlotSet::default());
             }
-            [b"MOVESTEP", ref step @ ..] if !is_late => self.move_step(step, executed),
-            [b"SHARD", b"DEFINITIONS", version, copy] if !is_late => {
-                if let Some(rules) = self.shard.accept_copy(version, copy) {
-                    self.moves.change_users();
-                    self.queues.clear_rules();
-                    rules.iter().for_each(|rule| drop(self.command(rule)));
-                }
-            }
-            [b"SHARD" | b"MOVESTEP", ..] => {}
+            [b"CLUSTER", ..] => {}
             _ if self.shard.name.is_none() || !needs_all_shards(call) => return false,
             [b"QUEUE", ..] if !is_late => drop(self.command(call)),
             [b"ACL", ..] if !is_late => self.moves.change_users(),
             _ => {}
         }
         true
+    }
+
+    /// Installs a copy of the definitions, if it is newer.
+    pub(super) fn install_definitions(&mut self, copy: &DefinitionsCopy) {
+        if let Some(rules) = self.shard.accept_copy(copy.version, &copy.bytes) {
+            self.moves.change_users();
+            self.queues.clear_rules();
+            rules.iter().for_each(|rule| drop(self.command(rule)));
+        }
     }
 
     /// Executes the counter and substring commands, and dispatches all others.

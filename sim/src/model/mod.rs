@@ -10,6 +10,8 @@ use std::rc::Rc;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, BatchPart, Op, RequestBody, UnblockMode};
+use steadfast_core::machine::control::{Control, KeyList};
+use steadfast_core::shard::SlotSet;
 
 use reference::Reference;
 
@@ -333,18 +335,14 @@ impl Model {
                 continue;
             }
             let (calls, is_late) = (calls(&request.body), self.stamp > request.latest.0);
-            if let Some(call) = calls.first().filter(|call| call[0] == b"EVICT") {
+            if let Some(control) = Control::of(&request.body).filter(|_| !is_settle(&request.body))
+            {
                 if !is_late {
-                    self.evict(&call[1..]);
+                    self.control(&control, executed);
                 }
-                self.serve(executed);
                 continue;
             }
-            let is_internal = request.client == entry::INTERNAL_CLIENT;
-            if is_internal && calls.first().is_some_and(is_node_report) {
-                continue;
-            }
-            if calls.first().is_some_and(|call| self.shard_command(call, is_late, executed)) {
+            if calls.first().is_some_and(|call| self.shard_command(call, is_late)) {
                 continue;
             }
             self.caller = Some(caller);
@@ -380,6 +378,31 @@ impl Model {
         Ok(())
     }
 
+    /// Executes a request that a node has issued itself.
+    fn control(&mut self, control: &Control, executed: &mut Vec<ExecutedRequest>) {
+        match control {
+            Control::Evict(victims) => {
+                self.evict(victims);
+                self.serve(executed);
+            }
+            Control::NameShard(name) => self.shard.name = Some(name.clone().into_bytes()),
+            Control::MergeLayout(_) => self.moves.join(self.position.0, SlotSet::default()),
+            Control::InstallDefinitions(copy) => self.install_definitions(copy),
+            Control::Move(message) => {
+                message.step.iter().for_each(|step| self.move_step(step, executed));
+            }
+            // The replies to the workloads do not depend on these.
+            Control::ReportReads(_)
+            | Control::MakeRoom(_)
+            | Control::SetCapacity(_)
+            | Control::ClearCapacity(_)
+            | Control::Announce(_)
+            | Control::Configure(_)
+            | Control::SetShardNodes(_) => {}
+            Control::Settle(_) => unreachable!("it is executed like a request of its session"),
+        }
+    }
+
     /// Executes a request, or blocks it. `session` is the `ONCE` session that records its reply.
     fn run(
         &mut self,
@@ -401,10 +424,8 @@ impl Model {
 
     /// Evicts each key that has not changed since the given revision. Protected keys and queues
     /// without a TTL are kept.
-    fn evict(&mut self, pairs: &[Vec<u8>]) {
-        let (pairs, _) = pairs.as_chunks::<2>();
-        for [key, revision] in pairs {
-            let revision = revision.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+    fn evict(&mut self, victims: &KeyList) {
+        for (key, revision) in victims.keys() {
             let is_persistent = self.items.get(key).is_some_and(|item| item.deadline.is_none());
             let is_queue = key.starts_with(lists::PREFIX) && is_persistent;
             let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
@@ -650,15 +671,9 @@ impl Model {
     }
 }
 
-/// Returns whether a call is a node's internal report, such as its accessed keys, capacity or
-/// startup settings. The model ignores these.
-fn is_node_report(call: &Argv) -> bool {
-    let is = |at: usize, arg: &[u8]| call.get(at).is_some_and(|actual| actual == arg);
-    is(0, b"USED")
-        || is(0, b"MAKEROOM")
-        || is(0, b"CONFIGURE")
-        || is(0, b"REMOVED")
-        || is(0, b"CONFIG") && is(2, b"room-bytes")
+/// Returns whether a request is a `ONCE` without a command.
+fn is_settle(body: &RequestBody<'_>) -> bool {
+    matches!(Control::of(body), Some(Control::Settle(_)))
 }
 
 fn connection_of(proposal: &entry::Proposal<'_>, request: &entry::Request<'_>) -> ConnectionId {
@@ -673,10 +688,10 @@ fn calls(body: &RequestBody<'_>) -> Vec<Argv> {
         args.iter().map(|arg| arg.to_vec()).collect()
     };
     match body {
-        RequestBody::Command(call) if !body.is_settle() => vec![owned(call)],
+        RequestBody::Command(call) => vec![owned(call)],
         RequestBody::Transaction(transaction) => {
             transaction.calls().map(|call| owned(&call)).collect()
         }
-        RequestBody::Command(_) | RequestBody::Unblock { .. } => Vec::new(),
+        RequestBody::Unblock { .. } | RequestBody::Control(_) => Vec::new(),
     }
 }

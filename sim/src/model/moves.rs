@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, RequestBody};
+use steadfast_core::shard::steps::{Abort, MoveStep};
 use steadfast_core::shard::{Batch, BatchPhase, SlotSet};
 
-use super::command::number;
 use super::once::{Sessions, erase_replies};
 use super::reliable_queues::Deliveries;
 use super::shard::slots_of;
@@ -141,22 +141,20 @@ impl Model {
         }
     }
 
-    /// Executes `MOVESTEP`. `STAGE` and `DISCARD` have no effect that clients can see.
-    pub(super) fn move_step(&mut self, step: &[&[u8]], executed: &mut Vec<ExecutedRequest>) {
-        let is_named =
-            |batch: &Batch| step.get(1).and_then(|it| number(it)) == Some(batch.number as i64);
-        let outgoing = self.moves.outgoing.clone().filter(|(batch, _)| is_named(batch));
-        match (step[0], outgoing) {
-            (b"FREEZE", _) if self.moves.outgoing.is_none() => {
+    /// Executes a step. `Stage` and `Discard` have no effect that clients can see.
+    pub(super) fn move_step(&mut self, step: &MoveStep, executed: &mut Vec<ExecutedRequest>) {
+        match (step, self.moves.outgoing.clone()) {
+            (MoveStep::Freeze(()), None) => {
                 let is_new = |batch: &Batch| batch.number > self.moves.last_number;
                 if let Some(batch) = self.moves.inputs.outgoing.filter(is_new) {
                     self.freeze(batch, executed);
                 }
             }
-            (name @ (b"COMMIT" | b"ABORT"), Some((mut batch, data)))
-                if batch.phase() == BatchPhase::Frozen =>
-            {
-                if name == b"COMMIT" && self.stamp <= batch.deadline() {
+            (
+                MoveStep::Commit(number) | MoveStep::Abort(Abort { number, .. }),
+                Some((mut batch, data)),
+            ) if batch.number == *number && batch.phase() == BatchPhase::Frozen => {
+                if matches!(step, MoveStep::Commit(_)) && self.stamp <= batch.deadline() {
                     batch.set_phase(BatchPhase::Committed);
                 } else {
                     batch.set_phase(BatchPhase::Aborted);
@@ -164,13 +162,15 @@ impl Model {
                 }
                 self.moves.outgoing = Some((batch, data));
             }
-            (b"FINISH", Some((batch, _))) if batch.phase() != BatchPhase::Frozen => {
+            (MoveStep::Finish(number), Some((batch, _)))
+                if batch.number == *number && batch.phase() != BatchPhase::Frozen =>
+            {
                 if batch.phase() == BatchPhase::Committed {
                     self.moves.sent_at = self.position.0;
                 }
                 self.moves.outgoing = None;
             }
-            (b"ACTIVATE", _) => self.activate(step[1]),
+            (MoveStep::Activate(named), _) => self.activate(named),
             _ => {}
         }
     }
@@ -193,9 +193,9 @@ impl Model {
         (self.moves.last_number, self.moves.outgoing) = (batch.number, Some((batch, data.into())));
     }
 
-    fn activate(&mut self, named: &[u8]) {
-        let name = Batch::from_bytes(named).map(|it| (it.source, it.number));
-        let is_named = |(it, _): &mut (Batch, _)| Some((it.source, it.number)) == name;
+    fn activate(&mut self, named: &Batch) {
+        let is_named =
+            |(it, _): &mut (Batch, _)| (it.source, it.number) == (named.source, named.number);
         let Some((batch, data)) = self.moves.inputs.incoming.take_if(is_named) else { return };
         self.load(batch.slots(), &data, batch.received_at as i64 - data.frozen_at as i64);
         let mut sessions = data.sessions.clone();

@@ -8,7 +8,7 @@ use steadfast_core::entry::{OnceId, RequestBody};
 use super::command::error;
 use super::fair_locks::ANY_INTEGER;
 use super::shard::slots_of;
-use super::{ExecutedRequest, Model};
+use super::{ExecutedRequest, Model, is_settle};
 use crate::history::TAKEN_OVER;
 use crate::history::value::Value;
 
@@ -62,14 +62,14 @@ impl Model {
             return executed.push(ExecutedRequest { reply, ..request });
         }
         if let Some(at) = self.waiter_of(session) {
-            if is_repeated && !body.is_settle() {
+            if is_repeated && !is_settle(body) {
                 let (earlier, reply) = (self.take_over(at, request), Some(error(TAKEN_OVER)));
                 let completed_at = self.position.0;
                 return executed.push(ExecutedRequest { reply, completed_at, ..earlier });
             }
             executed.push(self.finish_waiter(at, error(CANCELLED)));
         }
-        let reply = body.is_settle().then(|| error(CANCELLED));
+        let reply = is_settle(body).then(|| error(CANCELLED));
         let slot = slots_of(body, &request.calls).pop_first();
         self.sessions.insert(session.to_vec(), LastRequest { number, reply: reply.clone(), slot });
         if reply.is_some() {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::RequestBody;
+use steadfast_core::machine::control::{Control, Settle};
 use steadfast_core::shard::SlotSet;
 
 use super::command::number;
@@ -17,18 +18,16 @@ pub(super) struct ShardState {
     /// The name of the shard, if the group is one.
     pub(super) name: Option<Vec<u8>>,
     /// The version of the last copy of the definitions.
-    version: Option<i64>,
+    version: Option<u64>,
 }
 
 /// Returns the slots of a request's keys, including the watched ones.
 pub(super) fn slots_of(body: &RequestBody<'_>, calls: &[Argv]) -> BTreeSet<u16> {
     let mut slots = Request::Transaction(calls.to_vec()).slots();
-    match body {
-        RequestBody::Transaction(it) => slots.extend(it.watches().map(|it| slot_of(it.key))),
-        RequestBody::Command(call) if body.is_settle() => {
-            slots.extend(call.arguments().nth(1).map(slot_of));
-        }
-        _ => {}
+    if let RequestBody::Transaction(transaction) = body {
+        slots.extend(transaction.watches().map(|it| slot_of(it.key)));
+    } else if let Some(Control::Settle(Settle { key })) = Control::of(body) {
+        slots.extend(key.map(|key| slot_of(&key)));
     }
     slots
 }
@@ -45,8 +44,8 @@ impl ShardState {
 
     /// Accepts a copy of the definitions if it is newer, and returns the commands that define its
     /// queue rules.
-    pub(super) fn accept_copy(&mut self, version: &[u8], copy: &[u8]) -> Option<Vec<Argv>> {
-        self.version = Some(number(version).filter(|it| Some(*it) > self.version)?);
+    pub(super) fn accept_copy(&mut self, version: u64, copy: &[u8]) -> Option<Vec<Argv>> {
+        self.version = Some(Some(version).filter(|it| Some(*it) > self.version)?);
         let decimal = |bytes: &[u8]| {
             bytes.iter().rev().fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte)).to_string()
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{self, BatchPart, UnblockMode};
+use steadfast_core::machine::control::{Control, KeyList};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::rng::SimRng;
@@ -713,8 +714,8 @@ fn model_ignores_a_late_eviction() {
     let keys_after_eviction = |latest: u64| {
         let (mut log, mut batch) = (TestLog::new(), Vec::new());
         log.request(1, &Request::command([b"SET", b"a", b"1"]));
-        let evict: [&[u8]; 3] = [b"EVICT", b"a", &log.machine.revision().to_le_bytes()];
-        entry::push_command(&mut batch, entry::INTERNAL_CLIENT, UnixMillis(latest), 0, &evict);
+        let victims = KeyList::new(0, [(&b"a"[..], log.machine.revision())].into_iter());
+        Control::Evict(victims).push(&mut batch, entry::INTERNAL_CLIENT, UnixMillis(latest));
         log.append(&entry::encode_proposal(1, 1, 2, BatchPart::Whole, &batch));
         log.replayed().items_at(u64::MAX).len()
     };

@@ -22,11 +22,12 @@
 //!   2 transaction  watch count u32 · watch* · call count u32 · call*
 //!   3 unblock      client u64 (of the same gateway)
 //!                  · mode u8 (0 disconnected, 1 timeout, 2 error, 3 unanswered)
+//!   7 control      a protobuf message (`steadfast_core::machine::control`)
 //! request  = length u32 (of what follows) · 4 u8 · user length u32 · user
 //!            · renamed length u32 · renamed · request of another kind
 //! request  = like kind 4, with 6 u8 and a password's SHA-256 (32 bytes) after `renamed`
 //! request  = length u32 (of what follows) · 5 u8 · number u64 · session length u32 · session
-//!            · request of kind 1 or 2    (`ONCE`; may be wrapped in kind 4 or 6)
+//!            · request of kind 1, 2 or 7    (`ONCE`; may be wrapped in kind 4 or 6)
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -45,8 +46,10 @@ mod versions;
 use alloc::vec::Vec;
 
 pub use error::EntryError;
-pub use once::{OnceId, SETTLE_ONCE, push_once};
-pub use requests::{command_name, push_transaction, push_transaction_from, raise_latest};
+pub use once::{OnceId, push_once};
+pub use requests::{
+    command_name, push_control, push_transaction, push_transaction_from, raise_latest,
+};
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
 use aliases::RenamedCommands;
@@ -212,6 +215,8 @@ pub enum RequestBody<'a> {
         /// The reply that the blocked client gets.
         mode: UnblockMode,
     },
+    /// A request that a node issues itself, as an encoded `steadfast_core::machine::control::Control`.
+    Control(&'a [u8]),
 }
 
 /// How a blocked client is unblocked.
@@ -635,6 +640,7 @@ impl<'a> EntryReader<'a> {
                     _ => return Err(EntryError::Malformed("unknown unblock mode")),
                 },
             },
+            7 => RequestBody::Control(core::mem::take(&mut body.rest)),
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;

@@ -12,6 +12,7 @@ pub fn encode(request: &Request<'_>) -> [u8; ENCODED_BYTES] {
         RequestBody::Command(call) => call.arguments.rest,
         RequestBody::Transaction(_) => b"\x04\0\0\0EXEC",
         RequestBody::Unblock { .. } => b"\x0e\0\0\0CLIENT UNBLOCK",
+        RequestBody::Control(_) => b"\x07\0\0\0CONTROL",
     };
     arguments.first_chunk().copied().unwrap_or_else(|| {
         let mut padded = [0; ENCODED_BYTES];

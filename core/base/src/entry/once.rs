@@ -8,10 +8,6 @@ use crate::xxh3::xxh3_128_with_seed;
 /// The kind of the request that wraps another request in a `ONCE` session.
 pub(super) const ONCE_KIND: u8 = 5;
 
-/// The command that settles a request of a session: it returns the reply if the request has run,
-/// and cancels the request otherwise. On a shard, its argument is a key in the request's slot.
-pub const SETTLE_ONCE: &[u8] = b"ONCE";
-
 /// Identifies a request across all of its attempts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OnceId<'a> {
@@ -44,11 +40,6 @@ impl<'a> EntryReader<'a> {
 }
 
 impl RequestBody<'_> {
-    /// Returns whether the request is a [`SETTLE_ONCE`].
-    pub fn is_settle(&self) -> bool {
-        matches!(self, Self::Command(call) if call.arguments().next() == Some(SETTLE_ONCE))
-    }
-
     /// Returns a hash of the request's commands. Watched keys are left out, because a client that
     /// retries on another connection cannot repeat them.
     pub fn fingerprint(&self) -> u64 {
@@ -58,7 +49,7 @@ impl RequestBody<'_> {
         match self {
             Self::Command(call) => add(0, *call),
             Self::Transaction(transaction) => transaction.calls().fold(u64::MAX, add),
-            Self::Unblock { .. } => 0,
+            Self::Unblock { .. } | Self::Control(_) => 0,
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Encodes transactions, and modifies already encoded requests. The format is described in the
-//! parent module.
+//! Encodes transactions and control requests, and modifies already encoded requests. The format is
+//! described in the parent module.
 
 use alloc::vec::Vec;
 
@@ -52,6 +52,21 @@ pub fn push_transaction_from<W: AsRef<[u8]>>(
             count += 1;
         }
         batch[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
+    });
+}
+
+/// Appends a control request, whose message `encode` writes.
+pub fn push_control(
+    batch: &mut Vec<u8>,
+    client: u64,
+    latest: UnixMillis,
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
+    framed(batch, |batch| {
+        batch.push(7);
+        batch.extend_from_slice(&client.to_le_bytes());
+        batch.extend_from_slice(&latest.0.to_le_bytes());
+        encode(batch);
     });
 }
 

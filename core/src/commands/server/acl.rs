@@ -23,21 +23,12 @@ const TOO_LARGE_FOR_SHARDS: ReplyError = ReplyError::from_static(
      applied. Delete users or rules first",
 );
 
-static DELUSER: CommandSpec<Handler> =
+pub(crate) static DELUSER: CommandSpec<Handler> =
     local_commands::ACL_DELUSER.with_handler(Handler::Write(delete));
-static LOAD: CommandSpec<Handler> = local_commands::ACL_LOAD.with_handler(Handler::Write(load));
-static SETUSER: CommandSpec<Handler> =
+pub(crate) static LOAD: CommandSpec<Handler> =
+    local_commands::ACL_LOAD.with_handler(Handler::Write(load));
+pub(crate) static SETUSER: CommandSpec<Handler> =
     local_commands::ACL_SETUSER.with_handler(Handler::Write(set));
-
-/// Returns the command spec if `argv` is one of the internal ACL commands.
-pub(crate) fn resolve(argv: &[&[u8]]) -> Option<&'static CommandSpec<Handler>> {
-    match argv {
-        [b"ACL", b"DELUSER", _, ..] => Some(&DELUSER),
-        [b"ACL", b"LOAD", _] | [b"ACL", b"LOAD", _, KEEP_PASSWORDS] => Some(&LOAD),
-        [b"ACL", b"SETUSER", _, _, ..] => Some(&SETUSER),
-        _ => None,
-    }
-}
 
 /// Creates or updates a user, applying the rules atomically. The arguments are the default channel
 /// permission for new users (`allchannels` or `resetchannels`), the user name and the rules.

@@ -1,4 +1,4 @@
-//! Enforces a shard's [`Layout`] during apply, and runs the internal commands that change it.
+//! Enforces a shard's [`Layout`] during apply, and runs the requests that change it.
 //!
 //! A gateway redirects the requests for other shards. The same check runs here, because only the
 //! log orders a request against a change of the layout.
@@ -12,23 +12,19 @@ mod moves;
 use alloc::vec::Vec;
 
 pub(super) use moves::begin_repair;
-pub use moves::{BATCH_TOO_LARGE, MOVE_STEP, UNKNOWN_BATCH};
+pub use moves::{BATCH_TOO_LARGE, UNKNOWN_BATCH};
 
 use super::Sink;
+use super::control::{Control, DefinitionsCopy, Settle, ShardNodes};
 use super::request::calls_of;
-use crate::acl::AclCaller;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::slot_of;
-use crate::base::number::parse_int;
 use crate::commands::{TABLE, resolve};
 use crate::entry::{Request, RequestBody};
 use crate::shard::{
     CONFIGURATION_SHARD, INDEXES_BYTES_MAX, Layout, Shard, USERS_BYTES_MAX, is_pattern_in_slot,
     is_valid_name, merge_slots, slot_of_command,
-};
-use crate::spec::local_commands::{
-    CLUSTER_ADDSHARD, CLUSTER_ASSIGN, CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS,
 };
 use crate::spec::{CommandSpec, Flags};
 use crate::state::State;
@@ -36,17 +32,7 @@ use crate::state::tables::TableId;
 use crate::state::tables::indexes::{alias_definitions, index_definitions};
 use crate::state::tables::queue_rules::all_queue_rules;
 use crate::state::tables::shards::{install_definitions, put_layout, raise_version};
-use crate::state::users::{authorize, needs_acl_check};
 use crate::txn::Handler;
-
-/// The name of the internal commands:
-///
-/// * `SHARD NAME name` makes an empty group a shard without slots.
-/// * `SHARD ASSIGN (name cluster-id first-slot last-slot nodes)+` implements `CLUSTER ASSIGN`.
-/// * `SHARD ADDSHARD`, `LEAVE`, `MERGE` and `MOVESLOTS` implement those subcommands of `CLUSTER`.
-/// * `SHARD NODES name nodes` records the addresses of a shard's nodes.
-/// * `SHARD DEFINITIONS version bytes` installs a copy of the definitions, if it is newer.
-pub const SHARD: &[u8] = b"SHARD";
 
 /// The error for a command that only a shard can run.
 pub const NOT_A_SHARD: ReplyError = ReplyError::from_static(
@@ -82,6 +68,11 @@ pub(super) fn check_request<'e>(
     request: &Request<'e>,
     argv: &mut Vec<&'e [u8]>,
 ) -> Result<Option<u16>> {
+    if let Some(Control::Settle(Settle { key })) = Control::of(&request.body) {
+        let is_ignored = is_injected(Canary::OnceSettledAnywhere);
+        let slot = key.filter(|_| !is_ignored).map(|key| slot_of(&key));
+        return layout.check_slot(slot).map(|()| slot);
+    }
     let mut slot = None;
     if let RequestBody::Transaction(transaction) = &request.body {
         for watch in transaction.watches() {
@@ -90,11 +81,6 @@ pub(super) fn check_request<'e>(
     }
     for call in calls_of(&request.body) {
         call.argv_into(argv);
-        if request.body.is_settle() {
-            let is_ignored = is_injected(Canary::OnceSettledAnywhere);
-            let slot = argv.get(1).filter(|_| !is_ignored).map(|key| slot_of(key));
-            return layout.check_slot(slot).map(|()| slot);
-        }
         if let Ok(spec) = resolve(argv) {
             slot = merge_slots(slot, slot_of_command(spec, argv)?)?;
             layout.check_all_slots(spec.flags)?;
@@ -159,82 +145,113 @@ pub(super) fn begin_change(state: &mut State) -> Result<()> {
     }
 }
 
-/// Checks that `caller` may still run the subcommand of `CLUSTER` that a [`SHARD`] command stands for.
-pub(super) fn check_permission(
-    state: &mut State,
-    caller: AclCaller<'_>,
-    arguments: &[&[u8]],
-) -> Result<()> {
-    let (spec, subcommand) = match arguments.first().copied().unwrap_or_default() {
-        _ if !needs_acl_check(state, caller.principal) => return Ok(()),
-        name @ b"ADDSHARD" => (&CLUSTER_ADDSHARD, name),
-        name @ b"LEAVE" => (&CLUSTER_LEAVE, name),
-        name @ b"MERGE" => (&CLUSTER_MERGE, name),
-        name @ b"MOVESLOTS" => (&CLUSTER_MOVESLOTS, name),
-        _ => (&CLUSTER_ASSIGN, &b"ASSIGN"[..]),
-    };
-    authorize(state, caller, spec, &[b"CLUSTER", subcommand])
+/// Applies [`Control::NameShard`].
+pub(super) fn name(state: &mut State, name: &str) -> Result<()> {
+    match state.shard() {
+        Some(layout) if layout.name() == name => Ok(()),
+        Some(_) => Err(ReplyError::SYNTAX),
+        None => {
+            let layout = new_layout(name.as_bytes())?;
+            is_empty(state).then(|| store_layout(state, &layout)).ok_or(NOT_EMPTY)
+        }
+    }
 }
 
-/// Runs one of the [`SHARD`] commands. `arguments` starts with the subcommand.
-#[cold]
-pub(super) fn run(state: &mut State, arguments: &[&[u8]], sink: &mut dyn Sink) -> Result<()> {
-    let layout = match (arguments, state.shard()) {
-        ([b"NAME", name], None) => {
-            Some(new_layout(name)?).filter(|_| is_empty(state)).ok_or(NOT_EMPTY)?
-        }
-        ([b"ASSIGN", shard @ ..], None) if shard.len() == 5 => {
+/// Applies [`Control::SetShardNodes`].
+pub(super) fn set_nodes(state: &mut State, ShardNodes { name, nodes }: &ShardNodes) -> Result<()> {
+    update_layout(state, |layout, _| {
+        layout.with_nodes(name.as_bytes(), nodes.as_bytes()).ok_or(ReplyError::SYNTAX)
+    })
+}
+
+/// Applies [`Control::InstallDefinitions`].
+pub(super) fn install(
+    state: &mut State,
+    copy: &DefinitionsCopy,
+    sink: &mut dyn Sink,
+) -> Result<()> {
+    let layout = state.shard().ok_or(NOT_A_SHARD)?;
+    if copy.version <= layout.version() {
+        return Ok(());
+    }
+    let (layout, users) = (layout.with(|it| it.version = copy.version), state.users().digest());
+    install_definitions(state, &copy.bytes, &TABLE.at_level(state.level))
+        .ok_or(ReplyError::SYNTAX)?;
+    if state.users().digest() != users {
+        sink.acl_file_loaded(); // the change may have been an ACL LOAD
+    }
+    store_layout(state, &layout);
+    Ok(())
+}
+
+/// Implements `CLUSTER ASSIGN (name cluster-id first-slot last-slot nodes)+`.
+pub(super) fn assign(state: &mut State, shards: &[&[u8]]) -> Result<()> {
+    let layout = match (state.shard(), shards) {
+        (Some(layout), _) => layout.assign(state.cluster_id, shards)?,
+        (None, [name, _, _, _, _]) => {
             check_first_shard(state)?;
-            new_layout(shard[0])?.assign(state.cluster_id, shard)?
+            new_layout(name)?.assign(state.cluster_id, shards)?
         }
-        (_, None) => return Err(NOT_A_SHARD),
-        ([b"NAME", name], Some(layout)) if layout.name().as_bytes() == *name => return Ok(()),
-        ([b"ASSIGN", shards @ ..], Some(layout)) => layout.assign(state.cluster_id, shards)?,
-        ([b"ADDSHARD", name, cluster_id, nodes], Some(layout)) => {
-            layout.add(Shard::parse(name, cluster_id, nodes).ok_or(ReplyError::SYNTAX)?)?
-        }
-        ([b"LEAVE"], Some(layout)) => layout.leave(state.revision_max())?,
-        ([b"LEAVE", name], Some(layout)) => layout.give_up(name)?,
-        ([b"MERGE", other], Some(layout)) => {
-            layout.merge(state.cluster_id, &Layout::decode(other).ok_or(ReplyError::SYNTAX)?)?
-        }
-        ([b"MOVESLOTS", arguments @ ..], Some(layout)) => moves::with_plan(layout, arguments)?,
-        ([b"NODES", name, nodes], Some(layout)) => {
-            layout.with_nodes(name, nodes).ok_or(ReplyError::SYNTAX)?
-        }
-        ([b"DEFINITIONS", version, bytes], Some(layout)) => {
-            let version = parse_number(version)?;
-            if version <= layout.version() {
-                return Ok(());
-            }
-            let (layout, users) = (layout.with(|it| it.version = version), state.users().digest());
-            install_definitions(state, bytes, &TABLE.at_level(state.level))
-                .ok_or(ReplyError::SYNTAX)?;
-            if state.users().digest() != users {
-                sink.acl_file_loaded(); // the change may have been an ACL LOAD
-            }
-            layout
-        }
-        _ => return Err(ReplyError::SYNTAX),
+        (None, _) => return Err(NOT_A_SHARD),
     };
-    let is_confirmed_alone =
-        arguments[0] == b"ASSIGN" && state.shard().is_some_and(Layout::may_lack_shards);
-    put_layout(state, &layout);
+    let is_confirmed_alone = state.shard().is_some_and(Layout::may_lack_shards);
+    store_layout(state, &layout);
+    if is_confirmed_alone {
+        raise_version(state); // shards that are added later then fetch a copy
+    }
+    Ok(())
+}
+
+/// Implements `CLUSTER ADDSHARD name cluster-id nodes`.
+pub(super) fn add(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, _| match arguments {
+        [name, id, nodes] => layout.add(Shard::parse(name, id, nodes).ok_or(ReplyError::SYNTAX)?),
+        _ => Err(ReplyError::SYNTAX),
+    })
+}
+
+/// Implements `CLUSTER LEAVE [lost-shard]`.
+pub(super) fn leave(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, state| match arguments {
+        [] => layout.leave(state.revision_max()),
+        [lost] => layout.give_up(lost),
+        _ => Err(ReplyError::SYNTAX),
+    })
+}
+
+/// Implements `CLUSTER MERGE layout` and [`Control::MergeLayout`].
+pub(super) fn merge(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, state| {
+        let other = arguments.first().and_then(|bytes| Layout::decode(bytes));
+        layout.merge(state.cluster_id, &other.ok_or(ReplyError::SYNTAX)?)
+    })
+}
+
+/// Implements `CLUSTER MOVESLOTS target slots [EVICT]`.
+pub(super) fn plan_move(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, _| moves::with_plan(layout, arguments))
+}
+
+/// Replaces the layout of a shard with the one that `change` returns.
+fn update_layout(
+    state: &mut State,
+    change: impl FnOnce(&Layout, &State) -> Result<Layout>,
+) -> Result<()> {
+    let layout = change(state.shard().ok_or(NOT_A_SHARD)?, state)?;
+    store_layout(state, &layout);
+    Ok(())
+}
+
+fn store_layout(state: &mut State, layout: &Layout) {
+    put_layout(state, layout);
     // A repair asks only the remaining shards for their highest token.
     let removed = layout.shards().iter().map(|shard| shard.last_revision).max();
     if let Some(revision) = removed.filter(|it| *it > state.revision) {
         moves::raise_revision(state, revision);
     }
-    if layout.local_index() == Some(CONFIGURATION_SHARD) && layout.version() == 0
-        || is_confirmed_alone
-    {
+    if layout.local_index() == Some(CONFIGURATION_SHARD) && layout.version() == 0 {
         raise_version(state); // the other shards then fetch their first copy
     }
-    Ok(())
-}
-
-fn parse_number(bytes: &[u8]) -> Result<u64> {
-    parse_int(bytes).and_then(|it| u64::try_from(it).ok()).ok_or(ReplyError::SYNTAX)
 }
 
 fn new_layout(name: &[u8]) -> Result<Layout> {

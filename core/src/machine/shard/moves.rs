@@ -3,14 +3,14 @@
 //!
 //! | Step | Log | Effect |
 //! |---|---|---|
-//! | `FREEZE` | S | Stops serving the next slots of the plan, and turns their keys into a batch |
-//! | `STAGE` | T | Stores a part of the batch. After the last, tries to load it and reserves its memory |
-//! | `COMMIT` or `ABORT` | S | Decides. The first one counts. `ABORT` loads the batch back |
-//! | `ACTIVATE` or `DISCARD` | T | Loads the batch and serves its slots, or deletes it |
-//! | `FINISH` | S | Deletes the batch. After `COMMIT`, redirects clients to T |
+//! | `Freeze` | S | Stops serving the next slots of the plan, and turns their keys into a batch |
+//! | `Stage` | T | Stores a part of the batch. After the last, tries to load it and reserves its memory |
+//! | `Commit` or `Abort` | S | Decides. The first one counts. `Abort` loads the batch back |
+//! | `Activate` or `Discard` | T | Loads the batch and serves its slots, or deletes it |
+//! | `Finish` | S | Deletes the batch. After `Commit`, redirects clients to T |
 //!
-//! A slot never has two owners: T starts only after `COMMIT`, and S resumes only after `ABORT`. A
-//! shard that may have forgotten a step serves nothing until `REPAIR`. docs/decisions/sharding.md
+//! A slot never has two owners: T starts only after `Commit`, and S resumes only after `Abort`. A
+//! shard that may have forgotten a step serves nothing until `Repair`. docs/decisions/sharding.md
 //! has the reasons.
 
 use alloc::string::String;
@@ -18,19 +18,19 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{LOAD_RUNNING, NOT_A_SHARD, parse_number};
+use super::{LOAD_RUNNING, NOT_A_SHARD};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::{DUE_WORK_MAX, INSTRUCTIONS_PER_SECOND};
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::slot_of;
 use crate::base::reply::Reply;
 use crate::commands::resolve;
-use crate::entry::RequestBody;
 use crate::keyspace::Location;
 use crate::machine::blocking::finish_waiter;
 use crate::machine::jobs::return_and_report;
 use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::{Executor, Outcome, Sink};
+use crate::shard::steps::{Abort, Discard, MoveStep, Repair, Stage};
 use crate::shard::{
     Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet,
     UNCONFIRMED_VERSION, not_served,
@@ -47,27 +47,19 @@ use crate::state::tables::jobs::{jobs_in, uncount_delivery};
 use crate::state::tables::load::current_load;
 use crate::state::tables::shards::change_layout;
 
-/// The name of the steps, which need the client id `SHARD_CLIENT`. `batch` is [`Batch::to_bytes`].
-///
-/// * On the source: `FREEZE`, `COMMIT number`, `ABORT number error` and `FINISH number`.
-/// * On the target: `STAGE batch offset bytes`, `ACTIVATE batch` and `DISCARD source number`.
-/// * `REPAIR revision number` takes the highest `revision_max` of the other shards, and the number of
-///   the batch that the source of the incoming batch is sending, or 0.
-pub const MOVE_STEP: &[u8] = b"MOVESTEP";
-
 /// The limits on the bytes of keys in a batch of several slots: the first one, and the highest one.
 const BATCH_BYTES: [u64; 2] = [16 << 10, 512 << 10];
-/// A batch is sized so that `FREEZE` takes about 2 ms. The target's steps take a few times as long.
+/// A batch is sized so that `Freeze` takes about 2 ms. The target's steps take a few times as long.
 const FREEZE_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
 const BATCH_SLOTS_MAX: usize = 1024;
 /// A move ends after the target has not accepted this many batches in a row in time.
 const TIMEOUTS_MAX: u32 = 8;
 const ERROR_BYTES_MAX: usize = 512;
 
-/// The reply to `STAGE` if the batch needs too much memory or work for one request.
+/// The reply to `Stage` if the batch needs too much memory or work for one request.
 pub const BATCH_TOO_LARGE: ReplyError =
     ReplyError::from_static("OOM the batch is too large for one request; it was not moved");
-/// The reply to `ACTIVATE` if the target has lost the batch in a recovery.
+/// The reply to `Activate` if the target has lost the batch in a recovery.
 pub const UNKNOWN_BATCH: ReplyError =
     ReplyError::from_static("TRYAGAIN the target does not have the batch. Stage it again");
 const TARGET_BUSY: ReplyError = ReplyError::from_static(
@@ -160,70 +152,67 @@ fn change_plan(state: &mut State, change: impl FnOnce(&mut MovePlan)) {
 }
 
 impl Executor<'_> {
-    /// Runs a [`MOVE_STEP`] command between two requests. Returns `None` for any other request.
+    /// Runs a step between two requests. `step` is `None` if this release does not know it.
     #[cold]
-    pub(in crate::machine) fn move_step(
-        &mut self,
-        body: &RequestBody<'_>,
-    ) -> Option<Reply<'static>> {
-        let RequestBody::Command(call) = body else { return None };
-        let mut arguments = call.arguments();
-        arguments.next().filter(|name| *name == MOVE_STEP)?;
-        let result = self.run_step(&arguments.take(5).collect::<Vec<_>>());
+    pub(in crate::machine) fn move_step(&mut self, step: Option<&MoveStep>) -> Result<()> {
+        let result = self.run_step(step.ok_or(ReplyError::SYNTAX)?);
         self.state.commit();
         gather_deliveries(self.state, self.sink);
-        Some(result.map_or_else(Reply::Error, |()| Reply::Ok))
+        result
     }
 
-    fn run_step(&mut self, arguments: &[&[u8]]) -> Result<()> {
+    fn run_step(&mut self, step: &MoveStep) -> Result<()> {
         let layout = &self.state.shard().ok_or(NOT_A_SHARD)?.clone();
-        let batch = |bytes| Batch::from_bytes(bytes).ok_or(ReplyError::SYNTAX);
-        let outgoing = |number: &[u8], phases: &[BatchPhase]| {
-            let is_current = |it: &Batch| Ok(it.number) == parse_number(number);
-            layout.outgoing().filter(|it| is_current(it) && phases.contains(&it.phase()))
+        let outgoing = |number: u64, phases: &[BatchPhase]| {
+            layout.outgoing().filter(|it| it.number == number && phases.contains(&it.phase()))
         };
-        match arguments {
-            [b"DISCARD", source, number] => {
-                discard(self.state, layout, parse_number(source)?, parse_number(number)?);
+        match *step {
+            MoveStep::Discard(Discard { source, number }) => {
+                discard(self.state, layout, source, number);
             }
-            [b"REPAIR", revision, number] if layout.needs_repair() && !layout.may_lack_shards() => {
-                self.repair(parse_number(revision)?, parse_number(number)?);
+            MoveStep::Repair(Repair { revision, open_number })
+                if layout.needs_repair() && !layout.may_lack_shards() =>
+            {
+                self.repair(revision, open_number);
             }
             _ if layout.needs_repair() => return Err(REPAIRING),
-            [b"FREEZE"] => self.freeze(layout),
-            [b"STAGE", named, offset, bytes] => {
-                self.stage(layout, batch(named)?, parse_number(offset)?, bytes)?;
+            MoveStep::Stage(Stage { batch, .. }) | MoveStep::Activate(batch)
+                if !batch.is_valid() =>
+            {
+                return Err(ReplyError::SYNTAX);
             }
-            [b"COMMIT", number] => match outgoing(number, &[BatchPhase::Frozen]) {
+            MoveStep::Freeze(()) => self.freeze(layout),
+            MoveStep::Stage(Stage { batch, offset, ref bytes }) => {
+                self.stage(layout, batch, offset, bytes)?;
+            }
+            MoveStep::Commit(number) => match outgoing(number, &[BatchPhase::Frozen]) {
                 Some(batch) if self.state.stamp.time.0 > batch.deadline() => {
                     self.abort(batch, b"TRYAGAIN");
                 }
                 Some(batch) => set_phase(self.state, batch, BatchPhase::Committed),
                 None => {}
             },
-            [b"ABORT", number, error] => {
+            MoveStep::Abort(Abort { number, ref error }) => {
                 let phases = [BatchPhase::Frozen, BatchPhase::Committed];
                 let count = 1 + usize::from(is_injected(Canary::BatchAbortedAfterCommit));
                 if let Some(batch) = outgoing(number, &phases[..count]) {
                     self.abort(batch, error);
                 }
             }
-            [b"ACTIVATE", named] => {
-                let named = batch(named)?;
+            MoveStep::Activate(named) => {
                 match incoming(layout, &named).filter(|it| it.phase() == BatchPhase::Staged) {
                     Some(batch) => self.activate(batch),
                     None if has_arrived(layout, &named) => {}
                     None => return Err(UNKNOWN_BATCH),
                 }
             }
-            [b"FINISH", number] => {
+            MoveStep::Finish(number) => {
                 if let Some(batch) = outgoing(number, &[BatchPhase::Committed, BatchPhase::Aborted])
                 {
                     finish(self.state, batch, self.sink);
                 }
             }
-            [b"REPAIR", _, _] => {}
-            _ => return Err(ReplyError::SYNTAX),
+            MoveStep::Repair(_) => {}
         }
         Ok(())
     }
@@ -555,8 +544,8 @@ fn record_failure(plan: &mut MovePlan, slots: Range<u16>, error: &[u8]) {
 }
 
 /// Ends the batches of `source` up to `number`, so that no late step can bring one back.
-fn discard(state: &mut State, layout: &Layout, source: u64, number: u64) {
-    let is_ended = |it: Batch| u64::from(it.source) == source && it.number <= number;
+fn discard(state: &mut State, layout: &Layout, source: u32, number: u64) {
+    let is_ended = |it: Batch| it.source == source && it.number <= number;
     // Until a repair has decided, the batch may be the only copy of keys that this shard had activated.
     if layout.incoming().is_some_and(is_ended) && !layout.needs_repair() {
         delete_batch(state, Side::Incoming);

@@ -125,9 +125,8 @@ pub struct Victim {
     pub db: u16,
     /// The key.
     pub key: Vec<u8>,
-    /// The revision of the key's last change, in little-endian order. The key is not evicted if it
-    /// has changed since.
-    pub revision: [u8; 8],
+    /// The revision of the key's last change. The key is not evicted if it has changed since.
+    pub revision: u64,
     /// The estimated bytes that the eviction frees.
     pub bytes: u64,
 }
@@ -135,29 +134,9 @@ pub struct Victim {
 impl Victim {
     /// Calls [`confirm_victim`].
     pub(crate) fn confirm(&self, state: &Replicated) -> Option<Location> {
-        confirm_victim(state, self.db.into(), &self.key, u64::from_le_bytes(self.revision))
+        confirm_victim(state, self.db.into(), &self.key, self.revision)
     }
 }
-
-/// Returns the arguments of the `EVICT` call for `victims`, which must all be in one database.
-pub fn evict_argv(victims: &[Victim]) -> Vec<&[u8]> {
-    let pairs = victims.iter().flat_map(|victim| [&victim.key[..], &victim.revision]);
-    core::iter::once(EVICT).chain(pairs).collect()
-}
-
-/// The internal command that evicts keys. Gateways do not accept it from clients.
-pub(crate) const EVICT: &[u8] = b"EVICT";
-/// The internal command that followers use to report the keys that their clients have read.
-pub(crate) const USED: &[u8] = b"USED";
-/// The internal command that the leader uses to report that a node has left the cluster. Its
-/// argument is the node id in decimal. The removed node's capacity no longer limits the cluster.
-/// The capacity of a node that is merely down still counts, because that node must be able to hold
-/// the state when it comes back.
-pub const REMOVED: &[u8] = b"REMOVED";
-/// The internal command with which a node asks the leader to keep memory free for its large requests
-/// and replies. The argument is the number of bytes in decimal. It holds until the node's next
-/// `MAKEROOM` or large request is applied, and is ignored if eviction cannot provide that much.
-pub const MAKE_ROOM: &[u8] = b"MAKEROOM";
 
 impl Replicated {
     /// Returns the limit on the bytes of all keys and values, or `None` if there is no limit.

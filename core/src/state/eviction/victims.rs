@@ -115,7 +115,7 @@ impl<'a> VictimSearch<'a> {
             self.limits.remove(class, item.used_bytes());
             self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
             self.name_bytes += item.key.len();
-            let (key, revision) = (item.key.to_vec(), item.record.modified_revision.to_le_bytes());
+            let (key, revision) = (item.key.to_vec(), item.record.modified_revision);
             self.victims.push(Victim { db: location.db as u16, key, revision, bytes });
         }
     }

@@ -34,7 +34,7 @@ fn eviction_keeps_locks_and_queues() {
     assert_eq!(query(&mut client, "RPUSH queue job"), "1");
     set_all(&mut client, 0..10_000);
     assert!(info_number(&node, "evicted_keys") > 7_000);
-    // Writes may exceed the limit by a margin until the leader's next `EVICT` has been applied.
+    // Writes may exceed the limit by a margin until the leader's next eviction has been applied.
     wait_for("the data is within the limit", || {
         (info_number(&node, "used_memory") <= 2 << 20).then_some(())
     });

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
+use steadfast_core::machine::control::{Capacity, Control};
 use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
@@ -447,7 +448,8 @@ fn only_the_named_request_is_skipped() {
 /// The memory limit of a former member does not apply to the new cluster.
 #[test]
 fn old_members_do_not_limit_memory() {
-    let limit = batch(&["CONFIG SET room-bytes 1"]);
+    let (capacity, mut limit) = (Capacity { bytes: 1, ..Capacity::default() }, Vec::new());
+    Control::SetCapacity(capacity).push(&mut limit, 9, UnixMillis(u64::MAX));
     let ops = vec![
         entry::encode_register(2, 1, ""),
         entry::encode_proposal(2, 1, 1, BatchPart::Whole, &limit),

@@ -16,15 +16,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::Principal;
-use steadfast_core::machine::shard::{BATCH_TOO_LARGE, SHARD};
+use steadfast_core::entry::{self, Principal, SHARD_CLIENT};
+use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes, StartConfig};
+use steadfast_core::machine::shard::BATCH_TOO_LARGE;
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS, UNCONFIRMED_VERSION};
-use steadfast_core::spec::local_commands::CLUSTER_ASSIGN;
 use steadfast_core::spec::{Flags, flags};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
@@ -51,6 +52,7 @@ use crate::shard::{
 const CHANGE_WINDOW: Duration = Duration::from_secs(5);
 /// Added to [`CHANGE_WINDOW`] by the sender, for the error of the receiver's estimate of log time.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+const NO_DEADLINE: UnixMillis = UnixMillis(u64::MAX);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a leader tries again to log the change of another shard.
 const UPDATE_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -66,10 +68,6 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
     "ERR with shards, users, settings, queue rules and indexes cannot be changed in a transaction or with \
      ONCE; the command was not applied. Send it on its own, and repeat it if the outcome is unknown",
-);
-const ADDRESS_WITH_SETTINGS: ReplyError = ReplyError::from_static(
-    "ERR with shards, one CONFIG SET cannot change both this node's address and shared settings; \
-     nothing was changed. Send two commands",
 );
 const CHANGE_TOO_LARGE: ReplyError = ReplyError::from_static(
     "ERR with shards, a change to users, settings, queue rules or indexes may have at most 1 MiB; it \
@@ -96,14 +94,14 @@ const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
      if the request has no key; nothing was changed",
 );
 
-/// What to do with a command that involves other shards.
+/// Work that involves other shards.
 enum Job {
     /// Change the definitions for a client.
-    Change(ReplyTo),
+    Change(Command, ReplyTo),
     /// Change the definitions for the flags and config files of this node.
-    Startup,
+    Startup(StartConfig),
     /// Search all shards. `read_index` was taken from the client's read.
-    Search { to: ReplyTo, read_index: Option<u64> },
+    Search { command: Command, to: ReplyTo, read_index: Option<u64> },
 }
 
 /// Bytes of commands or search results that are charged to the memory for clients, until it is dropped.
@@ -143,7 +141,7 @@ impl Charged {
 /// The event loop's own state as part of a shard.
 pub(super) struct Sharding {
     /// A connection has at most one job.
-    jobs: mpsc::UnboundedSender<(Command, Job, Charge)>,
+    jobs: mpsc::UnboundedSender<(Job, Charge)>,
     charged: Charged,
     /// The leader, the term, the digest of the slot map and the version in the last status.
     announced: (u64, u64, u64, u64),
@@ -201,7 +199,7 @@ fn admit_other_command(
             return if has_joined(node) { Ok(()) } else { Err(NO_SLOTS) };
         }
     }
-    if found.name() == CLUSTER_ASSIGN.name && topology::has_forgotten_shard(node.view()) {
+    if found.flags().contains(Flags::LISTS_SHARDS) && topology::has_forgotten_shard(node.view()) {
         return Err(SHARD_FORGOTTEN);
     }
     match (found.slot(argv)?, call.once) {
@@ -270,20 +268,6 @@ fn has_joined(node: &EventLoop) -> bool {
     node.machine().shard().is_some_and(|layout| !layout.shards().is_empty())
 }
 
-/// Returns whether the replicated part of a node-local command is a change for all shards.
-///
-/// # Errors
-/// It also changes this node's address, which only this shard records.
-pub(super) fn is_shared_setting(node: &EventLoop, logged: &[Vec<u8>]) -> Result<bool, ReplyError> {
-    if !shares_definitions(node) || !logged[0].eq_ignore_ascii_case(b"CONFIG") {
-        return Ok(false);
-    }
-    match logged.iter().skip(2).step_by(2).any(|name| name == b"announced") {
-        true if logged.len() > 4 => Err(ADDRESS_WITH_SETTINGS),
-        has_address => Ok(!has_address),
-    }
-}
-
 /// Sends a client's command to the configuration shard. `exec` runs on this node once all shards
 /// have the change.
 pub(super) fn forward(
@@ -310,13 +294,14 @@ pub(super) fn forward(
     let mut replies = client.replies.borrow_mut();
     let ticket = replies.reserve(ReplySlot::Pending { protocol: call.protocol, exec });
     replies.stall(); // later commands must see this change
-    submit(node, change, Job::Change(ReplyTo::new(client, ticket)));
+    submit(node, change.argument_bytes(), Job::Change(change, ReplyTo::new(client, ticket)));
 }
 
-fn submit(node: &EventLoop, command: Command, job: Job) {
+/// Starts a job, and charges `bytes` to the memory for clients until it has ended.
+fn submit(node: &EventLoop, bytes: usize, job: Job) {
     let sharding = node.sharding.as_ref().expect("only a shard involves other shards");
-    let charge = Charge::new(&sharding.charged.commands, command.argument_bytes());
-    drop(sharding.jobs.send((command, job, charge))); // fails only while the node stops
+    let charge = Charge::new(&sharding.charged.commands, bytes);
+    drop(sharding.jobs.send((job, charge))); // fails only while the node stops
 }
 
 /// Answers the requests that have waited for a move, and passes the applied layout and this node's
@@ -324,10 +309,8 @@ fn submit(node: &EventLoop, command: Command, job: Job) {
 #[inline(never)]
 pub(super) fn update(node: &mut EventLoop, now: Duration) {
     redirects::release(node, now);
-    if let Some(argv) = node.startup.take_shared_changes() {
-        let (user, argv) = (Principal::INTERNAL.user.to_vec(), argv.into_iter().map(Bytes::from));
-        let change = Command { user, argv: argv.collect(), ..Command::default() };
-        submit(node, change, Job::Startup);
+    if let Some(config) = node.startup.take_shared_changes() {
+        submit(node, prost::Message::encoded_len(&config), Job::Startup(config));
     }
     let EventLoop { sharding: Some(sharding), front, replica, .. } = node else { return };
     let Some(links) = &front.links else { return };
@@ -409,8 +392,8 @@ struct ShardNode {
 enum Update {
     /// A copy of the definitions from the shard at this position.
     Definitions(usize),
-    /// The addresses of the nodes of the shard with this name.
-    Nodes(String, String),
+    /// The addresses of the nodes of a shard.
+    Nodes(ShardNodes),
 }
 
 impl ShardNode {
@@ -432,7 +415,7 @@ impl ShardNode {
     }
 
     /// Runs each job in a task of its own, because all of them may wait for the same shard.
-    async fn run_jobs(self, mut pending: mpsc::UnboundedReceiver<(Command, Job, Charge)>) {
+    async fn run_jobs(self, mut pending: mpsc::UnboundedReceiver<(Job, Charge)>) {
         let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
@@ -443,11 +426,13 @@ impl ShardNode {
         }
     }
 
-    async fn run_job(self, (command, job, _charge): (Command, Job, Charge)) {
+    async fn run_job(self, (job, _charge): (Job, Charge)) {
         match job {
-            Job::Change(to) => self.change_for_client(&command, to).await,
-            Job::Startup => self.change_for_startup(&command).await,
-            Job::Search { to, read_index } => self.search_all_shards(command, to, read_index).await,
+            Job::Change(change, to) => self.change_for_client(&Request::Change(change), to).await,
+            Job::Startup(config) => self.change_for_startup(&Request::Configure(config)).await,
+            Job::Search { command, to, read_index } => {
+                self.search_all_shards(command, to, read_index).await;
+            }
         }
     }
 
@@ -463,7 +448,7 @@ impl ShardNode {
         fits
     }
 
-    async fn change_for_client(&self, change: &Command, to: ReplyTo) {
+    async fn change_for_client(&self, change: &Request, to: ReplyTo) {
         // The change must not overtake the earlier commands of its connection.
         while !to.client.replies.borrow().is_head(to.ticket) {
             if to.client.is_closed() {
@@ -500,7 +485,7 @@ impl ShardNode {
 
     /// Applies this node's changed flags and config files. The node serves once its own shard has
     /// them, so that it does not depend on any shard but the configuration shard.
-    async fn change_for_startup(&self, change: &Command) {
+    async fn change_for_startup(&self, change: &Request) {
         let may_lack_shards = || self.with_layout(|it| Some(it.may_lack_shards())) == Some(true);
         let is_unconfirmed = may_lack_shards();
         self.apply_flags(change).await;
@@ -513,7 +498,7 @@ impl ShardNode {
         }
     }
 
-    async fn apply_flags(&self, change: &Command) {
+    async fn apply_flags(&self, change: &Request) {
         let version = loop {
             let outcome = self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await;
             match outcome.map(|response| response.to_reply().map(|_| response.version)) {
@@ -539,10 +524,10 @@ impl ShardNode {
     }
 
     /// Commits a change in the configuration shard. Starts no attempt after `deadline`.
-    async fn commit(&self, change: &Command, deadline: Instant) -> Result<Response, ReplyError> {
+    async fn commit(&self, change: &Request, deadline: Instant) -> Result<Response, ReplyError> {
         let _permit = timeout_at(deadline, self.changes.acquire()).await;
         while Instant::now() < deadline {
-            let request = Request::Change(change.clone());
+            let request = change.clone();
             let outcome = if self.with_layout(Layout::local_index) == Some(CONFIGURATION_SHARD) {
                 let unanswered = RequestError::Unanswered(Instant::now());
                 self.respond(request, self.log_time()).await.ok_or(unanswered)
@@ -594,15 +579,12 @@ impl ShardNode {
     /// While this node leads, logs the newer definitions and addresses that other shards report.
     async fn follow_other_shards(self) {
         loop {
-            let argv: Vec<Bytes> = match self.links.wait_for(|| self.next_update()).await {
-                Update::Nodes(name, nodes) => {
-                    vec![SHARD.into(), "NODES".into(), name.into(), nodes.into()]
-                }
+            let control = match self.links.wait_for(|| self.next_update()).await {
+                Update::Nodes(nodes) => Control::SetShardNodes(nodes),
                 Update::Definitions(shard) => {
                     match self.links.request(shard, Request::Definitions(())).await {
-                        Ok(copy) if copy.version > self.version() => {
-                            let version = copy.version.to_string().into();
-                            vec![SHARD.into(), "DEFINITIONS".into(), version, copy.bytes]
+                        Ok(Response { version, bytes, .. }) if version > self.version() => {
+                            Control::InstallDefinitions(DefinitionsCopy { version, bytes })
                         }
                         _ => {
                             sleep(RETRY_PAUSE).await;
@@ -611,9 +593,7 @@ impl ShardNode {
                     }
                 }
             };
-            let change =
-                Command { user: Principal::INTERNAL.user.to_vec(), argv, ..Command::default() };
-            if let Some(Reply::Error(error)) = self.propose(&change, UnixMillis(u64::MAX)).await {
+            if let Some(Reply::Error(error)) = self.propose_control(&control, NO_DEADLINE).await {
                 if !is_temporary(&error) {
                     let error = error.text().escape_ascii();
                     tracing::warn!("cannot log a change of another shard: {error}. Retrying");
@@ -640,21 +620,45 @@ impl ShardNode {
                     Some(self.links.view(at, shard).status).filter(|it| it.is_available)?;
                 let nodes =
                     Some(encode_nodes(&status.nodes)).filter(|nodes| *nodes != shard.nodes)?;
-                Some(Update::Nodes(shard.name.clone(), nodes))
+                Some(Update::Nodes(ShardNodes { name: shard.name.clone(), nodes }))
             })
         })
     }
 
-    /// Logs a command in this shard, unless log time has passed `latest`. Returns its reply, or
-    /// `None` if the outcome is unknown.
-    async fn propose(&self, change: &Command, latest: UnixMillis) -> Option<Reply<'static>> {
+    /// Logs a client's command in this shard, unless log time has passed `latest`. The result is that
+    /// of [`Self::propose`].
+    async fn propose_command(
+        &self,
+        change: &Command,
+        latest: UnixMillis,
+    ) -> Option<Reply<'static>> {
+        let principal = Principal { user: &change.user, ..Principal::INTERNAL };
+        let argv: Vec<&[u8]> = change.argv.iter().map(|argument| &argument[..]).collect();
+        let encode = |batch: &mut Vec<u8>| {
+            entry::push_command(batch, SHARD_CLIENT, latest, change.db as u16, &argv);
+        };
+        self.propose((principal, change.password[..].try_into().ok()), encode).await
+    }
+
+    /// Logs a control request in this shard, unless log time has passed `latest`. The result is that
+    /// of [`Self::propose`].
+    async fn propose_control(
+        &self,
+        control: &Control,
+        latest: UnixMillis,
+    ) -> Option<Reply<'static>> {
+        self.propose((Principal::INTERNAL, None), |it| control.push(it, SHARD_CLIENT, latest)).await
+    }
+
+    /// Logs the request that `encode` writes. Returns its reply, or `None` if the outcome is unknown.
+    async fn propose(
+        &self,
+        caller: (Principal<'_>, Option<&PasswordHash>),
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<Reply<'static>> {
         let (reply, request_timeout) = {
             let EventLoop { front, replica, .. } = &mut *self.event_loop.borrow_mut();
-            let principal = Principal { user: &change.user, ..Principal::INTERNAL };
-            let (password, db) = (change.password[..].try_into().ok(), change.db as u16);
-            let reply =
-                replica.propose_awaited(front, (principal, password), latest, db, &change.argv);
-            (reply, front.env.config().request_timeout())
+            (replica.propose_awaited(front, caller, encode), front.env.config().request_timeout())
         };
         let reply = match reply {
             Some(reply) => timeout(request_timeout, reply).await.ok()?.ok()?,
@@ -698,19 +702,21 @@ impl Receiver for ShardNode {
             let replica = &self.event_loop.borrow().replica;
             replica.check_health().is_ok() && replica.is_registered()
         };
+        let with_version = |reply: &Reply<'_>| Some(Response::from_reply(reply, self.version()));
         match request {
-            Request::Change(change) => {
-                let reply = if self.has_newest_definitions() {
-                    self.propose(&change, latest).await?
-                } else {
-                    Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE)
-                };
-                Some(Response::from_reply(&reply, self.version()))
+            Request::Change(_) | Request::Configure(_) if !self.has_newest_definitions() => {
+                with_version(&Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE))
+            }
+            Request::Change(change) => with_version(&self.propose_command(&change, latest).await?),
+            Request::Configure(config) => {
+                with_version(&self.propose_control(&Control::Configure(config), latest).await?)
             }
             Request::MoveStep(step) if !self.has_room_for(&step) => {
                 self.layout_response(&Reply::Error(BATCH_TOO_LARGE))
             }
-            Request::MoveStep(step) => self.layout_response(&self.propose(&step, latest).await?),
+            Request::MoveStep(step) => {
+                self.layout_response(&self.propose_control(&Control::Move(step), latest).await?)
+            }
             Request::Layout(()) if is_usable => self.layout_response(&Reply::Ok),
             Request::Definitions(()) if is_usable => {
                 let copy = self.event_loop.borrow().machine().shared_definitions();

@@ -12,15 +12,15 @@ use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::entry::Principal;
-use steadfast_core::machine::shard::{BATCH_TOO_LARGE, MOVE_STEP, SHARD, UNKNOWN_BATCH};
+use steadfast_core::machine::control::Control;
+use steadfast_core::machine::shard::{BATCH_TOO_LARGE, UNKNOWN_BATCH};
+use steadfast_core::shard::steps::{Abort, Discard, MoveStep, Repair, Stage, StepMessage};
 use steadfast_core::shard::{Batch, BatchPhase, Layout, SlotSet};
 use steadfast_replication::types::Role;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{RETRY_PAUSE, ShardNode, UPDATE_RETRY_PAUSE, is_temporary};
-use crate::shard::{Command, Receiver, Request, Response};
+use super::{NO_DEADLINE, RETRY_PAUSE, ShardNode, UPDATE_RETRY_PAUSE, is_temporary};
+use crate::shard::{Receiver, Request, Response};
 
 /// The most bytes of a batch in one step.
 const PART_BYTES: usize = 1 << 20;
@@ -39,15 +39,6 @@ enum Work {
     Send(Batch),
 }
 
-fn internal<const N: usize>(name: &'static [u8], arguments: [Bytes; N]) -> Command {
-    let argv = [name.into()].into_iter().chain(arguments).collect();
-    Command { user: Principal::INTERNAL.user.to_vec(), argv, ..Command::default() }
-}
-
-fn number(number: u64) -> Bytes {
-    number.to_string().into()
-}
-
 impl ShardNode {
     /// While this node leads, runs the moves and the repairs of its shard.
     pub(super) async fn move_slots(self) {
@@ -57,7 +48,7 @@ impl ShardNode {
                 Work::Repair => self.repair().await,
                 Work::Freeze => {
                     frozen_at = Instant::now();
-                    self.log(internal(MOVE_STEP, ["FREEZE".into()])).await
+                    self.log(MoveStep::Freeze(()).into()).await
                 }
                 Work::Send(batch) if batch.phase() == BatchPhase::Frozen => {
                     self.decide(batch).await
@@ -98,9 +89,9 @@ impl ShardNode {
         })
     }
 
-    /// Logs a command in this shard.
-    async fn log(&self, command: Command) -> Result<(), ReplyError> {
-        match self.propose(&command, UnixMillis(u64::MAX)).await {
+    /// Logs a request in this shard.
+    async fn log(&self, control: Control) -> Result<(), ReplyError> {
+        match self.propose_control(&control, NO_DEADLINE).await {
             Some(Reply::Error(error)) => Err(error),
             Some(_) => Ok(()),
             None => Err(NO_ANSWER),
@@ -108,13 +99,8 @@ impl ShardNode {
     }
 
     /// Logs a step in another shard.
-    async fn log_in<const N: usize>(
-        &self,
-        shard: usize,
-        step: [Bytes; N],
-    ) -> Result<Response, ReplyError> {
-        let response =
-            self.links.request(shard, Request::MoveStep(internal(MOVE_STEP, step))).await;
+    async fn log_in(&self, shard: usize, step: MoveStep) -> Result<Response, ReplyError> {
+        let response = self.links.request(shard, Request::MoveStep(step.into())).await;
         let response = response.or(Err(NO_ANSWER))?;
         response.to_reply().map(|_| response)
     }
@@ -130,16 +116,16 @@ impl ShardNode {
                 }
             }
         });
-        let number = number(batch.number);
+        let number = batch.number;
         // Another attempt with a large slot would stall both shards for as long again.
         let is_large = batch.deadline() - batch.frozen_at > REPEATED_MS_MAX;
         match staged.await.unwrap_or(Err(if is_large { BATCH_TOO_LARGE } else { NO_ANSWER })) {
-            Ok(()) => self.log(internal(MOVE_STEP, ["COMMIT".into(), number])).await,
+            Ok(()) => self.log(MoveStep::Commit(number).into()).await,
             Err(error) => {
                 let (slots, text) = (SlotSet::from_iter([batch.slots()]), error.text());
                 tracing::warn!("slots {slots} stay in this shard for now: {}", text.escape_ascii());
                 let error = Bytes::copy_from_slice(text);
-                self.log(internal(MOVE_STEP, ["ABORT".into(), number, error])).await
+                self.log(MoveStep::Abort(Abort { number, error }).into()).await
             }
         }
     }
@@ -154,7 +140,7 @@ impl ShardNode {
                 let rest = bytes.as_ref().and_then(|bytes| bytes.get(offset..)).ok_or(NO_ANSWER)?;
                 Bytes::copy_from_slice(&rest[..rest.len().min(PART_BYTES)])
             };
-            let step = ["STAGE".into(), batch.to_bytes().into(), number(offset as u64), part];
+            let step = MoveStep::Stage(Stage { batch, offset: offset as u64, bytes: part });
             self.log_in(batch.target as usize, step).await?;
         }
         Ok(())
@@ -167,19 +153,19 @@ impl ShardNode {
             // A shard leaves only when it has activated or discarded its last batch. If it was lost
             // instead, the configuration shard takes its slots.
         } else if batch.phase() == BatchPhase::Committed {
-            let activated = self.log_in(target, ["ACTIVATE".into(), batch.to_bytes().into()]).await;
+            let activated = self.log_in(target, MoveStep::Activate(batch)).await;
             if activated.as_ref().is_err_and(|error| *error == UNKNOWN_BATCH) {
                 self.stage(batch).await?;
             } else if activated.is_err() && is_injected(Canary::BatchAbortedAfterCommit) {
-                let step = ["ABORT".into(), number(batch.number), "TRYAGAIN".into()];
-                self.log(internal(MOVE_STEP, step)).await?;
+                let abort = Abort { number: batch.number, error: "TRYAGAIN".into() };
+                self.log(MoveStep::Abort(abort).into()).await?;
             }
             activated?;
         } else {
-            let step = ["DISCARD".into(), number(batch.source.into()), number(batch.number)];
+            let step = MoveStep::Discard(Discard { source: batch.source, number: batch.number });
             self.log_in(target, step).await?;
         }
-        self.log(internal(MOVE_STEP, ["FINISH".into(), number(batch.number)])).await
+        self.log(MoveStep::Finish(batch.number).into()).await
     }
 
     /// Ends this shard's batches in every other shard, merges their layouts, and then serves again.
@@ -194,21 +180,20 @@ impl ShardNode {
             // a batch has a higher number than the time of any entry that this node has applied.
             let time = self.event_loop.borrow().machine().last_stamp().time.0.saturating_sub(1);
             let seen = self.fetch_layout(shard).await.ok_or(NO_ANSWER)?;
-            self.log(internal(SHARD, ["MERGE".into(), seen.encode().into()])).await?;
+            self.log(Control::MergeLayout(seen.encode().into())).await?;
             self.with_layout(|layout| layout.needs_repair().then_some(())).ok_or(NO_ANSWER)?;
-            let last = number(seen.last_batch_of(local).max(time));
-            let response =
-                self.log_in(shard, ["DISCARD".into(), number(local as u64), last]).await?;
+            let discard =
+                Discard { source: local as u32, number: seen.last_batch_of(local).max(time) };
+            let response = self.log_in(shard, MoveStep::Discard(discard)).await?;
             let layout = Layout::decode(&response.bytes).ok_or(NO_ANSWER)?;
-            self.log(internal(SHARD, ["MERGE".into(), response.bytes])).await?;
+            self.log(Control::MergeLayout(response.bytes)).await?;
             confirmed.insert(shard, layout.outgoing().map_or(0, |batch| batch.number));
             revision = revision.max(response.revision_max);
         }
         let source = self.with_layout(|layout| Some(layout.incoming()?.source as usize));
         let open = source.and_then(|source| confirmed.get(&source)).copied().unwrap_or(0);
         while self.with_layout(|layout| Some(layout.needs_repair())) == Some(true) {
-            self.log(internal(MOVE_STEP, ["REPAIR".into(), number(revision), number(open)]))
-                .await?;
+            self.log(MoveStep::Repair(Repair { revision, open_number: open }).into()).await?;
         }
         let slots = self.with_layout(|layout| Some(layout.owned_slots())).unwrap_or_default();
         tracing::info!("all shards have confirmed the slots of this recovered shard: {slots}");
@@ -244,7 +229,7 @@ impl ShardNode {
             match is_known {
                 Some(own) => drop(compared.insert(shard, (other.map_digest(), own))),
                 None => {
-                    drop(self.log(internal(SHARD, ["MERGE".into(), other.encode().into()])).await);
+                    drop(self.log(Control::MergeLayout(other.encode().into())).await);
                 }
             }
             sleep(RETRY_PAUSE).await;
@@ -253,13 +238,11 @@ impl ShardNode {
 
     /// Returns false for the first part of a batch that this shard could not put together and decode.
     /// Keys would be evicted for its parts, and the batch would then be refused.
-    pub(super) fn has_room_for(&self, step: &Command) -> bool {
+    pub(super) fn has_room_for(&self, message: &StepMessage) -> bool {
         let node = self.event_loop.borrow();
         let machine = node.machine();
-        let batch = match &step.argv[..] {
-            [_, name, batch, offset, _] if name == "STAGE" && offset == "0" => {
-                Batch::from_bytes(batch)
-            }
+        let batch = match message.step {
+            Some(MoveStep::Stage(Stage { batch, offset: 0, .. })) => Some(batch),
             _ => None,
         };
         let is_new = machine.shard().is_some_and(|layout| layout.incoming().is_none());

@@ -64,7 +64,7 @@ pub(in crate::event_loop) fn begin(node: &EventLoop, client: &Rc<Client>) {
     // As for a search in steps, nothing else runs a read that has no index.
     let read_index = read.index.take();
     drop(replies);
-    submit(node, command, Job::Search { to, read_index });
+    submit(node, command.argument_bytes(), Job::Search { command, to, read_index });
 }
 
 impl ShardNode {

@@ -241,8 +241,8 @@ impl Replica {
             && self.machine.memory_limit().is_some_and(is_nearly_full);
         self.machine.set_read_reporting(should_report);
         if should_report {
-            for (db, argv) in self.machine.take_read_reports() {
-                self.propose_internal(&front.env, db, &argv);
+            for report in self.machine.take_read_reports() {
+                self.propose_control(&front.env, &report);
             }
         }
     }

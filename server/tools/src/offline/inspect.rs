@@ -10,13 +10,14 @@ use serde::Serialize;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, BatchPart, Call, Op, RequestBody};
+use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{ReadOutcome, StateMachine};
 use steadfast_core::snapshot::SnapshotError;
 use steadfast_replication::storage::dry_run_recovery;
 use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::os::FileDisk;
 
-use crate::offline::logged_requests::RequestNumbers;
+use crate::offline::logged_requests::{RequestNumbers, describe_control};
 use crate::offline::{exit_code, replay};
 use crate::paths::local_text;
 
@@ -290,6 +291,16 @@ fn push_request_lines(
         RequestBody::Unblock { client, .. } => {
             let description = format!("unblock client {client}");
             lines.push(OutputLine { description, ..from.clone() });
+        }
+        RequestBody::Control(_) => {
+            let control = Control::of(body);
+            let mut line =
+                OutputLine { description: describe_control(control.as_ref()), ..from.clone() };
+            if let Some(Control::Evict(list) | Control::ReportReads(list)) = control {
+                line.db = Some(list.db as usize);
+                line.args = list.keys().filter(|_| !no_values).map(|it| escape(it.0)).collect();
+            }
+            lines.push(line);
         }
     }
 }

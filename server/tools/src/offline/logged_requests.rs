@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
+use steadfast_core::machine::control::Control;
 
 /// A summary truncates the command name and each argument to this many bytes.
 const SHOWN_BYTES_MAX: usize = 64;
@@ -83,7 +84,13 @@ pub(crate) fn commands(request: &Request<'_>, arguments: usize) -> String {
             format!("MULTI: {}", shown.chain(more).collect::<Vec<_>>().join(", "))
         }
         RequestBody::Unblock { client, .. } => format!("unblock client {client}"),
+        RequestBody::Control(_) => describe_control(Control::of(&request.body).as_ref()),
     }
+}
+
+/// Describes a request that a node has issued itself. `control` is `None` if it is malformed.
+pub(crate) fn describe_control(control: Option<&Control>) -> String {
+    control.map_or_else(|| "an unknown control request".to_owned(), Control::to_string)
 }
 
 fn call_summary(call: &Call<'_>, arguments: usize) -> String {

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody, SHARD_CLIENT};
-use steadfast_core::machine::shard::MOVE_STEP;
+use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
+use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::state::State;
 use steadfast_replication::storage::{Salvage, StoreError};
@@ -100,8 +100,7 @@ impl Skip {
 }
 
 fn is_move_step(request: &Request<'_>) -> bool {
-    request.client == SHARD_CLIENT
-        && matches!(&request.body, RequestBody::Command(call) if call.arguments().next() == Some(MOVE_STEP))
+    matches!(Control::of(&request.body), Some(Control::Move(_)))
 }
 
 /// Observes some requests of a replay.

@@ -1,0 +1,92 @@
+//! Applies the requests that nodes issue themselves (`control.rs`).
+
+use super::control::{Capacity, Control, StartConfig};
+use super::eviction::{evict, make_room, merge_read_reports};
+use super::start_config::apply_start_config;
+use super::{Executor, Sink, shard};
+use crate::base::error::{ReplyError, Result};
+use crate::base::reply::Reply;
+use crate::entry::RequestBody;
+use crate::shard::Layout;
+use crate::state::State;
+
+impl Executor<'_> {
+    /// Runs a control request from `node`, and returns its reply. `evicts_for` is as for
+    /// [`Self::atomically`].
+    ///
+    /// # Errors
+    /// The request was rolled back.
+    #[inline(never)]
+    pub(super) fn run_control(
+        &mut self,
+        body: &RequestBody<'_>,
+        node: u64,
+        evicts_for: Option<&RequestBody<'_>>,
+    ) -> Result<Reply<'static>> {
+        let mut change_layout = |change: &dyn Fn(&mut State, &mut dyn Sink) -> Result<()>| {
+            self.atomically(evicts_for, |executor| Ok(change(executor.state, executor.sink)))
+        };
+        let result = match Control::of(body) {
+            Some(Control::NameShard(name)) => change_layout(&|state, _| shard::name(state, &name))?,
+            Some(Control::SetShardNodes(nodes)) => {
+                change_layout(&|state, _| shard::set_nodes(state, &nodes))?
+            }
+            Some(Control::InstallDefinitions(copy)) => {
+                change_layout(&|state, sink| shard::install(state, &copy, sink))?
+            }
+            Some(Control::MergeLayout(other)) => {
+                change_layout(&|state, _| shard::merge(state, &[&other]))?
+            }
+            Some(Control::Move(message)) => self.move_step(message.step.as_ref()),
+            Some(Control::Evict(victims)) if has_database(self.state, victims.db) => {
+                return self.atomically(None, |it| Ok(evict(it.state, &victims, it.sink)));
+            }
+            Some(Control::ReportReads(keys)) if has_database(self.state, keys.db) => {
+                merge_read_reports(self.state, &keys);
+                Ok(())
+            }
+            Some(Control::MakeRoom(bytes)) => {
+                make_room(self.state, node, bytes);
+                Ok(())
+            }
+            Some(Control::SetCapacity(capacity)) => {
+                set_capacity(self.state, node, &capacity);
+                Ok(())
+            }
+            Some(Control::ClearCapacity(removed)) => {
+                self.state.gateways_mut().clear_capacity(removed);
+                Ok(())
+            }
+            Some(Control::Announce(address)) => {
+                self.state.gateways_mut().announce(node, address);
+                Ok(())
+            }
+            Some(Control::Configure(config)) => configure(self.state, node, config, self.sink),
+            // `check_once` answers every `Settle` that has a session.
+            Some(Control::Evict(_) | Control::ReportReads(_) | Control::Settle(_)) | None => {
+                Err(ReplyError::SYNTAX)
+            }
+        };
+        Ok(result.map_or_else(Reply::Error, |()| Reply::Ok))
+    }
+}
+
+/// A node may have named the database before `databases` was lowered.
+fn has_database(state: &State, db: u32) -> bool {
+    (db as usize) < state.settings().databases()
+}
+
+fn set_capacity(state: &mut State, node: u64, capacity: &Capacity) {
+    let (bytes, stored) = (capacity.bytes.min(i64::MAX as u64), state.stored_bytes());
+    state.gateways_mut().set_capacity(node, bytes, stored, &capacity.voters);
+    state.gateways_mut().set_can_spill(node, capacity.can_spill);
+}
+
+fn configure(state: &mut State, node: u64, config: StartConfig, sink: &mut dyn Sink) -> Result<()> {
+    // An operator may need the new password to list the shards. The version stays low.
+    if !config.values.is_empty() && !state.shard().is_some_and(Layout::may_lack_shards) {
+        shard::begin_change(state)?;
+        state.commit();
+    }
+    apply_start_config(state, node, config, sink)
+}

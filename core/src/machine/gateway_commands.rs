@@ -1,0 +1,226 @@
+//! Client commands that a gateway validates and rewrites before it proposes them
+//! (`server/src/event_loop/local.rs`). They have a table of their own, because scripts and `FENCED`
+//! must not call them. Outside a transaction, CLIENT UNBLOCK has its own request type.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::admission::AbortReason;
+use super::blocking::{end_remote_waiters, end_waiter, waiters_of};
+use super::request::execute;
+use super::{Executor, Invocation, Sink, shard};
+use crate::acl::AclCaller;
+use crate::base::canary::{Canary, is_injected};
+use crate::base::error::{ReplyError, Result};
+use crate::base::number::parse_int;
+use crate::base::reply::Reply;
+use crate::commands::server::{acl, config};
+use crate::entry::UnblockMode;
+use crate::spec::local_commands::{
+    ACL_DELUSER, ACL_LOAD, ACL_SETUSER, CLIENT_UNBLOCK, CLUSTER_ADDSHARD, CLUSTER_ASSIGN,
+    CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS, CONFIG_SET,
+};
+use crate::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, Table};
+use crate::state::State;
+use crate::state::tables::sessions::purge_replies;
+use crate::state::users::{authorize, needs_acl_check};
+use crate::state::waiters::RequestSource;
+use crate::txn::{Blocking, Handler};
+
+/// How the state machine runs a command that a gateway has rewritten.
+#[derive(Clone, Copy, Debug)]
+enum GatewayHandler {
+    /// Runs this command, which changes the users or the settings.
+    Definitions(&'static CommandSpec<Handler>),
+    /// Replaces all users, and reports that to every gateway.
+    LoadUsers,
+    /// Changes the layout of a shard. The function gets the arguments after the subcommand.
+    Layout(fn(&mut State, &[&[u8]]) -> Result<()>),
+    /// `CLIENT UNBLOCK client ERROR|TIMEOUT`
+    Unblock,
+    /// `CLIENT KILL user` closes the user's connections on the other gateways.
+    KillUser,
+    /// `RAFT PURGE` erases the replies of all `ONCE` sessions.
+    Purge,
+    /// `FENCEFLOOR token`
+    FenceFloor,
+}
+
+/// Returns the entry of an administrative command whose logged form has exactly `count` arguments.
+const fn entry(
+    name: &'static str,
+    count: usize,
+    handler: GatewayHandler,
+) -> CommandSpec<GatewayHandler> {
+    CommandSpec { name, arity: Arity::Exactly(count), ..CLIENT_UNBLOCK.with_handler(handler) }
+}
+
+const COMMANDS: &[CommandSpec<GatewayHandler>] = &[
+    ACL_DELUSER.with_handler(GatewayHandler::Definitions(&acl::DELUSER)),
+    CommandSpec { arity: Arity::AtLeast(3), ..ACL_LOAD.with_handler(GatewayHandler::LoadUsers) },
+    ACL_SETUSER.with_handler(GatewayHandler::Definitions(&acl::SETUSER)),
+    entry("CLIENT|KILL", 3, GatewayHandler::KillUser),
+    entry(CLIENT_UNBLOCK.name, 4, GatewayHandler::Unblock),
+    CLUSTER_ADDSHARD.with_handler(GatewayHandler::Layout(shard::add)),
+    CLUSTER_ASSIGN.with_handler(GatewayHandler::Layout(shard::assign)),
+    CLUSTER_LEAVE.with_handler(GatewayHandler::Layout(shard::leave)),
+    CLUSTER_MERGE.with_handler(GatewayHandler::Layout(shard::merge)),
+    CLUSTER_MOVESLOTS.with_handler(GatewayHandler::Layout(shard::plan_move)),
+    CONFIG_SET.with_handler(GatewayHandler::Definitions(&config::SET)),
+    entry("FENCEFLOOR", 2, GatewayHandler::FenceFloor),
+    entry("RAFT|PURGE", 2, GatewayHandler::Purge),
+];
+const FAMILY: CommandFamily<GatewayHandler> =
+    CommandFamily { group: CommandGroup::Server, commands: COMMANDS };
+static TABLE: Table<GatewayHandler> = Table::new(&[FAMILY]);
+
+/// Effects of a request that the undo list cannot reverse. They are deferred until the request has
+/// committed.
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    /// Requests to unblock, by waiter id.
+    unblocked: BTreeMap<u64, UnblockMode>,
+    /// Users whose connections the other gateways must close.
+    disconnected: Vec<Vec<u8>>,
+    /// Whether to erase the replies of all `ONCE` sessions.
+    purges: bool,
+}
+
+impl Deferred {
+    pub(super) fn is_empty(&self) -> bool {
+        self.unblocked.is_empty() && self.disconnected.is_empty() && !self.purges
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Applies CLIENT UNBLOCK if the caller still has permission. No permission is needed when a
+    /// gateway reports a closed connection.
+    pub(super) fn unblock_client(
+        &mut self,
+        state: &mut State,
+        caller: AclCaller<'_>,
+        source: RequestSource,
+        client: u64,
+        mode: UnblockMode,
+    ) -> Reply<'static> {
+        if !mode.is_disconnect()
+            && needs_acl_check(state, caller.principal)
+            && let Err(error) = authorize(state, caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
+        {
+            return Reply::Error(error);
+        }
+        let mut was_blocked = false;
+        for waiter_id in waiters_of(state, (source.node, source.incarnation), client) {
+            was_blocked |= !self.unblocked.contains_key(&waiter_id);
+            self.unblocked.entry(waiter_id).or_insert(mode);
+        }
+        Reply::flag(was_blocked)
+    }
+
+    /// Makes the other gateways close the connections of `user`.
+    pub(super) fn disconnect_user(&mut self, user: &[u8]) {
+        self.disconnected.push(user.to_vec());
+    }
+
+    /// Erases the replies of all `ONCE` sessions once the request has committed.
+    pub(super) const fn purge(&mut self) {
+        self.purges = true;
+    }
+
+    /// Runs the deferred effects of a committed request from `source`.
+    #[cold]
+    pub(super) fn run(&mut self, state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
+        let Self { unblocked, disconnected, purges } = core::mem::take(self);
+        if purges {
+            purge_replies(state);
+        }
+        disconnected.iter().for_each(|user| end_remote_waiters(state, user, source.node, sink));
+        if !sink.is_local_gateway(source.node, source.incarnation) {
+            disconnected.into_iter().for_each(|user| sink.user_disconnected(user));
+        }
+        unblocked
+            .into_iter()
+            .for_each(|(waiter_id, mode)| end_waiter(state, waiter_id, mode, sink));
+    }
+}
+
+impl Executor<'_> {
+    /// Runs a command that a gateway has rewritten. Returns `None` if `argv` is not such a command.
+    #[cold]
+    pub(super) fn run_gateway_command(
+        &mut self,
+        source: RequestSource,
+        caller: AclCaller<'_>,
+        argv: &[&[u8]],
+    ) -> Result<Option<Reply<'static>>, AbortReason> {
+        let Ok(spec) = TABLE.resolve(argv) else { return Ok(None) };
+        let is_checked = matches!(
+            spec.handler,
+            GatewayHandler::Definitions(_) | GatewayHandler::LoadUsers | GatewayHandler::Layout(_)
+        );
+        if is_checked
+            && needs_acl_check(self.state, caller.principal)
+            && let Err(error) = authorize(self.state, caller, spec, argv)
+        {
+            return Ok(Some(Reply::Error(error)));
+        }
+        Ok(Some(match spec.handler {
+            GatewayHandler::Definitions(spec) => self.change_definitions(source, spec, argv)?,
+            GatewayHandler::LoadUsers => {
+                let reply = self.change_definitions(source, &acl::LOAD, argv)?;
+                if reply == Reply::Ok {
+                    self.sink.acl_file_loaded();
+                }
+                reply
+            }
+            GatewayHandler::Layout(change) => {
+                change(self.state, &argv[2..]).map_or_else(Reply::Error, |()| Reply::Ok)
+            }
+            GatewayHandler::Unblock => {
+                let mode =
+                    if argv[3] == b"ERROR" { UnblockMode::Error } else { UnblockMode::Timeout };
+                match parse_int(argv[2]).and_then(|client| u64::try_from(client).ok()) {
+                    Some(id) => self.deferred.unblock_client(self.state, caller, source, id, mode),
+                    None => Reply::Error(ReplyError::NOT_AN_INTEGER),
+                }
+            }
+            GatewayHandler::KillUser => {
+                self.deferred.disconnect_user(argv[2]);
+                Reply::Ok
+            }
+            GatewayHandler::Purge => {
+                self.deferred.purge();
+                Reply::Ok
+            }
+            GatewayHandler::FenceFloor => {
+                self.state.raise_revision(parse_int(argv[1]).map_or(0, i64::unsigned_abs));
+                Reply::Ok
+            }
+        }))
+    }
+
+    /// Runs a change to the ACL users or the settings.
+    fn change_definitions(
+        &mut self,
+        source: RequestSource,
+        spec: &'static CommandSpec<Handler>,
+        argv: &[&[u8]],
+    ) -> Result<Reply<'static>, AbortReason> {
+        if let Err(error) = shard::begin_change(self.state) {
+            return Ok(Reply::Error(error));
+        }
+        let is_local = || self.sink.is_local_gateway(source.node, source.incarnation);
+        if is_injected(Canary::SettingNotReplicated) && !is_local() {
+            return Ok(Reply::Ok);
+        }
+        let invocation =
+            Invocation { principal: None, spec, db: 0, seed: 0, source, is_top_level: false };
+        Ok(match execute(self.state, invocation, argv, self.sandbox, self.sink)? {
+            Ok(Blocking::Done(reply)) => reply,
+            Ok(Blocking::Wait(_)) => Reply::Nil, // these commands never block
+            Err(error) => Reply::Error(error),
+        })
+    }
+}
