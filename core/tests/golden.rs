@@ -75,6 +75,7 @@ impl Sink for ReplySink {
             Outcome::Reply(reply) => Resp2Reply::from_reply(&reply),
             Outcome::TooLate => Resp2Reply::Error(b"too late".to_vec()),
             Outcome::SessionExpired => Resp2Reply::Error(b"session expired".to_vec()),
+            Outcome::NotServed(_) | Outcome::StepFailed(_) => panic!("the group is not a shard"),
         });
     }
 

@@ -19,6 +19,7 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::commands::lookup;
 use crate::entry::RequestBody;
+use crate::shard::Rejection;
 use crate::spec::Flags;
 use crate::state::{MemoryLimits, Savepoint};
 
@@ -53,6 +54,8 @@ pub(super) enum AbortReason {
     Panicked,
     /// A transaction exceeded its instruction budget.
     InstructionLimit,
+    /// This shard does not serve the slot of a command.
+    NotServed(u16),
 }
 
 /// Returns whether the command with this name only deletes keys, and may therefore use
@@ -82,13 +85,13 @@ impl Executor<'_> {
     /// nothing is evicted.
     ///
     /// # Errors
-    /// The request exceeded its budget or panicked.
+    /// The request exceeded its budget, panicked, or needs a slot that this shard does not serve.
     #[inline]
     pub(super) fn atomically<T>(
         &mut self,
         body: Option<&RequestBody<'_>>,
         mut request: impl FnMut(&mut Self) -> Result<T, AbortReason>,
-    ) -> Result<T> {
+    ) -> Result<T, Rejection> {
         let mut retries = Retries::default();
         loop {
             let attempt = self.begin_attempt(body, &retries);
@@ -138,7 +141,7 @@ impl Executor<'_> {
         aborted: Option<AbortReason>,
         body: Option<&RequestBody<'_>>,
         Retries { evicted_bytes: evicted, has_reserve }: &mut Retries,
-    ) -> Result<()> {
+    ) -> Result<(), Rejection> {
         let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
         let is_out_of_time = self.state.budget().is_out_of_time();
@@ -149,7 +152,7 @@ impl Executor<'_> {
         self.deferred.clear();
         let reserve = if *has_reserve { self.state.reserve_bytes() } else { 0 };
         let (shortfall, available) = match needed {
-            Some(_) if is_out_of_time => return Err(TOO_MUCH_INDEXING),
+            Some(_) if is_out_of_time => return Err(TOO_MUCH_INDEXING.into()),
             Some(needed) if needed <= total_max => {
                 self.memory.release_local_memory(self.state, needed, self.sink);
                 return Ok(());
@@ -167,9 +170,12 @@ impl Executor<'_> {
             None => match aborted {
                 Some(AbortReason::Panicked) => {
                     self.state.local.counters.contained_panics += 1;
-                    return Err(PANICKED);
+                    return Err(PANICKED.into());
                 }
-                Some(AbortReason::InstructionLimit) => return Err(INSTRUCTION_LIMIT_EXCEEDED),
+                Some(AbortReason::InstructionLimit) => {
+                    return Err(INSTRUCTION_LIMIT_EXCEEDED.into());
+                }
+                Some(AbortReason::NotServed(slot)) => return Err(Rejection::NotServed(slot)),
                 None if grown > stored_max => (grown - stored_max, stored_max - stored),
                 None => (reserve, total_max - reserve - stored),
             },
@@ -193,10 +199,13 @@ impl Executor<'_> {
         }
         self.state.local.counters.rejected_oom += 1;
         coverage::reached(Mark::OverBudget);
-        Err(ReplyError::new(format!(
-            "OOM the request needs more than the {} bytes of memory that are available; it was not applied. Use smaller values or \
-             batches, delete keys, or give the nodes more memory",
-            available + freed
-        )))
+        Err(out_of_memory(available + freed).into())
     }
+}
+
+fn out_of_memory(available_bytes: u64) -> ReplyError {
+    ReplyError::new(format!(
+        "OOM the request needs more than the {available_bytes} bytes of memory that are available; it \
+         was not applied. Use smaller values or batches, delete keys, or give the nodes more memory"
+    ))
 }

@@ -28,7 +28,7 @@ use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::{lookup, resolve};
 use crate::entry::aliases::RenamedCommands;
 use crate::entry::{Principal, UnblockMode};
-use crate::shard::unserved_slot;
+use crate::shard::Rejection;
 use crate::spec::AwaitedKeys;
 use crate::state::State;
 use crate::state::departures::{is_waiter_reachable, next_lock_waiter};
@@ -142,7 +142,7 @@ impl Executor<'_> {
                     *instructions = before + executor.state.work().instructions_since(start);
                     outcome
                 })
-                .and_then(|outcome| outcome),
+                .unwrap_or_else(|rejection| Err(rejection.into_error())),
         };
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
@@ -188,10 +188,15 @@ fn to_waiter_time(time: Option<UnixMillis>) -> u64 {
 /// Reports the outcome of the blocked command `name`, if its client is connected to this node.
 fn send_outcome((source, name): (RequestSource, &[u8]), outcome: Outcome<'_>, sink: &mut dyn Sink) {
     if sink.is_local_gateway(source.node, source.incarnation) {
-        if let Outcome::Reply(Reply::Error(error)) = &outcome
+        let error = match &outcome {
+            Outcome::Reply(Reply::Error(error)) => Some(error.clone()),
+            Outcome::NotServed(slot) => Some(Rejection::NotServed(*slot).into_error()),
+            _ => None,
+        };
+        if let Some(error) = error
             && let Some(spec) = lookup(name)
         {
-            sink.blocked_command_failed(spec, error);
+            sink.blocked_command_failed(spec, &error);
         }
         sink.served(source.sequence, source.position, outcome);
     }
@@ -374,13 +379,11 @@ pub(super) fn finish_waiter(
     state.work().insert(waiter.keys().len());
     state.work().write(waiter.used_bytes());
     record_waiter_result(state, waiter_id, |_| match &outcome {
-        // The request continues on the shard that gets its slot.
-        Some(Outcome::Reply(Reply::Error(error)))
-            if unserved_slot(error).is_some() && !is_injected(Canary::RedirectRecorded) =>
-        {
-            RequestResult::Interrupted
-        }
         Some(Outcome::Reply(reply)) => RequestResult::Replied(reply.clone()),
+        Some(Outcome::NotServed(slot)) if is_injected(Canary::RedirectRecorded) => {
+            RequestResult::Replied(Reply::Error(Rejection::NotServed(*slot).into_error()))
+        }
+        // The request may run again, for example on the shard that gets its slot.
         _ => RequestResult::Interrupted,
     });
     if let Some(outcome) = outcome {

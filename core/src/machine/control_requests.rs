@@ -3,15 +3,15 @@
 use super::control::{Capacity, Control, StartConfig};
 use super::eviction::{evict, make_room, merge_read_reports};
 use super::start_config::apply_start_config;
-use super::{Executor, Sink, shard};
+use super::{Executor, Outcome, Sink, shard};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::RequestBody;
-use crate::shard::Layout;
+use crate::shard::{Layout, Rejection};
 use crate::state::State;
 
 impl Executor<'_> {
-    /// Runs a control request from `node`, and returns its reply. `evicts_for` is as for
+    /// Runs a control request from `node`. `evicts_for` is as for
     /// [`Self::atomically`].
     ///
     /// # Errors
@@ -22,7 +22,7 @@ impl Executor<'_> {
         body: &RequestBody<'_>,
         node: u64,
         evicts_for: Option<&RequestBody<'_>>,
-    ) -> Result<Reply<'static>> {
+    ) -> Result<Outcome<'static>, Rejection> {
         let mut change_layout = |change: &dyn Fn(&mut State, &mut dyn Sink) -> Result<()>| {
             self.atomically(evicts_for, |executor| Ok(change(executor.state, executor.sink)))
         };
@@ -37,9 +37,13 @@ impl Executor<'_> {
             Some(Control::MergeLayout(other)) => {
                 change_layout(&|state, _| shard::merge(state, &[&other]))?
             }
-            Some(Control::Move(message)) => self.move_step(message.step.as_ref()),
+            Some(Control::Move(message)) => match self.move_step(message.step.as_ref()) {
+                Err(failure) => return Ok(Outcome::StepFailed(failure)),
+                Ok(()) => Ok(()),
+            },
             Some(Control::Evict(victims)) if has_database(self.state, victims.db) => {
-                return self.atomically(None, |it| Ok(evict(it.state, &victims, it.sink)));
+                let evicted = self.atomically(None, |it| Ok(evict(it.state, &victims, it.sink)));
+                return evicted.map(Outcome::Reply);
             }
             Some(Control::ReportReads(keys)) if has_database(self.state, keys.db) => {
                 merge_read_reports(self.state, &keys);
@@ -67,7 +71,7 @@ impl Executor<'_> {
                 Err(ReplyError::SYNTAX)
             }
         };
-        Ok(result.map_or_else(Reply::Error, |()| Reply::Ok))
+        Ok(Outcome::Reply(result.map_or_else(Reply::Error, |()| Reply::Ok)))
     }
 }
 

@@ -62,6 +62,8 @@ use crate::commands::TABLE;
 use crate::entry::{
     self, BatchPart, EntryError, Op, Principal, Proposal, Request, SEMANTICS_LEVEL, WatchedKey,
 };
+use crate::shard::Rejection;
+use crate::shard::steps::MoveFailure;
 use crate::spec::CommandSpec;
 use crate::state::local::tracking::TrackedKeys;
 use crate::state::pubsub::{PublishedMessage, Subscriber};
@@ -170,6 +172,33 @@ pub enum Outcome<'a> {
     /// The gateway's session expired while the request was blocked. The request was cancelled and
     /// not applied.
     SessionExpired,
+    /// This slot is moving or belongs to another shard. The request was not applied, and its client
+    /// must be redirected.
+    NotServed(u16),
+    /// A step of a move has failed.
+    StepFailed(MoveFailure),
+}
+
+impl Outcome<'_> {
+    /// Returns an outcome that borrows nothing from the state.
+    pub fn into_owned(self) -> Outcome<'static> {
+        match self {
+            Self::Reply(reply) => Outcome::Reply(reply.into_owned()),
+            Self::TooLate => Outcome::TooLate,
+            Self::SessionExpired => Outcome::SessionExpired,
+            Self::NotServed(slot) => Outcome::NotServed(slot),
+            Self::StepFailed(failure) => Outcome::StepFailed(failure),
+        }
+    }
+}
+
+impl From<Rejection> for Outcome<'_> {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Error(error) => Self::Reply(Reply::Error(error)),
+            Rejection::NotServed(slot) => Self::NotServed(slot),
+        }
+    }
 }
 
 /// The result of applying an entry.
@@ -252,6 +281,12 @@ enum RequestStatus {
     Outcome(Outcome<'static>),
     /// The request is blocked on a key.
     Blocked,
+}
+
+impl RequestStatus {
+    const fn replied(reply: Reply<'static>) -> Self {
+        Self::Outcome(Outcome::Reply(reply))
+    }
 }
 
 /// Applies log entries to a [`State`], and serves reads from it. It dereferences to a read-only

@@ -62,10 +62,6 @@ fn session_of(request: &Request<'_>, id: OnceId<'_>) -> Vec<u8> {
     session_key(user_of(request), id.session)
 }
 
-const fn replied(reply: Reply<'static>) -> RequestStatus {
-    RequestStatus::Outcome(Outcome::Reply(reply))
-}
-
 impl StateMachine {
     /// Returns whether a request of `user`, or of `default` if that is `None`, is blocked on keys.
     pub fn is_once_blocked(&self, user: Option<&[u8]>, id: OnceId<'_>) -> bool {
@@ -96,7 +92,7 @@ pub(super) fn check_once(
 ) -> Option<RequestStatus> {
     let session = session_of(request, id);
     let is_settle = matches!(Control::of(&request.body), Some(Control::Settle(_)));
-    let fail = |error| Some(replied(Reply::Error(error)));
+    let fail = |error| Some(RequestStatus::replied(Reply::Error(error)));
     let reply = match last_request(state, &session) {
         None if !can_add_session(state, user_of(request), &session) => {
             return fail(TOO_MANY_SESSIONS);
@@ -147,14 +143,14 @@ pub(super) fn check_once(
         state.local.counters.once_retries += 1;
         coverage::reached(Mark::OnceRepeated);
         renew_session(state, &session);
-        return Some(replied(reply));
+        return Some(RequestStatus::replied(reply));
     }
     is_settle.then(|| {
         coverage::reached(Mark::OnceCancelled);
         let result = RequestResult::Cancelled;
         let cancelled = LastRequest { number: id.number, fingerprint: 0, result, slot };
         record_request(state, &session, &cancelled);
-        replied(Reply::Error(CANCELLED))
+        RequestStatus::replied(Reply::Error(CANCELLED))
     })
 }
 

@@ -22,9 +22,10 @@ use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
+use crate::shard::Rejection;
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::jobs::cancel_delivery;
-use crate::state::tables::sessions::result_of;
+use crate::state::tables::sessions::{RequestResult, result_of};
 use crate::state::tables::suspended_clients::{end_suspensions, has_suspended_scripts};
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
@@ -45,7 +46,7 @@ impl Executor<'_> {
         }
         if has_revoked_password(self.state, request) {
             let error = ReplyError::from_static("NOAUTH Authentication required.");
-            return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error)));
+            return RequestStatus::replied(Reply::Error(error));
         }
         self.state.local.counters.requests += 1;
         let (mut slot, mut once_slot) = (None, None);
@@ -54,7 +55,7 @@ impl Executor<'_> {
         {
             slot = match self.check_slot(request, argv) {
                 Ok(slot) => slot,
-                Err(error) => return RequestStatus::Outcome(Outcome::Reply(Reply::Error(error))),
+                Err(rejection) => return RequestStatus::Outcome(rejection.into()),
             };
             once_slot = shard::slot_of_request(request, slot);
         }
@@ -66,14 +67,19 @@ impl Executor<'_> {
         }
         let revision = self.state.revision;
         self.state.request.slot = slot;
-        let reply = self.run_request(request, context, argv);
+        let status = self.run_request(request, context, argv);
         self.state.request.slot = None;
         if let Some(id) = request.once {
-            let result =
-                reply.as_ref().map(|it| result_of(self.state, context.source, revision, it));
+            let result = match &status {
+                RequestStatus::Outcome(Outcome::Reply(reply)) => {
+                    Some(result_of(self.state, context.source, revision, reply))
+                }
+                RequestStatus::Outcome(_) => Some(RequestResult::Interrupted),
+                RequestStatus::Blocked => None,
+            };
             record_once(self.state, request, (id, once_slot), result);
         }
-        reply.map_or(RequestStatus::Blocked, |reply| RequestStatus::Outcome(Outcome::Reply(reply)))
+        status
     }
 
     /// Checks the slot of a whole request. A transaction must not run in part, and a `ONCE` session
@@ -83,7 +89,7 @@ impl Executor<'_> {
         &mut self,
         request: &Request<'e>,
         argv: &mut Vec<&'e [u8]>,
-    ) -> Result<Option<u16>> {
+    ) -> Result<Option<u16>, Rejection> {
         self.atomically(Some(&request.body), |executor| {
             let fits = reserve_argv(executor.state, calls_of(&request.body), argv);
             let layout = executor.state.shard().filter(|_| fits);
@@ -92,21 +98,21 @@ impl Executor<'_> {
     }
 
     /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts
-    /// forbids it. Returns no reply if the request blocks.
+    /// forbids it.
     #[inline]
     fn run_request<'e>(
         &mut self,
         request: &Request<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
-    ) -> Option<Reply<'static>> {
+    ) -> RequestStatus {
         if let Some(rejection) = check_replicas(self.state, request) {
-            return Some(Reply::Error(rejection));
+            return RequestStatus::replied(Reply::Error(rejection));
         }
         if has_suspended_scripts(self.state, context.source.node, request.client)
             && let Some(rejection) = reject_scripts(request)
         {
-            return Some(Reply::Error(rejection));
+            return RequestStatus::replied(Reply::Error(rejection));
         }
         let is_client = request.client != entry::INTERNAL_CLIENT;
         let rejection = is_client.then(|| check_memory_limit(self.state, &request.body)).flatten();
@@ -114,7 +120,7 @@ impl Executor<'_> {
             self.state.local.counters.rejected_oom += 1;
             self.state.local.counters.rejected_protected +=
                 u64::from(self.state.is_full_of_protected_keys());
-            return Some(Reply::Error(error));
+            return RequestStatus::replied(Reply::Error(error));
         }
         // The import at the first start evicts only with LOAD EVICT, because it must not replay
         // later commands on an evicted key.
@@ -150,7 +156,8 @@ impl Executor<'_> {
                 )))
             }
             RequestBody::Control(_) => {
-                self.run_control(&request.body, context.source.node, evicts_for).map(Some)
+                let outcome = self.run_control(&request.body, context.source.node, evicts_for);
+                return RequestStatus::Outcome(outcome.unwrap_or_else(Outcome::from));
             }
         };
         if self.state.request.is_script_exhausted {
@@ -159,12 +166,15 @@ impl Executor<'_> {
         if !self.deferred.is_empty() {
             self.deferred.run(self.state, context.source, self.sink);
         }
-        outcome.unwrap_or_else(|error| {
-            if context.is_local {
-                self.sink.rolled_back(&error);
+        match outcome {
+            Ok(reply) => reply.map_or(RequestStatus::Blocked, RequestStatus::replied),
+            Err(rejection) => {
+                if let (Rejection::Error(error), true) = (&rejection, context.is_local) {
+                    self.sink.rolled_back(error);
+                }
+                RequestStatus::Outcome(rejection.into())
             }
-            Some(Reply::Error(error))
-        })
+        }
     }
 
     /// Runs a command outside a transaction. Returns no reply if the command blocks.
@@ -270,8 +280,10 @@ impl Executor<'_> {
                 return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
             }
         };
-        if let Err(rejection) = shard::admit_command(self.state, spec, argv) {
-            return reject(rejection);
+        match shard::admit_command(self.state, spec, argv) {
+            Ok(()) => {}
+            Err(Rejection::Error(error)) => return reject(error),
+            Err(Rejection::NotServed(slot)) => return Err(AbortReason::NotServed(slot)),
         }
         // A recorded read runs like a read in a script: on all replicas, with the same result.
         let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;

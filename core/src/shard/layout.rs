@@ -9,7 +9,7 @@ use prost::Message;
 use super::SlotSet;
 use super::map::{Shard, SlotMap, format_id};
 use super::moves::{Batch, BatchPhase, MovePlan};
-use super::slots::{NO_SLOTS, not_served};
+use super::slots::{NO_SLOTS, Rejection};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::spec::Flags;
@@ -322,9 +322,9 @@ impl Layout {
     /// Checks that this shard serves `slot`, if a request has one.
     ///
     /// # Errors
-    /// It does not. If [`super::unserved_slot`] accepts the error, a gateway replies with `MOVED`.
+    /// It does not. For [`Rejection::NotServed`], a gateway replies with `MOVED`.
     #[inline]
-    pub fn check_slot(&self, slot: Option<u16>) -> Result<()> {
+    pub fn check_slot(&self, slot: Option<u16>) -> Result<(), Rejection> {
         match slot {
             Some(slot) if !self.serves(slot) => Err(self.refusal(slot)),
             _ => Ok(()),
@@ -332,10 +332,11 @@ impl Layout {
     }
 
     #[cold]
-    fn refusal(&self, slot: u16) -> ReplyError {
-        match self.record.position {
-            None => NO_SLOTS,
-            Some(_) => self.check_not_repairing().err().unwrap_or_else(|| not_served(slot)),
+    fn refusal(&self, slot: u16) -> Rejection {
+        match (self.record.position, self.check_not_repairing()) {
+            (None, _) => NO_SLOTS.into(),
+            (Some(_), Err(error)) => error.into(),
+            (Some(_), Ok(())) => Rejection::NotServed(slot),
         }
     }
 

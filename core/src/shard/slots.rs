@@ -2,7 +2,6 @@
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::{hash_tag, slot_of};
-use crate::base::number::parse_int;
 use crate::spec::{CommandSpec, Flags, Keys};
 
 /// Redis's error for a request whose keys are in several slots.
@@ -21,21 +20,34 @@ const NOT_ON_ITS_OWN: ReplyError = ReplyError::from_static(
      FENCED; it was not run. Send it on its own",
 );
 
-/// What precedes and follows the slot in the error from [`not_served`].
-const NOT_SERVED: [&str; 2] =
-    ["TRYAGAIN this shard does not serve slot ", " now; the command was not applied. Retry it"];
-
-/// Returns the error for a slot that is moving or belongs to another shard. The state machine does
-/// not know the address that `MOVED` needs, so a gateway replaces this error.
-#[cold]
-pub(crate) fn not_served(slot: u16) -> ReplyError {
-    ReplyError::new(alloc::format!("{}{slot}{}", NOT_SERVED[0], NOT_SERVED[1]))
+/// Why a request was not applied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Rejection {
+    /// The client gets this error.
+    Error(ReplyError),
+    /// This slot is moving or belongs to another shard. The state machine does not know the address
+    /// that `MOVED` needs, so the gateway builds the reply.
+    NotServed(u16),
 }
 
-/// Returns the slot if `error` means that it is moving or belongs to another shard.
-pub fn unserved_slot(error: &ReplyError) -> Option<u16> {
-    let slot = error.text().strip_prefix(NOT_SERVED[0].as_bytes())?;
-    parse_int(slot.strip_suffix(NOT_SERVED[1].as_bytes())?)?.try_into().ok()
+impl From<ReplyError> for Rejection {
+    fn from(error: ReplyError) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl Rejection {
+    /// Returns the error for a client that cannot be redirected.
+    #[cold]
+    pub fn into_error(self) -> ReplyError {
+        match self {
+            Self::Error(error) => error,
+            Self::NotServed(slot) => ReplyError::new(alloc::format!(
+                "TRYAGAIN this shard does not serve slot {slot} now; the command was not applied. \
+                 Retry it"
+            )),
+        }
+    }
 }
 
 /// Returns the slot of a command's keys or shard channels. Returns `None` if there are none, or if

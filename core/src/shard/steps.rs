@@ -4,6 +4,7 @@
 use prost::bytes::Bytes;
 
 use super::Batch;
+use crate::base::error::ReplyError;
 
 /// One step of a move. Every step can be repeated or arrive late.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
@@ -63,14 +64,14 @@ pub struct Stage {
 }
 
 /// The arguments of [`MoveStep::Abort`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Abort {
     /// The number of the batch.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The error reply of the target.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub error: Bytes,
+    /// Why the target has not accepted the batch.
+    #[prost(enumeration = "MoveFailure", tag = "2")]
+    pub failure: i32,
 }
 
 /// The arguments of [`MoveStep::Discard`].
@@ -93,4 +94,83 @@ pub struct Repair {
     /// The number of the batch that the source of the incoming batch is sending, or 0.
     #[prost(uint64, tag = "2")]
     pub open_number: u64,
+}
+
+/// Why a step has failed. The step has then changed nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+pub enum MoveFailure {
+    /// The shard has not logged the step in time, or has not answered.
+    TimedOut = 0,
+    /// The target is receiving another batch, or lacks an earlier part of this one.
+    TargetBusy = 1,
+    /// The shard was recovered, and is repairing its layout.
+    Repairing = 2,
+    /// The source has already ended the batch.
+    BatchEnded = 3,
+    /// The target has lost the batch in a recovery, so it must be staged again.
+    UnknownBatch = 4,
+    /// The batch needs too much memory or work for one request.
+    TooLarge = 5,
+    /// The keys do not fit into the target.
+    TargetFull = 6,
+    /// The target has left the deployment.
+    TargetRemoved = 7,
+    /// A restore or an import is running.
+    LoadRunning = 8,
+    /// The step or the data of the batch cannot be decoded.
+    Invalid = 9,
+    /// The two shards have different function libraries.
+    OtherFunctions = 10,
+    /// The target cannot create a feed that the source has.
+    FeedConflict = 11,
+}
+
+impl MoveFailure {
+    /// Returns whether the same batch may succeed later.
+    pub const fn is_temporary(self) -> bool {
+        use MoveFailure::{BatchEnded, Repairing, TargetBusy, TimedOut, UnknownBatch};
+        matches!(self, TimedOut | TargetBusy | Repairing | BatchEnded | UnknownBatch)
+    }
+
+    /// Returns the explanation for an operator.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::TimedOut => "the shard has not answered",
+            Self::TargetBusy => {
+                "the target is busy with another batch, or lacks a part of this one"
+            }
+            Self::Repairing => "the shard was recovered, and is repairing its layout",
+            Self::BatchEnded => "the batch has already ended",
+            Self::UnknownBatch => "the target does not have the batch",
+            Self::TooLarge => "the batch is too large for one request; it was not moved",
+            Self::TargetFull => {
+                "the target has no room for more keys. Give it more memory, delete keys, or allow \
+                 eviction"
+            }
+            Self::TargetRemoved => "the target has been removed. Choose another shard",
+            Self::LoadRunning => {
+                "slots cannot be assigned or moved during a restore or an import. Wait for its end, \
+                 or send LOAD ABORT if it was interrupted"
+            }
+            Self::Invalid => {
+                "the slots have data that cannot be decoded; they were not moved. Run the same \
+                 release on all shards"
+            }
+            Self::OtherFunctions => {
+                "the two shards have different function libraries; the slots were not moved. Load \
+                 the same libraries on both"
+            }
+            Self::FeedConflict => {
+                "the target lacks a feed of the source, and has too many feeds or no free key for \
+                 its stream. Compare FEED LIST on both shards, and delete a feed"
+            }
+        }
+    }
+}
+
+/// A step gets an error reply only from its memory budget.
+impl From<ReplyError> for MoveFailure {
+    fn from(_: ReplyError) -> Self {
+        Self::TooLarge
+    }
 }

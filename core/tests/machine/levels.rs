@@ -65,7 +65,7 @@ impl Sink for Effects {
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let text = match outcome {
             Outcome::Reply(reply) => Resp2Reply::from_reply(&reply).show(),
-            Outcome::TooLate | Outcome::SessionExpired => "not applied".to_owned(),
+            _ => "not applied".to_owned(),
         };
         writeln!(self.0, "request {sequence}.{position}: {text}").expect("text has no limit");
     }

@@ -8,7 +8,7 @@ use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{
     SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
 };
-use steadfast_core::shard::steps::{Abort, Discard, MoveStep, Repair, Stage};
+use steadfast_core::shard::steps::{Abort, Discard, MoveFailure, MoveStep, Repair, Stage};
 use steadfast_core::shard::{Batch, BatchPhase, Layout};
 
 use crate::two_gateways::{TwoGateways, code, local, served};
@@ -83,9 +83,8 @@ impl Frozen {
         step(source, kind(self.0.number))
     }
 
-    fn abort(&self, source: &mut TwoGateways, error: &str) {
-        let error = error.to_owned().into();
-        step(source, MoveStep::Abort(Abort { number: self.0.number, error }));
+    fn abort(&self, source: &mut TwoGateways, failure: MoveFailure) {
+        step(source, MoveStep::Abort(Abort { number: self.0.number, failure: failure.into() }));
     }
 
     fn discard(&self, target: &mut TwoGateways) {
@@ -220,7 +219,7 @@ fn abort_restores_the_keys_and_closes_the_batch() {
     assert_eq!(frozen.stage(&mut target), "Ok");
     assert_eq!(code(&target.query("GET b")), "-TRYAGAIN");
 
-    frozen.abort(&mut source, "TRYAGAIN");
+    frozen.abort(&mut source, MoveFailure::TimedOut);
     frozen.run(&mut source, MoveStep::Commit);
     assert_eq!(READS.map(|line| source.query(line)), expected);
     frozen.discard(&mut target);
@@ -248,7 +247,7 @@ fn first_decision_counts_and_a_late_commit_aborts() {
     assert_eq!(layout(&source).outgoing().unwrap().phase(), BatchPhase::Frozen);
     assert_eq!(next.stage(&mut target), "Ok");
     next.run(&mut source, MoveStep::Commit);
-    next.abort(&mut source, "TRYAGAIN");
+    next.abort(&mut source, MoveFailure::TimedOut);
     assert_eq!(code(&source.query("GET b")), "-TRYAGAIN");
 }
 
@@ -281,7 +280,7 @@ fn once_request_runs_once_on_either_shard() {
     source.send(local(2).once("blocked", 1), "BLPOP {b}list 0");
     plan(&mut source, &SLOT.to_string());
     let recorded = step(&mut source, FREEZE);
-    assert!(served(&recorded)[0].contains("does not serve slot 3300"));
+    assert!(served(&recorded)[0].contains("slot 3300 is not served"));
     Frozen::of(&source).unwrap().complete(&mut source, &mut target);
 
     assert_eq!(target.ask(local(1).once("moved", 7), "INCR b"), ":1");
@@ -426,7 +425,7 @@ fn target_refuses_what_it_cannot_serve() {
     let reply = frozen.stage(&mut target);
     assert!(reply.contains("no room"), "{reply}");
     assert_eq!((layout(&target).incoming(), target.world.machine.used_bytes()), (None, 0));
-    frozen.abort(&mut source, &reply[1..]);
+    frozen.abort(&mut source, MoveFailure::TargetFull);
     let plan = layout(&source).plan().unwrap();
     assert!(!plan.is_running && plan.error.starts_with("the target has no room"), "{plan:?}");
     assert_eq!(source.query("STRLEN b"), ":300001");

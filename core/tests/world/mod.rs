@@ -159,6 +159,9 @@ fn format_outcome(outcome: &Outcome<'_>) -> String {
         Outcome::Reply(reply) => show(reply),
         Outcome::TooLate => "too late".to_owned(),
         Outcome::SessionExpired => "session expired".to_owned(),
+        Outcome::NotServed(slot) => format!("-TRYAGAIN slot {slot} is not served"),
+        Outcome::StepFailed(it) if it.is_temporary() => format!("-TRYAGAIN {}", it.text()),
+        Outcome::StepFailed(it) => format!("-ERR {}", it.text()),
     }
 }
 

@@ -13,7 +13,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
-use steadfast_core::shard::unserved_slot;
+use steadfast_core::shard::Rejection;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
@@ -318,24 +318,39 @@ impl ClientSink<'_, '_> {
         }
     }
 
-    /// Sends a reply, unless the event loop must replace it with `MOVED`.
     #[inline]
-    fn send_or_redirect(&mut self, to: &ReplyTo, reply: &Reply<'_>) {
-        if let Reply::Error(error) = reply
-            && let Some(slot) = unserved_slot(error).filter(|_| self.cx.links.is_some())
-        {
-            return self.refused.push((ReplyTo::new(&to.client, to.ticket), slot));
+    fn send_outcome(&mut self, to: &ReplyTo, outcome: &Outcome<'_>) {
+        match outcome {
+            Outcome::Reply(reply) => to.send(self.cx.clients, reply),
+            Outcome::NotServed(slot) => self.redirect(to, *slot),
+            Outcome::TooLate | Outcome::SessionExpired | Outcome::StepFailed(_) => {
+                to.close_without_reply();
+            }
         }
-        to.send(self.cx.clients, reply);
+    }
+
+    /// Leaves a request for a slot that this shard does not serve to the event loop, which replies
+    /// with `MOVED`.
+    #[cold]
+    fn redirect(&mut self, to: &ReplyTo, slot: u16) {
+        if self.cx.links.is_some() {
+            self.refused.push((ReplyTo::new(&to.client, to.ticket), slot));
+        } else {
+            to.send(self.cx.clients, &Reply::Error(Rejection::NotServed(slot).into_error()));
+        }
     }
 
     /// Sends the reply to a request. Returns the client's ID if the request's reads are tracked.
-    fn send_reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) -> Option<u64> {
+    fn send_reply(
+        &mut self,
+        sequence: u64,
+        position: u32,
+        mut outcome: Outcome<'_>,
+    ) -> Option<u64> {
         let is_transaction = std::mem::take(&mut self.is_transaction);
         let started = std::mem::replace(&mut self.started, self.now);
         let Some(to) = self.proposals.take_owner(sequence, position) else {
-            let reply = if let Outcome::Reply(reply) = outcome { Some(reply) } else { None };
-            drop(self.awaited.remove(&sequence)?.send(reply.map(Reply::into_owned)));
+            drop(self.awaited.remove(&sequence)?.send(outcome.into_owned()));
             return None;
         };
         let (client, ticket) = (&to.client, to.ticket);
@@ -346,16 +361,16 @@ impl ClientSink<'_, '_> {
         if client.block_state.blocking_ticket() == Some(ticket) || ticket == UNBLOCK_TICKET {
             client.block_state.unblock_from_keys();
         }
-        let Outcome::Reply(mut reply) = outcome else {
+        if !matches!(outcome, Outcome::Reply(_) | Outcome::NotServed(_)) {
             self.cx.counters.add(Counter::Refused, 1);
             to.close_without_reply();
             return None;
-        };
+        }
         if !self.early_messages.is_empty() {
             let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
             self.early_messages.before_reply((client.id, ticket), send);
         }
-        if let Reply::Array(applied) = &mut reply {
+        if let Outcome::Reply(Reply::Array(applied)) = &mut outcome {
             let plan = client.replies.borrow_mut().take_plan(ticket);
             if let Some(plan) = plan {
                 let replies = std::mem::take(applied).into_iter().map(Reply::into_owned).collect();
@@ -376,11 +391,12 @@ impl ClientSink<'_, '_> {
             self.cx.activity.finish(client, &finished, self.now, self.limits);
         }
         client.record_write(self.index);
-        self.send_or_redirect(&to, &reply);
+        self.send_outcome(&to, &outcome);
         self.publishes.record_reply(client);
         if !self.early_messages.is_empty() {
             let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
-            let is_confirmed = !matches!(reply, Reply::Error(_));
+            let is_confirmed =
+                !matches!(outcome, Outcome::Reply(Reply::Error(_)) | Outcome::NotServed(_));
             self.early_messages.after_reply((client.id, ticket), is_confirmed, send);
         }
         reader
@@ -474,10 +490,7 @@ impl Sink for ClientSink<'_, '_> {
         if let Some(to) = self.blocked.remove((sequence, position)) {
             reader = to.client.replies.borrow_mut().take_tracked(to.ticket).then_some(to.client.id);
             to.client.record_write(self.index);
-            match outcome {
-                Outcome::Reply(reply) => self.send_or_redirect(&to, &reply),
-                Outcome::TooLate | Outcome::SessionExpired => to.close_without_reply(),
-            }
+            self.send_outcome(&to, &outcome);
         }
         self.finish_tracking(reader);
     }

@@ -8,9 +8,9 @@ use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
+use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
 use steadfast_core::spec::Flags;
 use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
@@ -38,8 +38,8 @@ const LATEST_UNSET: UnixMillis = UnixMillis(0);
 /// The most awaited requests in flight. They bypass the other limits, as control requests do.
 const AWAITED_MAX: usize = 8;
 
-/// For each sequence number of [`Replica::propose_awaited`], where to send the reply.
-pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Option<Reply<'static>>>>;
+/// For each sequence number of [`Replica::propose_awaited`], where to send the outcome.
+pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Outcome<'static>>>;
 
 /// Appends a request from `user` to a batch. If `password` is given, the request runs only if the
 /// password is still valid for that user.
@@ -148,13 +148,13 @@ impl Replica {
     }
 
     /// Proposes the request that `encode` writes, which has no connection on this node. The receiver
-    /// gets its reply, or `None` if it was too late. Returns `None` if the node cannot propose it now.
+    /// gets its outcome. Returns `None` if the node cannot propose it now.
     pub(crate) fn propose_awaited(
         &mut self,
         front: &Frontend,
         caller: (Principal<'_>, Option<&PasswordHash>),
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Option<oneshot::Receiver<Option<Reply<'static>>>> {
+    ) -> Option<oneshot::Receiver<Outcome<'static>>> {
         self.awaited.retain(|sequence, _| !self.proposals.is_applied(*sequence));
         let can_propose = self.awaited.len() < AWAITED_MAX
             && self.is_registered()

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::control::StartConfig;
-use steadfast_core::shard::steps::StepMessage;
+use steadfast_core::shard::steps::{MoveFailure, StepMessage};
 use steadfast_core::shard::{MESSAGE_BYTES_MAX, USERS_BYTES_MAX};
 
 /// The most bytes of a search's reply in one frame.
@@ -161,6 +161,9 @@ pub(crate) struct Response {
     /// With a layout, a revision that no fencing token of the shard has exceeded.
     #[prost(uint64, tag = "5")]
     pub(crate) revision_max: u64,
+    /// Set if a step of a move has failed.
+    #[prost(enumeration = "MoveFailure", optional, tag = "6")]
+    failure: Option<i32>,
 }
 
 impl Response {
@@ -173,6 +176,16 @@ impl Response {
             Reply::Int(integer) => Self { integer: Some(*integer), version, ..Self::default() },
             _ => Self { version, ..Self::default() },
         }
+    }
+
+    /// Creates the response to a step of a move.
+    pub(crate) fn from_step(result: Result<(), MoveFailure>) -> Self {
+        Self { failure: result.err().map(i32::from), ..Self::default() }
+    }
+
+    /// The inverse of [`Self::from_step`].
+    pub(crate) fn step_result(&self) -> Result<(), MoveFailure> {
+        self.failure.map_or(Ok(()), |_| Err(self.failure()))
     }
 
     pub(crate) fn from_copy(version: u64, definitions: Vec<u8>) -> Self {

@@ -12,7 +12,6 @@ mod moves;
 use alloc::vec::Vec;
 
 pub(super) use moves::begin_repair;
-pub use moves::{BATCH_TOO_LARGE, UNKNOWN_BATCH};
 
 use super::Sink;
 use super::control::{Control, DefinitionsCopy, Settle, ShardNodes};
@@ -23,8 +22,8 @@ use crate::base::key_hash::slot_of;
 use crate::commands::{TABLE, resolve};
 use crate::entry::{Request, RequestBody};
 use crate::shard::{
-    CONFIGURATION_SHARD, INDEXES_BYTES_MAX, Layout, Shard, USERS_BYTES_MAX, is_pattern_in_slot,
-    is_valid_name, merge_slots, slot_of_command,
+    CONFIGURATION_SHARD, INDEXES_BYTES_MAX, Layout, Rejection, Shard, USERS_BYTES_MAX,
+    is_pattern_in_slot, is_valid_name, merge_slots, slot_of_command,
 };
 use crate::spec::{CommandSpec, Flags};
 use crate::state::State;
@@ -67,7 +66,7 @@ pub(super) fn check_request<'e>(
     layout: &Layout,
     request: &Request<'e>,
     argv: &mut Vec<&'e [u8]>,
-) -> Result<Option<u16>> {
+) -> Result<Option<u16>, Rejection> {
     if let Some(Control::Settle(Settle { key })) = Control::of(&request.body) {
         let is_ignored = is_injected(Canary::OnceSettledAnywhere);
         let slot = key.filter(|_| !is_ignored).map(|key| slot_of(&key));
@@ -104,7 +103,7 @@ pub(super) fn admit_command(
     state: &mut State,
     spec: &CommandSpec<Handler>,
     argv: &[&[u8]],
-) -> Result<()> {
+) -> Result<(), Rejection> {
     let is_admitted = state.shard().is_none()
         || !spec.flags.contains(Flags::CHANGES_DEFINITIONS)
             && state.serves_only_key(&spec.keys, argv);
@@ -116,14 +115,17 @@ fn admit_other_command(
     state: &mut State,
     spec: &CommandSpec<Handler>,
     argv: &[&[u8]],
-) -> Result<()> {
+) -> Result<(), Rejection> {
     let Some(layout) = state.shard() else { return Ok(()) };
     match slot_of_command(spec, argv)? {
         Some(_) if is_injected(Canary::SlotCheckedOnlyByGateway) => {}
         None => layout.check_all_slots(spec.flags)?,
         slot => layout.check_slot(slot)?,
     }
-    if spec.flags.contains(Flags::CHANGES_DEFINITIONS) { begin_change(state) } else { Ok(()) }
+    if spec.flags.contains(Flags::CHANGES_DEFINITIONS) {
+        begin_change(state)?;
+    }
+    Ok(())
 }
 
 /// Raises the version of the definitions for a command that may change them. A shard without slots
@@ -271,8 +273,10 @@ fn check_first_shard(state: &State) -> Result<()> {
         Err(DEAD_LETTER_IN_OTHER_SLOT)
     } else if state.users().encoded_bytes() > USERS_BYTES_MAX || index_bytes > INDEXES_BYTES_MAX {
         Err(DEFINITIONS_TOO_LARGE)
+    } else if moves::is_load_active(state) {
+        Err(LOAD_RUNNING)
     } else {
-        moves::check_no_load(state)
+        Ok(())
     }
 }
 

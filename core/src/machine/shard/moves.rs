@@ -13,12 +13,10 @@
 //! shard that may have forgotten a step serves nothing until `Repair`. docs/decisions/sharding.md
 //! has the reasons.
 
-use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{LOAD_RUNNING, NOT_A_SHARD};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::{DUE_WORK_MAX, INSTRUCTIONS_PER_SECOND};
 use crate::base::error::{ReplyError, Result};
@@ -30,10 +28,9 @@ use crate::machine::blocking::finish_waiter;
 use crate::machine::jobs::return_and_report;
 use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::{Executor, Outcome, Sink};
-use crate::shard::steps::{Abort, Discard, MoveStep, Repair, Stage};
+use crate::shard::steps::{Discard, MoveFailure, MoveStep, Repair, Stage};
 use crate::shard::{
-    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet,
-    UNCONFIRMED_VERSION, not_served,
+    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet, UNCONFIRMED_VERSION,
 };
 use crate::state::State;
 use crate::state::load::LoadPhase;
@@ -54,25 +51,7 @@ const FREEZE_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 500;
 const BATCH_SLOTS_MAX: usize = 1024;
 /// A move ends after the target has not accepted this many batches in a row in time.
 const TIMEOUTS_MAX: u32 = 8;
-const ERROR_BYTES_MAX: usize = 512;
 
-/// The reply to `Stage` if the batch needs too much memory or work for one request.
-pub const BATCH_TOO_LARGE: ReplyError =
-    ReplyError::from_static("OOM the batch is too large for one request; it was not moved");
-/// The reply to `Activate` if the target has lost the batch in a recovery.
-pub const UNKNOWN_BATCH: ReplyError =
-    ReplyError::from_static("TRYAGAIN the target does not have the batch. Stage it again");
-const TARGET_BUSY: ReplyError = ReplyError::from_static(
-    "TRYAGAIN the target is busy with another batch, or lacks a part of this one",
-);
-const REPAIRING: ReplyError =
-    ReplyError::from_static("TRYAGAIN the shard was recovered, and is repairing its layout");
-const BATCH_ENDED: ReplyError = ReplyError::from_static("TRYAGAIN the batch has already ended");
-const TARGET_FULL: ReplyError = ReplyError::from_static(
-    "OOM the target has no room for more keys. Give it more memory, delete keys, or allow eviction",
-);
-const TARGET_REMOVED: ReplyError =
-    ReplyError::from_static("ERR the target has been removed. Choose another shard");
 const TOO_SLOW: &str = "the target has repeatedly not accepted a batch in time. Check its health, \
                         its disks and the network between the shards";
 const INVALID_TARGET: ReplyError = ReplyError::from_static(
@@ -85,6 +64,8 @@ const NOT_OWNED: ReplyError = ReplyError::from_static(
 const ALREADY_MOVING: ReplyError = ReplyError::from_static(
     "ERR this shard is already moving slots; the new move was not started. See `steadfast shard status`",
 );
+
+type StepResult = Result<(), MoveFailure>;
 
 /// Implements `CLUSTER MOVESLOTS target slots [EVICT]`. An empty list of slots stops the move.
 pub(super) fn with_plan(layout: &Layout, arguments: &[&[u8]]) -> Result<Layout> {
@@ -126,11 +107,14 @@ fn stop_running_plan(layout: &mut LayoutRecord, error: &str) {
     }
 }
 
-/// Checks that no load is running, because it may have postponed the deadlines of keys.
-pub(super) fn check_no_load(state: &State) -> Result<()> {
-    let is_active = current_load(state)
-        .is_some_and(|load| load.phase != LoadPhase::Interrupted || load.postponed_from.is_some());
-    if is_active { Err(LOAD_RUNNING) } else { Ok(()) }
+/// Returns whether a load is running, or has left the deadlines of keys postponed.
+pub(super) fn is_load_active(state: &State) -> bool {
+    current_load(state)
+        .is_some_and(|load| load.phase != LoadPhase::Interrupted || load.postponed_from.is_some())
+}
+
+fn check_no_load(state: &State) -> StepResult {
+    if is_load_active(state) { Err(MoveFailure::LoadRunning) } else { Ok(()) }
 }
 
 /// Stops a recovered shard from serving, because it may have forgotten that it gave slots away.
@@ -154,15 +138,15 @@ fn change_plan(state: &mut State, change: impl FnOnce(&mut MovePlan)) {
 impl Executor<'_> {
     /// Runs a step between two requests. `step` is `None` if this release does not know it.
     #[cold]
-    pub(in crate::machine) fn move_step(&mut self, step: Option<&MoveStep>) -> Result<()> {
-        let result = self.run_step(step.ok_or(ReplyError::SYNTAX)?);
+    pub(in crate::machine) fn move_step(&mut self, step: Option<&MoveStep>) -> StepResult {
+        let result = self.run_step(step.ok_or(MoveFailure::Invalid)?);
         self.state.commit();
         gather_deliveries(self.state, self.sink);
         result
     }
 
-    fn run_step(&mut self, step: &MoveStep) -> Result<()> {
-        let layout = &self.state.shard().ok_or(NOT_A_SHARD)?.clone();
+    fn run_step(&mut self, step: &MoveStep) -> StepResult {
+        let layout = &self.state.shard().ok_or(MoveFailure::Invalid)?.clone();
         let outgoing = |number: u64, phases: &[BatchPhase]| {
             layout.outgoing().filter(|it| it.number == number && phases.contains(&it.phase()))
         };
@@ -175,11 +159,11 @@ impl Executor<'_> {
             {
                 self.repair(revision, open_number);
             }
-            _ if layout.needs_repair() => return Err(REPAIRING),
+            _ if layout.needs_repair() => return Err(MoveFailure::Repairing),
             MoveStep::Stage(Stage { batch, .. }) | MoveStep::Activate(batch)
                 if !batch.is_valid() =>
             {
-                return Err(ReplyError::SYNTAX);
+                return Err(MoveFailure::Invalid);
             }
             MoveStep::Freeze(()) => self.freeze(layout),
             MoveStep::Stage(Stage { batch, offset, ref bytes }) => {
@@ -187,23 +171,23 @@ impl Executor<'_> {
             }
             MoveStep::Commit(number) => match outgoing(number, &[BatchPhase::Frozen]) {
                 Some(batch) if self.state.stamp.time.0 > batch.deadline() => {
-                    self.abort(batch, b"TRYAGAIN");
+                    self.abort(batch, MoveFailure::TimedOut);
                 }
                 Some(batch) => set_phase(self.state, batch, BatchPhase::Committed),
                 None => {}
             },
-            MoveStep::Abort(Abort { number, ref error }) => {
+            MoveStep::Abort(abort) => {
                 let phases = [BatchPhase::Frozen, BatchPhase::Committed];
                 let count = 1 + usize::from(is_injected(Canary::BatchAbortedAfterCommit));
-                if let Some(batch) = outgoing(number, &phases[..count]) {
-                    self.abort(batch, error);
+                if let Some(batch) = outgoing(abort.number, &phases[..count]) {
+                    self.abort(batch, abort.failure());
                 }
             }
             MoveStep::Activate(named) => {
                 match incoming(layout, &named).filter(|it| it.phase() == BatchPhase::Staged) {
                     Some(batch) => self.activate(batch),
                     None if has_arrived(layout, &named) => {}
-                    None => return Err(UNKNOWN_BATCH),
+                    None => return Err(MoveFailure::UnknownBatch),
                 }
             }
             MoveStep::Finish(number) => {
@@ -220,8 +204,8 @@ impl Executor<'_> {
     /// Runs `step` within the budget of a request, and commits it or rolls it back.
     ///
     /// # Errors
-    /// `step` has failed, or the error is [`BATCH_TOO_LARGE`].
-    fn within_budget(&mut self, mut step: impl FnMut(&mut State) -> Result<()>) -> Result<()> {
+    /// `step` has failed, or the error is [`MoveFailure::TooLarge`].
+    fn within_budget(&mut self, mut step: impl FnMut(&mut State) -> StepResult) -> StepResult {
         let outcome = self.atomically(None, |executor| {
             let start = executor.state.savepoint();
             let outcome = step(executor.state);
@@ -230,7 +214,7 @@ impl Executor<'_> {
             }
             Ok(outcome)
         });
-        outcome.unwrap_or(Err(BATCH_TOO_LARGE))
+        outcome.unwrap_or(Err(MoveFailure::TooLarge))
     }
 
     fn freeze(&mut self, layout: &Layout) {
@@ -254,34 +238,36 @@ impl Executor<'_> {
         };
         let result = check_no_load(self.state).and_then(|()| {
             if layout.shards()[plan.target as usize].is_removed {
-                return Err(TARGET_REMOVED);
+                return Err(MoveFailure::TargetRemoved);
             }
             if bytes > SLOT_BYTES_MAX || !release_clients(self.state, &slots, self.sink) {
-                return Err(BATCH_TOO_LARGE);
+                return Err(MoveFailure::TooLarge);
             }
             self.within_budget(|state| take_batch(state, batch, bytes))
         });
-        if let Err(error) = result {
-            change_plan(self.state, |plan| record_failure(plan, slots, error.text()));
+        if let Err(failure) = result {
+            change_plan(self.state, |plan| record_failure(plan, slots, failure));
         }
     }
 
-    fn stage(&mut self, layout: &Layout, named: Batch, offset: u64, bytes: &[u8]) -> Result<()> {
+    fn stage(&mut self, layout: &Layout, named: Batch, offset: u64, bytes: &[u8]) -> StepResult {
         let (source, is_target) =
             (named.source as usize, layout.local_index() == Some(named.target as usize));
         if layout.is_removed() {
-            return Err(TARGET_REMOVED);
+            return Err(MoveFailure::TargetRemoved);
         }
         let mut batch = match incoming(layout, &named) {
-            _ if !is_target || layout.others().all(|it| it != source) => return Err(TARGET_BUSY),
+            _ if !is_target || layout.others().all(|it| it != source) => {
+                return Err(MoveFailure::TargetBusy);
+            }
             Some(batch) if batch.phase() == BatchPhase::Staged => return Ok(()),
             Some(batch) => batch,
-            None if layout.incoming().is_some() => return Err(TARGET_BUSY),
+            None if layout.incoming().is_some() => return Err(MoveFailure::TargetBusy),
             None if has_arrived(layout, &named) => return Ok(()),
             None if named.number <= layout.last_batch_of(source)
                 && !is_injected(Canary::BatchStagedAfterDiscard) =>
             {
-                return Err(BATCH_ENDED);
+                return Err(MoveFailure::BatchEnded);
             }
             None => Batch { received_at: self.state.stamp.time.0, ..named },
         };
@@ -293,7 +279,7 @@ impl Executor<'_> {
         if offset > received
             || named.slots().any(|slot| layout.owner_of(slot) == layout.local_index())
         {
-            return Err(TARGET_BUSY);
+            return Err(MoveFailure::TargetBusy);
         }
         let is_last = received + bytes.len() as u64 >= batch.length;
         batch.set_phase(if is_last { BatchPhase::Staged } else { BatchPhase::Receiving });
@@ -330,10 +316,10 @@ impl Executor<'_> {
         }
     }
 
-    fn abort(&mut self, batch: Batch, error: &[u8]) {
+    fn abort(&mut self, batch: Batch, failure: MoveFailure) {
         self.load(Side::Outgoing, &batch, LoadPurpose::Abort);
         set_phase(self.state, batch, BatchPhase::Aborted);
-        change_plan(self.state, |plan| record_failure(plan, batch.slots(), error));
+        change_plan(self.state, |plan| record_failure(plan, batch.slots(), failure));
     }
 
     fn activate(&mut self, batch: Batch) {
@@ -469,7 +455,7 @@ fn release_clients(state: &mut State, slots: &Range<u16>, sink: &mut dyn Sink) -
         Some((number, slot.filter(|_| !is_injected(Canary::WaiterSurvivesMove))?))
     });
     for (number, slot) in waiters.collect::<Vec<_>>() {
-        finish_waiter(state, number, Some(Outcome::Reply(Reply::Error(not_served(slot)))), sink);
+        finish_waiter(state, number, Some(Outcome::NotServed(slot)), sink);
     }
     if is_injected(Canary::JobsStayBehind) {
         return true;
@@ -482,7 +468,7 @@ fn release_clients(state: &mut State, slots: &Range<u16>, sink: &mut dyn Sink) -
 }
 
 /// Replaces the keys of a batch's slots with the batch. `key_bytes` is the size of those keys.
-fn take_batch(state: &mut State, batch: Batch, key_bytes: u64) -> Result<()> {
+fn take_batch(state: &mut State, batch: Batch, key_bytes: u64) -> StepResult {
     let (start, before) = (state.work().mark(), state.charged_bytes());
     let (bytes, keys) = take_slots(state, &batch.slots())?;
     let instructions = state.work().instructions_since(start).max(1);
@@ -504,7 +490,7 @@ fn take_batch(state: &mut State, batch: Batch, key_bytes: u64) -> Result<()> {
 }
 
 /// Loads a whole batch and rolls that back. If its keys fit, stores it and reserves their memory.
-fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> Result<()> {
+fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> StepResult {
     check_no_load(state)?;
     delete_batch(state, Side::Incoming);
     let stored_bytes = |state: &State| {
@@ -519,27 +505,25 @@ fn try_batch(state: &mut State, batch: &Batch, bytes: Vec<u8>) -> Result<()> {
     // With eviction, the batch is admitted like a write, and the leader makes room afterwards.
     let is_too_much = if batch.may_evict && state.evicts() { was_full } else { exceeds_limit };
     if is_too_much && batch.keys > 0 && !is_injected(Canary::BatchMemoryUnchecked) {
-        return Err(TARGET_FULL);
+        return Err(MoveFailure::TargetFull);
     }
     state.roll_back_to(start);
     put_batch(state, Side::Incoming, bytes, memory_bytes);
     Ok(())
 }
 
-/// Decides how a plan continues after the batch of `slots` has failed with this error reply.
-fn record_failure(plan: &mut MovePlan, slots: Range<u16>, error: &[u8]) {
-    if error == BATCH_TOO_LARGE.text() && slots.len() == 1 {
-        plan.skip(slots);
-    } else if error == BATCH_TOO_LARGE.text() {
-        plan.batch_bytes_max = 0;
-    } else if error.starts_with(b"TRYAGAIN") {
-        (plan.timeouts, plan.batch_bytes_max) = (plan.timeouts + 1, plan.batch_bytes_max / 2);
-        if plan.timeouts >= TIMEOUTS_MAX {
-            plan.stop(TOO_SLOW);
+/// Decides how a plan continues after the batch of `slots` has failed.
+fn record_failure(plan: &mut MovePlan, slots: Range<u16>, failure: MoveFailure) {
+    match failure {
+        MoveFailure::TooLarge if slots.len() == 1 => plan.skip(slots),
+        MoveFailure::TooLarge => plan.batch_bytes_max = 0,
+        _ if failure.is_temporary() => {
+            (plan.timeouts, plan.batch_bytes_max) = (plan.timeouts + 1, plan.batch_bytes_max / 2);
+            if plan.timeouts >= TIMEOUTS_MAX {
+                plan.stop(TOO_SLOW);
+            }
         }
-    } else {
-        let text = String::from_utf8_lossy(&error[..error.len().min(ERROR_BYTES_MAX)]);
-        plan.stop(text.split_once(' ').map_or(&text, |(_code, text)| text));
+        _ => plan.stop(failure.text()),
     }
 }
 

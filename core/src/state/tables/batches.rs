@@ -20,11 +20,11 @@ use super::sessions::{copy_sessions, merge_sessions};
 use super::{Row, TableId, delete_rows, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::EXCESS_MAX;
-use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::slot_of;
 use crate::base::stamp::{NEVER, WallOffset};
 use crate::keyspace::{Location, STAGING_DB};
 use crate::rdb::{self, RdbDecoder};
+use crate::shard::steps::MoveFailure;
 use crate::spec::Categories;
 use crate::state::notify::{EventClass, notify};
 use crate::state::{Replicated, State};
@@ -38,14 +38,7 @@ const STEP_WORK_MAX: u64 = EXCESS_MAX / 2;
 const PART: u8 = b'p';
 const RESERVATION: u8 = b'r';
 
-const INVALID_BATCH: ReplyError = ReplyError::from_static(
-    "ERR the slots have data that cannot be decoded; they were not moved. Run the same release on \
-     all shards",
-);
-const OTHER_FUNCTIONS: ReplyError = ReplyError::from_static(
-    "ERR the two shards have different function libraries; the slots were not moved. Load the same \
-     libraries on both",
-);
+type Result<T> = core::result::Result<T, MoveFailure>;
 
 /// Which of a shard's two batches a row belongs to. It is the first byte of the row's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,7 +101,7 @@ fn check_work(state: &State, start: u64) -> Result<()> {
     if !state.work().is_below(start, STEP_WORK_MAX) {
         state.budget().run_out_of_time();
     }
-    state.budget().reserve(0)
+    Ok(state.budget().reserve(0)?)
 }
 
 /// Removes the keys of `slots` without any event. Returns the batch and the number of its keys.
@@ -156,7 +149,7 @@ fn take_key(state: &mut State, location: Location, fields: &mut FieldWriter) -> 
         // An abort must be able to load the value back.
         let decode =
             || RdbDecoder::new(&value, budget, state.work()).value(WallOffset(0)).map(drop);
-        budget.temporarily(decode).ok_or(INVALID_BATCH)?;
+        budget.temporarily(decode).ok_or(MoveFailure::Invalid)?;
     }
     let bytes = item.key.len() + value.len() + 6 * size_of::<u64>();
     budget.reserve(2 * bytes)?;
@@ -194,15 +187,15 @@ pub(crate) fn load_slots(
     purpose: LoadPurpose,
 ) -> Result<()> {
     let mut fields = FieldReader::new(bytes);
-    let mut number = || fields.number().ok_or(INVALID_BATCH);
+    let mut number = || fields.number().ok_or(MoveFailure::Invalid);
     let (revision, users, functions) = (number()?, number()?, number()?);
-    let mut list = || fields.bytes().ok_or(INVALID_BATCH);
+    let mut list = || fields.bytes().ok_or(MoveFailure::Invalid);
     let (sessions, counts, feeds) = (list()?, list()?, list()?);
     let shift = match purpose {
         LoadPurpose::Stage(_) if functions != functions_digest(state) => {
-            return Err(OTHER_FUNCTIONS);
+            return Err(MoveFailure::OtherFunctions);
         }
-        LoadPurpose::Stage(_) if revision > i64::MAX as u64 => return Err(INVALID_BATCH),
+        LoadPurpose::Stage(_) if revision > i64::MAX as u64 => return Err(MoveFailure::Invalid),
         LoadPurpose::Stage(shift) | LoadPurpose::Activate(shift) => shift,
         LoadPurpose::Abort => 0,
     };
@@ -243,14 +236,14 @@ fn load_key(
         let is_valid = db != STAGING_DB && slots.contains(&slot_of(key));
         is_valid.then_some((db, key, expires_at, token, role, value))
     };
-    let (db, key, at, fencing_token, role, value) = parse().ok_or(INVALID_BATCH)?;
+    let (db, key, at, fencing_token, role, value) = parse().ok_or(MoveFailure::Invalid)?;
     // The source's log time takes the place of wall time.
     let offset = WallOffset(shift.saturating_neg());
     let value_offset =
         if is_injected(Canary::MoveKeepsFieldTimes) { WallOffset(0) } else { offset };
     state.budget().reserve(KEY_BYTES + key.len())?;
     let value = RdbDecoder::new(value, state.budget(), state.work()).value(value_offset);
-    let value = value.ok_or(INVALID_BATCH)?;
+    let value = value.ok_or(MoveFailure::Invalid)?;
     let role = role.filter(|role| role.suits(value.type_name()));
     let expires_at = if at == NEVER { NEVER } else { offset.to_log(at).0 };
     state.put_moved(

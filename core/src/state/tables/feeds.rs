@@ -15,10 +15,10 @@ use super::codec::{FieldReader, FieldWriter, decode_list, encode_list, key_in_db
 use super::{TableId, add_to, can_hold, delete_row, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
-use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::{hash_tag, slot_of, tag_for_slot};
 use crate::base::number::{int_bytes, parse_int};
 use crate::base::stamp::NEVER;
+use crate::shard::steps::MoveFailure;
 use crate::state::notify::{EventClass, EventClasses};
 use crate::state::undo::Undo;
 use crate::state::{Replicated, State};
@@ -34,11 +34,6 @@ const ENTRY_BYTES: usize = 256;
 
 /// The maximum number of feeds. Every event and message is matched against all of them.
 pub(crate) const FEEDS_MAX: usize = 16;
-
-const CANNOT_ADD: ReplyError = ReplyError::from_static(
-    "ERR the target lacks a feed of the source, and has too many feeds or no free key for its stream. \
-     Compare FEED LIST on both shards, and delete a feed",
-);
 
 /// What a feed records, and how far it has come.
 #[derive(Clone, Copy, Debug)]
@@ -303,7 +298,11 @@ pub(super) fn restore_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) 
 ///
 /// # Errors
 /// There are too many feeds, or no key for a stream is free. The other feeds are defined.
-pub(super) fn add_missing_feeds(state: &mut State, list: &[u8], slots: &Range<u16>) -> Result<()> {
+pub(super) fn add_missing_feeds(
+    state: &mut State,
+    list: &[u8],
+    slots: &Range<u16>,
+) -> Result<(), MoveFailure> {
     let (feeds, mut result) = (decode_feeds(list), Ok(()));
     for (at, feed) in feeds.iter().enumerate() {
         let is_alike = |it: &Feed<'_>| (it.classes, it.pattern) == (feed.classes, feed.pattern);
@@ -322,7 +321,7 @@ pub(super) fn add_missing_feeds(state: &mut State, list: &[u8], slots: &Range<u1
                     Feed { key: &key, sequence: 0, last_id: StreamId::MIN, ..*feed },
                 );
             }
-            None => result = Err(CANNOT_ADD),
+            None => result = Err(MoveFailure::FeedConflict),
         }
     }
     result

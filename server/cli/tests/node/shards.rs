@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use steadfast_core::base::key_hash::SLOTS;
-use steadfast_core::shard::tag_for_slot;
+use steadfast_core::shard::{Rejection, tag_for_slot};
 use steadfast_status::ShardsReply;
 
 use crate::harness::{
@@ -114,6 +114,17 @@ fn assign(client: &mut Client, layout: &[String]) -> String {
 #[track_caller]
 fn assert_starts(reply: &str, expected: &str) {
     assert!(reply.starts_with(expected), "`{reply}` does not start with `{expected}`");
+}
+
+/// A client would follow the redirect, and run the script a second time.
+#[test]
+fn a_script_cannot_forge_a_redirect() {
+    let shards = Shards::start(2, 1, &[]);
+    let error = Rejection::NotServed(16_000).into_error();
+    let text = String::from_utf8_lossy(error.text());
+    let script = ["EVAL", "return redis.error_reply(ARGV[1])", "1", &shards.key(0, "k"), &text];
+    let reply = format_reply(&shards.client(0).call(&script).expect("a reply"));
+    assert_eq!(reply, format!("-{text}"));
 }
 
 #[test]

@@ -23,9 +23,12 @@ use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal, SHARD_CLIENT};
+use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes, StartConfig};
-use steadfast_core::machine::shard::BATCH_TOO_LARGE;
-use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, NO_SLOTS, UNCONFIRMED_VERSION};
+use steadfast_core::shard::steps::MoveFailure;
+use steadfast_core::shard::{
+    CONFIGURATION_SHARD, Layout, NO_SLOTS, Rejection, UNCONFIRMED_VERSION,
+};
 use steadfast_core::spec::{Flags, flags};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
@@ -593,7 +596,8 @@ impl ShardNode {
                     }
                 }
             };
-            if let Some(Reply::Error(error)) = self.propose_control(&control, NO_DEADLINE).await {
+            let outcome = self.propose_control(&control, NO_DEADLINE).await;
+            if let Some(Reply::Error(error)) = outcome.map(reply_of) {
                 if !is_temporary(&error) {
                     let error = error.text().escape_ascii();
                     tracing::warn!("cannot log a change of another shard: {error}. Retrying");
@@ -631,7 +635,7 @@ impl ShardNode {
         &self,
         change: &Command,
         latest: UnixMillis,
-    ) -> Option<Reply<'static>> {
+    ) -> Option<Outcome<'static>> {
         let principal = Principal { user: &change.user, ..Principal::INTERNAL };
         let argv: Vec<&[u8]> = change.argv.iter().map(|argument| &argument[..]).collect();
         let encode = |batch: &mut Vec<u8>| {
@@ -646,25 +650,24 @@ impl ShardNode {
         &self,
         control: &Control,
         latest: UnixMillis,
-    ) -> Option<Reply<'static>> {
+    ) -> Option<Outcome<'static>> {
         self.propose((Principal::INTERNAL, None), |it| control.push(it, SHARD_CLIENT, latest)).await
     }
 
-    /// Logs the request that `encode` writes. Returns its reply, or `None` if the outcome is unknown.
+    /// Logs the request that `encode` writes. Returns `None` if its outcome is unknown.
     async fn propose(
         &self,
         caller: (Principal<'_>, Option<&PasswordHash>),
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Option<Reply<'static>> {
-        let (reply, request_timeout) = {
+    ) -> Option<Outcome<'static>> {
+        let (receiver, request_timeout) = {
             let EventLoop { front, replica, .. } = &mut *self.event_loop.borrow_mut();
             (replica.propose_awaited(front, caller, encode), front.env.config().request_timeout())
         };
-        let reply = match reply {
-            Some(reply) => timeout(request_timeout, reply).await.ok()?.ok()?,
-            None => None,
-        };
-        Some(reply.unwrap_or(Reply::Error(NOT_LOGGED)))
+        match receiver {
+            Some(receiver) => timeout(request_timeout, receiver).await.ok()?.ok(),
+            None => Some(Outcome::TooLate), // it will never be applied
+        }
     }
 
     fn with_layout<T>(&self, read: impl FnOnce(&Layout) -> Option<T>) -> Option<T> {
@@ -702,27 +705,41 @@ impl Receiver for ShardNode {
             let replica = &self.event_loop.borrow().replica;
             replica.check_health().is_ok() && replica.is_registered()
         };
-        let with_version = |reply: &Reply<'_>| Some(Response::from_reply(reply, self.version()));
+        let with_version = |reply: Reply<'_>| Some(Response::from_reply(&reply, self.version()));
         match request {
             Request::Change(_) | Request::Configure(_) if !self.has_newest_definitions() => {
-                with_version(&Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE))
+                with_version(Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE))
             }
-            Request::Change(change) => with_version(&self.propose_command(&change, latest).await?),
-            Request::Configure(config) => {
-                with_version(&self.propose_control(&Control::Configure(config), latest).await?)
+            Request::Change(change) => {
+                with_version(reply_of(self.propose_command(&change, latest).await?))
             }
+            Request::Configure(config) => with_version(reply_of(
+                self.propose_control(&Control::Configure(config), latest).await?,
+            )),
             Request::MoveStep(step) if !self.has_room_for(&step) => {
-                self.layout_response(&Reply::Error(BATCH_TOO_LARGE))
+                self.layout_response(Err(MoveFailure::TooLarge))
             }
             Request::MoveStep(step) => {
-                self.layout_response(&self.propose_control(&Control::Move(step), latest).await?)
+                let outcome = self.propose_control(&Control::Move(step), latest).await?;
+                self.layout_response(moves::step_result(&outcome))
             }
-            Request::Layout(()) if is_usable => self.layout_response(&Reply::Ok),
+            Request::Layout(()) if is_usable => self.layout_response(Ok(())),
             Request::Definitions(()) if is_usable => {
                 let copy = self.event_loop.borrow().machine().shared_definitions();
                 Some(Response::from_copy(copy.version, copy.bytes))
             }
             Request::Layout(()) | Request::Definitions(()) | Request::Search(_) => None,
+        }
+    }
+}
+
+/// Returns the reply to a change of the definitions or the layout.
+fn reply_of(outcome: Outcome<'static>) -> Reply<'static> {
+    match outcome {
+        Outcome::Reply(reply) => reply,
+        Outcome::NotServed(slot) => Reply::Error(Rejection::NotServed(slot).into_error()),
+        Outcome::TooLate | Outcome::SessionExpired | Outcome::StepFailed(_) => {
+            Reply::Error(NOT_LOGGED)
         }
     }
 }

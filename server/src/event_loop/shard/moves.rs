@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
-use steadfast_core::machine::shard::{BATCH_TOO_LARGE, UNKNOWN_BATCH};
+use steadfast_core::shard::steps::MoveFailure::{self, TimedOut};
 use steadfast_core::shard::steps::{Abort, Discard, MoveStep, Repair, Stage, StepMessage};
 use steadfast_core::shard::{Batch, BatchPhase, Layout, SlotSet};
 use steadfast_replication::types::Role;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{NO_DEADLINE, RETRY_PAUSE, ShardNode, UPDATE_RETRY_PAUSE, is_temporary};
+use super::{NO_DEADLINE, RETRY_PAUSE, ShardNode, UPDATE_RETRY_PAUSE};
 use crate::shard::{Receiver, Request, Response};
 
 /// The most bytes of a batch in one step.
@@ -29,14 +29,23 @@ const REPEATED_MS_MAX: u64 = 5000;
 /// The longest pause between two batches.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-const NO_ANSWER: ReplyError = ReplyError::from_static("TRYAGAIN the shard has not answered");
-
 /// What a leader must do next.
 enum Work {
     Repair,
     Freeze,
     /// Continue with the outgoing batch.
     Send(Batch),
+}
+
+/// Returns the result of a step that a shard has proposed.
+pub(super) const fn step_result(outcome: &Outcome<'_>) -> Result<(), MoveFailure> {
+    match outcome {
+        Outcome::StepFailed(failure) => Err(*failure),
+        // A step gets an error reply only if there is no memory to put its parts together.
+        Outcome::Reply(Reply::Error(_)) => Err(MoveFailure::TargetFull),
+        Outcome::Reply(_) => Ok(()),
+        Outcome::TooLate | Outcome::SessionExpired | Outcome::NotServed(_) => Err(TimedOut),
+    }
 }
 
 impl ShardNode {
@@ -89,29 +98,25 @@ impl ShardNode {
         })
     }
 
-    /// Logs a request in this shard.
-    async fn log(&self, control: Control) -> Result<(), ReplyError> {
-        match self.propose_control(&control, NO_DEADLINE).await {
-            Some(Reply::Error(error)) => Err(error),
-            Some(_) => Ok(()),
-            None => Err(NO_ANSWER),
-        }
+    /// Logs a request in this shard. The caller retries after any failure.
+    async fn log(&self, control: Control) -> Result<(), MoveFailure> {
+        step_result(&self.propose_control(&control, NO_DEADLINE).await.ok_or(TimedOut)?)
     }
 
     /// Logs a step in another shard.
-    async fn log_in(&self, shard: usize, step: MoveStep) -> Result<Response, ReplyError> {
+    async fn log_in(&self, shard: usize, step: MoveStep) -> Result<Response, MoveFailure> {
         let response = self.links.request(shard, Request::MoveStep(step.into())).await;
-        let response = response.or(Err(NO_ANSWER))?;
-        response.to_reply().map(|_| response)
+        let response = response.or(Err(TimedOut))?;
+        response.step_result().map(|()| response)
     }
 
     /// Sends the batch to its target, and commits it if the target accepts it in time.
-    async fn decide(&self, batch: Batch) -> Result<(), ReplyError> {
+    async fn decide(&self, batch: Batch) -> Result<(), MoveFailure> {
         let now = self.log_time().0;
         let staged = timeout(Duration::from_millis(batch.deadline().saturating_sub(now)), async {
             loop {
                 match self.stage(batch).await {
-                    Err(error) if is_temporary(&error) => sleep(RETRY_PAUSE).await,
+                    Err(failure) if failure.is_temporary() => sleep(RETRY_PAUSE).await,
                     outcome => return outcome,
                 }
             }
@@ -119,25 +124,24 @@ impl ShardNode {
         let number = batch.number;
         // Another attempt with a large slot would stall both shards for as long again.
         let is_large = batch.deadline() - batch.frozen_at > REPEATED_MS_MAX;
-        match staged.await.unwrap_or(Err(if is_large { BATCH_TOO_LARGE } else { NO_ANSWER })) {
+        match staged.await.unwrap_or(Err(if is_large { MoveFailure::TooLarge } else { TimedOut })) {
             Ok(()) => self.log(MoveStep::Commit(number).into()).await,
-            Err(error) => {
-                let (slots, text) = (SlotSet::from_iter([batch.slots()]), error.text());
-                tracing::warn!("slots {slots} stay in this shard for now: {}", text.escape_ascii());
-                let error = Bytes::copy_from_slice(text);
-                self.log(MoveStep::Abort(Abort { number, error }).into()).await
+            Err(failure) => {
+                let slots = SlotSet::from_iter([batch.slots()]);
+                tracing::warn!("slots {slots} stay in this shard for now: {}", failure.text());
+                self.log(MoveStep::Abort(Abort { number, failure: failure.into() }).into()).await
             }
         }
     }
 
-    async fn stage(&self, batch: Batch) -> Result<(), ReplyError> {
+    async fn stage(&self, batch: Batch) -> Result<(), MoveFailure> {
         for offset in (0..batch.length as usize).step_by(PART_BYTES) {
             let part = {
                 let node = self.event_loop.borrow();
                 let current = node.machine().shard().and_then(Layout::outgoing);
                 let bytes = node.machine().outgoing_batch();
                 let bytes = bytes.filter(|_| current.is_some_and(|it| it.number == batch.number));
-                let rest = bytes.as_ref().and_then(|bytes| bytes.get(offset..)).ok_or(NO_ANSWER)?;
+                let rest = bytes.as_ref().and_then(|bytes| bytes.get(offset..)).ok_or(TimedOut)?;
                 Bytes::copy_from_slice(&rest[..rest.len().min(PART_BYTES)])
             };
             let step = MoveStep::Stage(Stage { batch, offset: offset as u64, bytes: part });
@@ -147,17 +151,17 @@ impl ShardNode {
     }
 
     /// Tells the target the decision about a batch, and then ends the batch.
-    async fn finish(&self, batch: Batch) -> Result<(), ReplyError> {
+    async fn finish(&self, batch: Batch) -> Result<(), MoveFailure> {
         let target = batch.target as usize;
         if self.with_layout(|it| Some(it.shards()[target].is_removed)) == Some(true) {
             // A shard leaves only when it has activated or discarded its last batch. If it was lost
             // instead, the configuration shard takes its slots.
         } else if batch.phase() == BatchPhase::Committed {
             let activated = self.log_in(target, MoveStep::Activate(batch)).await;
-            if activated.as_ref().is_err_and(|error| *error == UNKNOWN_BATCH) {
+            if matches!(activated, Err(MoveFailure::UnknownBatch)) {
                 self.stage(batch).await?;
             } else if activated.is_err() && is_injected(Canary::BatchAbortedAfterCommit) {
-                let abort = Abort { number: batch.number, error: "TRYAGAIN".into() };
+                let abort = Abort { number: batch.number, failure: TimedOut.into() };
                 self.log(MoveStep::Abort(abort).into()).await?;
             }
             activated?;
@@ -169,9 +173,9 @@ impl ShardNode {
     }
 
     /// Ends this shard's batches in every other shard, merges their layouts, and then serves again.
-    async fn repair(&self) -> Result<(), ReplyError> {
+    async fn repair(&self) -> Result<(), MoveFailure> {
         let (mut confirmed, mut revision) = (BTreeMap::new(), 0);
-        let local = self.with_layout(Layout::local_index).ok_or(NO_ANSWER)?;
+        let local = self.with_layout(Layout::local_index).ok_or(TimedOut)?;
         // A merge can add shards.
         while let Some(shard) =
             self.with_layout(|it| it.others().find(|at| !confirmed.contains_key(at)))
@@ -179,13 +183,13 @@ impl ShardNode {
             // If another leader has finished the repair, no batch that it has begun may be ended. Such
             // a batch has a higher number than the time of any entry that this node has applied.
             let time = self.event_loop.borrow().machine().last_stamp().time.0.saturating_sub(1);
-            let seen = self.fetch_layout(shard).await.ok_or(NO_ANSWER)?;
+            let seen = self.fetch_layout(shard).await.ok_or(TimedOut)?;
             self.log(Control::MergeLayout(seen.encode().into())).await?;
-            self.with_layout(|layout| layout.needs_repair().then_some(())).ok_or(NO_ANSWER)?;
+            self.with_layout(|layout| layout.needs_repair().then_some(())).ok_or(TimedOut)?;
             let discard =
                 Discard { source: local as u32, number: seen.last_batch_of(local).max(time) };
             let response = self.log_in(shard, MoveStep::Discard(discard)).await?;
-            let layout = Layout::decode(&response.bytes).ok_or(NO_ANSWER)?;
+            let layout = Layout::decode(&response.bytes).ok_or(TimedOut)?;
             self.log(Control::MergeLayout(response.bytes)).await?;
             confirmed.insert(shard, layout.outgoing().map_or(0, |batch| batch.number));
             revision = revision.max(response.revision_max);
@@ -229,7 +233,7 @@ impl ShardNode {
             match is_known {
                 Some(own) => drop(compared.insert(shard, (other.map_digest(), own))),
                 None => {
-                    drop(self.log(Control::MergeLayout(other.encode().into())).await);
+                    self.log(Control::MergeLayout(other.encode().into())).await.unwrap_or_default();
                 }
             }
             sleep(RETRY_PAUSE).await;
@@ -253,10 +257,10 @@ impl ShardNode {
         })
     }
 
-    /// Returns the answer to a request for the layout, or to a step that has produced `reply`.
-    pub(super) fn layout_response(&self, reply: &Reply<'_>) -> Option<Response> {
+    /// Returns the answer to a request for the layout, or to a step with this result.
+    pub(super) fn layout_response(&self, result: Result<(), MoveFailure>) -> Option<Response> {
         let node = self.event_loop.borrow();
-        let mut response = Response::from_reply(reply, 0);
+        let mut response = Response::from_step(result);
         response.bytes = node.machine().shard()?.encode().into();
         response.revision_max = node.machine().revision_max();
         Some(response)

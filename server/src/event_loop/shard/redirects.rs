@@ -16,7 +16,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::OnceId;
-use steadfast_core::shard::{Layout, NO_SLOTS, unserved_slot};
+use steadfast_core::shard::{Layout, NO_SLOTS, Rejection};
 use steadfast_core::spec::Flags;
 use steadfast_core::txn::Handler;
 
@@ -158,7 +158,7 @@ pub(super) fn check_slot(node: &EventLoop, client: u64, slot: u16) -> Result<(),
         {
             Ok(())
         }
-        Err(error) if unserved_slot(&error).is_none() => Err(error),
+        Err(Rejection::Error(error)) => Err(error),
         _ => Err(redirect(node, client, slot)),
     }
 }
@@ -218,7 +218,8 @@ pub(in crate::event_loop) fn check_read(
         ReadPurpose::Dump => return layout.check_not_repairing().map(|()| true),
         ReadPurpose::SearchAllShards | ReadPurpose::Publish => return Ok(true),
     };
-    let Err(error) = layout.check_slot(slot).and_then(|()| layout.check_all_slots(found.flags()))
+    let Err(rejection) =
+        layout.check_slot(slot).and_then(|()| Ok(layout.check_all_slots(found.flags())?))
     else {
         let is_early =
             |slot: &u16| retrying(node, client.id, *slot).is_some_and(|it| first < it.next_ticket);
@@ -231,7 +232,10 @@ pub(in crate::event_loop) fn check_read(
     if is_frozen && read.purpose == ReadPurpose::Watch {
         client.session.borrow_mut().transaction.fail_watch(); // the slot may stay here
     }
-    Err(unserved_slot(&error).map_or(error, |slot| redirect(node, client.id, slot)))
+    Err(match rejection {
+        Rejection::Error(error) => error,
+        Rejection::NotServed(slot) => redirect(node, client.id, slot),
+    })
 }
 
 /// Collects the refused writes, and lets the connections continue that need not wait any longer.
