@@ -2,19 +2,15 @@
 
 use alloc::vec::Vec;
 
-use super::blocking::{cancel_waiters, time_out_waiters, wake_waiters};
-use super::jobs::return_jobs_of;
-use super::reports::{report_changes, report_users};
+use super::departures::{Gone, remove_clients};
+use super::reports::report_users;
 use super::{Executor, Sink};
 use crate::acl::Users;
-use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::Stamp;
 use crate::commands::TABLE;
 use crate::entry::{EntryError, Op, Request};
+use crate::state::State;
 use crate::state::departures::Departures;
-use crate::state::expire::expire_due;
-use crate::state::tables::suspended_clients::end_suspensions;
-use crate::state::{State, load};
 
 impl Executor<'_> {
     /// Runs the work that is due at `stamp`, and then each operation with its decoded requests.
@@ -25,13 +21,7 @@ impl Executor<'_> {
     ) -> Result<(), EntryError> {
         self.state.request.departures = Departures::of(ops, &self.state.gateways);
         self.state.begin_entry(stamp);
-        expire_keys(self.state, stamp, self.sink);
-        time_out_waiters(self.state, self.sink);
-        wake_waiters(self.state);
-        if self.state.tables.used_bytes() > 0 {
-            self.expire_rows();
-        }
-        self.serve_and_deliver(); // an expired key unblocks some waiters
+        self.run_due_work(stamp);
         for (op, requests) in ops {
             match *op {
                 Op::Bootstrap { cluster_id, hash_key, settings, users } => {
@@ -63,19 +53,6 @@ impl Executor<'_> {
     }
 }
 
-/// Deletes the keys and hash fields that have expired as of the start of an entry.
-fn expire_keys(state: &mut State, stamp: Stamp, sink: &mut dyn Sink) {
-    let now = state.stamp.time.0;
-    let due = if is_injected(Canary::KeysExpireByWallTime) { stamp.wall_ms() } else { now };
-    let (keys, fields) = expire_due(state, due);
-    state.local.counters.expired_keys += keys as u64;
-    state.local.counters.expired_fields += fields as u64;
-    if state.mark() > 0 {
-        state.commit(); // notifications and feed entries
-    }
-    report_changes(state, sink);
-}
-
 /// Initializes the cluster's id, settings and users. Only the first bootstrap with a non-zero
 /// id takes effect.
 fn bootstrap(
@@ -101,17 +78,8 @@ fn bootstrap(
 /// permanently.
 fn register(state: &mut State, node: u64, incarnation: u64, announced: &str, sink: &mut dyn Sink) {
     if state.gateways_mut().register(node, incarnation, announced) {
-        end_suspensions(state, node, None);
         state.raise_revision_to_log_time();
-        load::interrupt(state, node, None);
-        cancel_waiters(state, node, sink);
-        if !is_injected(Canary::SubscriptionsSurviveRestart) {
-            // these clients belonged to an earlier incarnation
-            state.unsubscribe_node(node);
-        }
-        if !is_injected(Canary::JobsKeptAfterRestart) {
-            return_jobs_of(state, node, None, sink);
-        }
+        remove_clients(state, node, Gone::Process, sink);
     }
 }
 
@@ -119,15 +87,7 @@ fn register(state: &mut State, node: u64, incarnation: u64, announced: &str, sin
 /// waiters and subscriptions, and returning its clients' jobs. If the gateway is still running,
 /// its sequence numbers stay valid and its pending proposals still apply.
 fn retire(state: &mut State, node: u64, incarnation: u64, sink: &mut dyn Sink) {
-    if !state.expire_session(node, incarnation) {
-        return;
+    if state.expire_session(node, incarnation) {
+        remove_clients(state, node, Gone::Session { incarnation }, sink);
     }
-    end_suspensions(state, node, None);
-    cancel_waiters(state, node, sink);
-    let subscribers = state.unsubscribe_node(node);
-    if sink.is_local_gateway(node, incarnation) {
-        subscribers.into_iter().for_each(|subscriber| sink.messages_lost(subscriber));
-    }
-    load::interrupt(state, node, None);
-    return_jobs_of(state, node, None, sink);
 }

@@ -95,8 +95,7 @@ impl Deferred {
         *self = Self::default();
     }
 
-    /// Applies CLIENT UNBLOCK if the caller still has permission. No permission is needed when a
-    /// gateway reports a closed connection.
+    /// Applies CLIENT UNBLOCK if the caller still has permission.
     pub(super) fn unblock_client(
         &mut self,
         state: &mut State,
@@ -105,8 +104,7 @@ impl Deferred {
         client: u64,
         mode: UnblockMode,
     ) -> Reply<'static> {
-        if !mode.is_disconnect()
-            && needs_acl_check(state, caller.principal)
+        if needs_acl_check(state, caller.principal)
             && let Err(error) = authorize(state, caller, &CLIENT_UNBLOCK, &[b"CLIENT", b"UNBLOCK"])
         {
             return Reply::Error(error);

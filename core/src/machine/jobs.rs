@@ -1,47 +1,29 @@
-//! Takes pending jobs away from clients that are gone or too slow, and handles the other rows of
-//! system tables that are due.
+//! Takes pending jobs away from clients that are gone or too slow.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::Sink;
 use super::reports::report_changes;
-use super::{Executor, Sink};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::state::State;
-use crate::state::load::deadlines::restore_deadlines;
+use crate::state::tables::TableId;
 use crate::state::tables::jobs::{
     JobDestination, jobs_of, return_job, return_job_later, sort_for_return,
 };
-use crate::state::tables::{TableId, delete_row};
 
-/// The maximum number of expired rows of one table that an entry deletes.
-const DUE_ROWS_MAX: usize = 1000;
 /// The maximum number of due jobs that one entry sorts. A connection holds at most one job.
 const DUE_JOBS_MAX: usize = 32_000;
 
-impl Executor<'_> {
-    /// Returns the jobs whose timeout has passed, deletes expired sessions and delivery counts, and
-    /// continues the backfills of search indexes and the end of a load.
-    #[inline(never)]
-    pub(super) fn expire_rows(&mut self) {
-        let due = |executor: &Self, table| -> Vec<Arc<[u8]>> {
-            let keys = executor.state.tables.get(table).due(executor.state.stamp.time.0);
-            keys.take(DUE_ROWS_MAX).cloned().collect()
-        };
-        for table in [TableId::Sessions, TableId::Deliveries] {
-            due(self, table).iter().for_each(|key| drop(delete_row(self.state, table, key)));
-        }
-        self.state.commit();
-        self.continue_backfills();
-        self.set_center();
-        restore_deadlines(self.state);
-        // The order of a queue is restored only if the newest of all due jobs goes back first.
-        let jobs = self.state.tables.get(TableId::PendingJobs).due(self.state.stamp.time.0);
-        let mut jobs: Vec<_> = jobs.take(DUE_JOBS_MAX).cloned().collect();
-        sort_for_return(&mut jobs);
-        return_jobs(self.state, &jobs, self.sink);
-    }
+/// Returns the jobs whose timeout has passed to their queues.
+#[inline(never)]
+pub(super) fn return_overdue_jobs(state: &mut State, sink: &mut dyn Sink) {
+    // The order of a queue is restored only if the newest of all due jobs goes back first.
+    let jobs = state.tables.get(TableId::PendingJobs).due(state.stamp.time.0);
+    let mut jobs: Vec<_> = jobs.take(DUE_JOBS_MAX).cloned().collect();
+    sort_for_return(&mut jobs);
+    return_jobs(state, &jobs, sink);
 }
 
 /// Returns the jobs of a node's clients, or only those of one `client`, to their queues. The

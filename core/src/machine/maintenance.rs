@@ -4,18 +4,16 @@
 
 use alloc::vec::Vec;
 
-use super::blocking::cancel_waiters;
+use super::departures::{Gone, remove_clients};
 use super::jobs::return_and_report;
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::commands::{CALLABLE, resolve};
 use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
-use crate::state::load;
 use crate::state::pubsub::Subscriber;
 use crate::state::scrub::Corruption;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::sort_for_return;
-use crate::state::tables::suspended_clients::end_suspensions;
 use crate::txn::{Sandbox, Txn};
 
 impl StateMachine {
@@ -124,10 +122,7 @@ impl StateMachine {
     ) {
         self.return_all_jobs(sink);
         for node in self.state.gateways_mut().clear() {
-            load::interrupt(&mut self.state, node, None);
-            end_suspensions(&mut self.state, node, None);
-            cancel_waiters(&mut self.state, node, sink);
-            self.state.unsubscribe_node(node);
+            remove_clients(&mut self.state, node, Gone::Process, sink);
         }
         self.state.move_to_cluster(cluster_id, newest_stamp);
         super::shard::begin_repair(&mut self.state);

@@ -3,7 +3,7 @@
 //! same replies on every replica.
 //!
 //! Applying an entry first expires the keys and times out the blocked requests that are due at the
-//! entry's stamp (`executor.rs`). Then each proposal is checked against its gateway's sequence
+//! entry's stamp (`due_work.rs`). Then each proposal is checked against its gateway's sequence
 //! number (`apply.rs`). Each request in the proposal runs (`request.rs`) and is committed or rolled
 //! back atomically (`admission.rs`). If a request makes a key ready, the requests blocked on that
 //! key are served next (`blocking.rs`), unless any part of the entry records that their clients are
@@ -15,6 +15,8 @@ mod backfill;
 mod blocking;
 pub mod control;
 mod control_requests;
+mod departures;
+mod due_work;
 mod eviction;
 mod executor;
 mod gateway_commands;

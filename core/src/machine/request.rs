@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::admission::{AbortReason, READ_PANICKED};
 use super::blocking::{empty_reply, register_waiter};
+use super::departures::{Gone, remove_clients};
 use super::eviction::check_memory_limit;
-use super::jobs::return_jobs_of;
 use super::min_replicas::check_replicas;
 use super::once::{check_once, record_once};
 use super::reports::{gather_deliveries, report_command};
@@ -23,13 +23,12 @@ use crate::base::rng::Rng;
 use crate::commands::{CALLABLE, resolve};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::shard::Rejection;
+use crate::state::State;
 use crate::state::pubsub::Subscriber;
-use crate::state::tables::jobs::cancel_delivery;
 use crate::state::tables::sessions::{RequestResult, result_of};
-use crate::state::tables::suspended_clients::{end_suspensions, has_suspended_scripts};
+use crate::state::tables::suspended_clients::has_suspended_scripts;
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
-use crate::state::{State, load};
 use crate::txn::{Blocking, Handler, Sandbox, Txn};
 
 impl Executor<'_> {
@@ -138,23 +137,7 @@ impl Executor<'_> {
                 }
                 outcome.map(Some)
             }
-            RequestBody::Unblock { client, mode } => {
-                if mode == UnblockMode::Unanswered {
-                    cancel_delivery(self.state, Subscriber { node: context.source.node, client });
-                }
-                if mode.is_disconnect() {
-                    end_suspensions(self.state, context.source.node, Some(client));
-                    load::interrupt(self.state, context.source.node, Some(client));
-                    return_jobs_of(self.state, context.source.node, Some(client), self.sink);
-                }
-                Ok(Some(self.deferred.unblock_client(
-                    self.state,
-                    context.acl_caller(),
-                    context.source,
-                    client,
-                    mode,
-                )))
-            }
+            RequestBody::Unblock { client, mode } => Ok(Some(self.unblock(context, client, mode))),
             RequestBody::Control(_) => {
                 let outcome = self.run_control(&request.body, context.source.node, evicts_for);
                 return RequestStatus::Outcome(outcome.unwrap_or_else(Outcome::from));
@@ -175,6 +158,25 @@ impl Executor<'_> {
                 RequestStatus::Outcome(rejection.into())
             }
         }
+    }
+
+    /// Runs CLIENT UNBLOCK, or removes a client whose connection has closed. Returns whether the
+    /// client was blocked.
+    #[inline(never)]
+    fn unblock(
+        &mut self,
+        context: RequestContext<'_>,
+        client: u64,
+        mode: UnblockMode,
+    ) -> Reply<'static> {
+        let (caller, source) = (context.acl_caller(), context.source);
+        if !mode.is_disconnect() {
+            return self.deferred.unblock_client(self.state, caller, source, client, mode);
+        }
+        let was_blocked = !self.state.waiters.of_client(source.node, client).is_empty();
+        let gone = Gone::Connection { client, is_unanswered: mode == UnblockMode::Unanswered };
+        remove_clients(self.state, source.node, gone, self.sink);
+        Reply::flag(was_blocked)
     }
 
     /// Runs a command outside a transaction. Returns no reply if the command blocks.

@@ -60,6 +60,17 @@ const SLOTS_MOVING: ReplyError = ReplyError::from_static(
     "TRYAGAIN some slots of this shard are moving; the command was not applied. Retry it",
 );
 
+/// Whether a shard can rely on its layout, and otherwise who must confirm it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+pub(crate) enum Confirmation {
+    /// The shard serves its slots.
+    Confirmed = 0,
+    /// The shard may have forgotten a move, and waits for the layouts of all other shards.
+    AwaitsShards = 1,
+    /// The shard may also have forgotten all other shards, and waits for an operator to list them.
+    AwaitsOperator = 2,
+}
+
 /// The stored form of a [`Layout`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct LayoutRecord {
@@ -72,8 +83,8 @@ pub(crate) struct LayoutRecord {
     /// This shard's position in the map. A later shard may have the same name.
     #[prost(uint32, optional, tag = "4")]
     position: Option<u32>,
-    #[prost(bool, tag = "5")]
-    pub(crate) needs_repair: bool,
+    #[prost(enumeration = "Confirmation", tag = "5")]
+    confirmation: i32,
     #[prost(message, optional, tag = "6")]
     pub(crate) plan: Option<MovePlan>,
     #[prost(message, optional, tag = "7")]
@@ -95,12 +106,16 @@ pub(crate) struct LayoutRecord {
     /// since an older `WATCH`.
     #[prost(uint64, tag = "12")]
     pub(crate) watch_revision_min: u64,
-    /// See [`Layout::may_lack_shards`].
-    #[prost(bool, tag = "13")]
-    pub(crate) may_lack_shards: bool,
 }
 
 impl LayoutRecord {
+    /// Changes the confirmation to `to` if it is `from`.
+    fn change_confirmation(&mut self, from: Confirmation, to: Confirmation) {
+        if self.confirmation() == from {
+            self.set_confirmation(to);
+        }
+    }
+
     /// Records that the batches of `shard` up to this number have been used or have ended.
     pub(crate) fn raise_batch_number(&mut self, shard: usize, number: u64) {
         self.batch_numbers.resize(self.map.shards.len(), 0);
@@ -146,7 +161,7 @@ pub struct Layout {
 
 impl From<LayoutRecord> for Layout {
     fn from(record: LayoutRecord) -> Self {
-        let position = record.position.filter(|_| !record.needs_repair);
+        let position = record.position.filter(|_| record.confirmation() == Confirmation::Confirmed);
         let mut served = position.map(|it| record.map.slots_of(it as usize)).unwrap_or_default();
         let outgoing = record.outgoing.filter(|it| it.phase() != BatchPhase::Aborted);
         let frozen = outgoing.filter(|_| position.is_some()).map_or(0..0, |it| it.slots());
@@ -174,7 +189,8 @@ impl Layout {
             record.plan.iter().map(|it| it.target).chain(record.outgoing.map(|it| it.target));
         let mut positions =
             targets.chain(record.incoming.map(|it| it.source)).chain(record.position);
-        let is_valid = positions.all(|it| (it as usize) < count);
+        let is_valid = positions.all(|it| (it as usize) < count)
+            && Confirmation::is_valid(record.confirmation);
         (is_valid && record.position.is_some() == (count > 0)).then(|| record.into())
     }
 
@@ -277,13 +293,13 @@ impl Layout {
     /// Returns whether this shard may have forgotten a move. It then serves no slot until every other
     /// shard has sent its layout.
     pub const fn needs_repair(&self) -> bool {
-        self.record.needs_repair
+        self.record.confirmation != Confirmation::Confirmed as i32
     }
 
     /// Returns whether this shard was recovered to a state in which it was the only one. No other
     /// shard can then confirm its slots, so the repair waits until an operator lists the shards.
     pub const fn may_lack_shards(&self) -> bool {
-        self.record.may_lack_shards
+        self.record.confirmation == Confirmation::AwaitsOperator as i32
     }
 
     /// The last move that this shard was asked to make.
@@ -384,7 +400,7 @@ impl Layout {
         }
         Ok(self.with(|record| {
             self.members().zip(map.shards).for_each(|(at, shard)| record.map.shards[at] = shard);
-            record.may_lack_shards = false;
+            record.change_confirmation(Confirmation::AwaitsOperator, Confirmation::AwaitsShards);
         }))
     }
 
@@ -448,11 +464,11 @@ impl Layout {
     ///
     /// # Errors
     /// It was recovered, and does.
-    pub const fn check_not_repairing(&self) -> Result<()> {
-        match (self.needs_repair(), self.may_lack_shards()) {
-            (false, _) => Ok(()),
-            (true, false) => Err(REPAIRING),
-            (true, true) => Err(MAY_LACK_SHARDS),
+    pub fn check_not_repairing(&self) -> Result<()> {
+        match self.record.confirmation() {
+            Confirmation::Confirmed => Ok(()),
+            Confirmation::AwaitsShards => Err(REPAIRING),
+            Confirmation::AwaitsOperator => Err(MAY_LACK_SHARDS),
         }
     }
 
@@ -471,20 +487,24 @@ impl Layout {
             return Some(layout).filter(|it| it.served.is_empty()).ok_or(NOT_LISTED);
         };
         record.map.merge_shards(theirs).ok_or(ALREADY_ASSIGNED)?;
-        record.may_lack_shards &= record.map.shards.len() == self.shards().len();
+        if record.map.shards.len() != self.shards().len() {
+            record.change_confirmation(Confirmation::AwaitsOperator, Confirmation::AwaitsShards);
+        }
+        let mut needs_repair = self.needs_repair();
         // The target may report a batch before this shard has logged its end.
         let committed = self.outgoing().is_some_and(|it| it.phase() == BatchPhase::Committed);
         record.map.rewrite(|slot, old| {
             let (_, new) = theirs.find(slot)?;
             let is_newer = new.epoch > old.epoch && !(committed && self.frozen.contains(&slot));
-            record.needs_repair |= is_newer && (old.owner == local || new.owner == local);
+            needs_repair |= is_newer && (old.owner == local || new.owner == local);
             is_newer.then_some(new)
         });
         // A batch may have been on its way to a shard that was given up. Only a repair takes its slots.
         let is_lost = |shard: &Shard| shard.is_removed && shard.last_revision == 0;
-        record.needs_repair |= local as usize == CONFIGURATION_SHARD
+        needs_repair |= local as usize == CONFIGURATION_SHARD
             && record.map.ranges().any(|(_, it)| is_lost(&record.map.shards[it.owner as usize]));
-        if record.needs_repair {
+        if needs_repair {
+            record.change_confirmation(Confirmation::Confirmed, Confirmation::AwaitsShards);
             record.raise_batch_number(local as usize, other.last_batch_of(local as usize));
         }
         record.map.is_valid().then(|| record.into()).ok_or(ALREADY_ASSIGNED)

@@ -13,8 +13,8 @@ mod slots;
 pub mod steps;
 
 pub use crate::base::key_hash::tag_for_slot;
-pub(crate) use layout::LayoutRecord;
 pub use layout::{CONFIGURATION_SHARD, Layout, UNCONFIRMED_VERSION};
+pub(crate) use layout::{Confirmation, LayoutRecord};
 pub use map::{SHARDS_MAX, Shard, is_valid_name};
 pub use moves::{Batch, BatchPhase, MovePlan};
 pub use slot_set::SlotSet;

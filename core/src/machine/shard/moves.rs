@@ -30,7 +30,8 @@ use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::{Executor, Outcome, Sink};
 use crate::shard::steps::{Discard, MoveFailure, MoveStep, Repair, Stage};
 use crate::shard::{
-    Batch, BatchPhase, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet, UNCONFIRMED_VERSION,
+    Batch, BatchPhase, Confirmation, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet,
+    UNCONFIRMED_VERSION,
 };
 use crate::state::State;
 use crate::state::load::LoadPhase;
@@ -123,9 +124,13 @@ pub(in crate::machine) fn begin_repair(state: &mut State) {
     let Some(layout) = state.shard().filter(is_member) else { return };
     let is_alone = layout.others().next().is_none();
     change_layout(state, |layout| {
-        layout.needs_repair = !is_injected(Canary::RecoveredShardServes);
+        layout.set_confirmation(match is_alone {
+            _ if is_injected(Canary::RecoveredShardServes) => Confirmation::Confirmed,
+            true => Confirmation::AwaitsOperator,
+            false => Confirmation::AwaitsShards,
+        });
         if is_alone {
-            (layout.may_lack_shards, layout.version) = (true, UNCONFIRMED_VERSION);
+            layout.version = UNCONFIRMED_VERSION;
         }
     });
     state.commit();
@@ -141,6 +146,7 @@ impl Executor<'_> {
     pub(in crate::machine) fn move_step(&mut self, step: Option<&MoveStep>) -> StepResult {
         let result = self.run_step(step.ok_or(MoveFailure::Invalid)?);
         self.state.commit();
+        assert_invariants(self.state);
         gather_deliveries(self.state, self.sink);
         result
     }
@@ -155,7 +161,7 @@ impl Executor<'_> {
                 discard(self.state, layout, source, number);
             }
             MoveStep::Repair(Repair { revision, open_number })
-                if layout.needs_repair() && !layout.may_lack_shards() =>
+                if layout.record().confirmation() == Confirmation::AwaitsShards =>
             {
                 self.repair(revision, open_number);
             }
@@ -371,12 +377,39 @@ impl Executor<'_> {
         if foreign.all(|slots| delete_slots(self.state, &slots, start, self.sink)) {
             let revision = next_revision(self.state);
             change_layout(self.state, |layout| {
-                (layout.needs_repair, layout.watch_revision_min) = (false, revision);
-                layout.sent_revision = revision;
+                layout.set_confirmation(Confirmation::Confirmed);
+                (layout.watch_revision_min, layout.sent_revision) = (revision, revision);
                 stop_running_plan(layout, "the shard was recovered");
             });
         }
     }
+}
+
+/// Checks that the layout and the stored batches agree, as they must after every step.
+fn assert_invariants(state: &State) {
+    use BatchPhase::{Aborted, Committed, Frozen, Receiving, Staged};
+    let Some(layout) = state.shard() else { return };
+    let (local, part_count) = (layout.local_index(), |side| parts(state, side).len());
+    let holds_keys = layout.outgoing().is_some_and(|batch| batch.phase() != Aborted);
+    assert_eq!(part_count(Side::Outgoing), usize::from(holds_keys), "only an open batch has data");
+    if let Some(batch) = layout.outgoing() {
+        assert!(matches!(batch.phase(), Frozen | Committed | Aborted), "{batch:?} is outgoing");
+        assert!(local == Some(batch.source as usize) && batch.source != batch.target);
+        assert!(
+            batch.number <= layout.last_batch_of(batch.source as usize),
+            "numbers are not reused"
+        );
+        let is_owned = batch.slots().all(|slot| layout.owner_of(slot) == local);
+        assert!(
+            is_owned || layout.needs_repair(),
+            "the source owns its slots until the batch ends"
+        );
+    }
+    let (phase, count) = (layout.incoming().map(|it| it.phase()), part_count(Side::Incoming));
+    let has_its_parts =
+        matches!((phase, count), (None, 0) | (Some(Receiving), 1..) | (Some(Staged), 1));
+    assert!(has_its_parts, "an incoming batch in the phase {phase:?} has {count} parts");
+    assert!(layout.incoming().is_none_or(|batch| local == Some(batch.target as usize)));
 }
 
 /// Returns the incoming batch, if it is the one that a step names.
