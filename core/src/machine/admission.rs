@@ -13,6 +13,7 @@ use alloc::format;
 
 use super::Executor;
 use super::eviction::{argument_bytes, can_evict_in_time, evict_for_request, may_free_memory};
+use super::handler::AbortReason;
 use super::request_memory::RequestMemory;
 use crate::base::cost::EXCESS_MAX;
 use crate::base::coverage::{self, Mark};
@@ -46,17 +47,6 @@ pub(super) const REQUEST_TOO_LARGE: ReplyError = ReplyError::from_static(
 /// The reply to a read that panicked.
 pub(super) const READ_PANICKED: ReplyError =
     ReplyError::from_static("ERR internal error: the read was aborted; nothing was changed");
-
-/// The reasons for rolling back a request, other than running out of memory.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum AbortReason {
-    /// A command panicked.
-    Panicked,
-    /// A transaction exceeded its instruction budget.
-    InstructionLimit,
-    /// This shard does not serve the slot of a command.
-    NotServed(u16),
-}
 
 /// Returns whether the command with this name only deletes keys, and may therefore use
 /// [`crate::state::memory::deletion_bytes_max`].
@@ -176,8 +166,10 @@ impl Executor<'_> {
                     return Err(INSTRUCTION_LIMIT_EXCEEDED.into());
                 }
                 Some(AbortReason::NotServed(slot)) => return Err(Rejection::NotServed(slot)),
-                None if grown > stored_max => (grown - stored_max, stored_max - stored),
-                None => (reserve, total_max - reserve - stored),
+                Some(AbortReason::OutOfMemory) | None if grown > stored_max => {
+                    (grown - stored_max, stored_max - stored)
+                }
+                Some(AbortReason::OutOfMemory) | None => (reserve, total_max - reserve - stored),
             },
         };
         let target_min = if needed.is_some() { EVICTED_BYTES_MIN.max(*evicted) } else { 0 };

@@ -5,9 +5,9 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::admission::{REQUEST_TOO_LARGE, only_deletes};
+use super::calls::calls_of;
 use super::eviction::evict_for_request;
 use super::reports::{deliver, report_touched};
-use super::request::calls_of;
 use super::{Executor, Outcome, RequestContext, RequestStatus};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -149,7 +149,7 @@ impl Executor<'_> {
                     skip_request(self.state, request);
                     continue;
                 }
-                let handled = self.request(request, context, &mut argv);
+                let handled = self.apply_request(request, context, &mut argv);
                 let handled = Some(handled).filter(|_| is_local);
                 self.report_outcome((proposal.sequence, position), request, handled);
                 self.serve_and_deliver();
@@ -184,7 +184,7 @@ impl Executor<'_> {
                     is_local,
                     source(proposal, request, 0),
                 );
-                self.request(request, context, &mut Vec::new());
+                self.apply_request(request, context, &mut Vec::new());
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Removes what clients leave behind in the state when the log records that they are gone.
 
 use super::Sink;
-use super::blocking::{cancel_waiters, end_waiter};
 use super::jobs::return_jobs_of;
+use super::waiters::{cancel_waiters, end_waiter};
 use crate::base::canary::{Canary, is_injected};
 use crate::entry::UnblockMode;
 use crate::state::pubsub::Subscriber;

@@ -2,9 +2,9 @@
 
 use alloc::vec::Vec;
 
-use super::blocking::{time_out_waiters, wake_waiters};
 use super::jobs::return_overdue_jobs;
 use super::reports::report_changes;
+use super::waiters::{time_out_waiters, wake_waiters};
 use super::{Executor, Sink};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::Stamp;

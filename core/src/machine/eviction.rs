@@ -4,9 +4,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::calls::{calls_of, reject_if_any};
 use super::control::{Control, KeyList};
 use super::reports::{gather_deliveries, report_changes};
-use super::request::{calls_of, reject_if_any};
 use super::request_memory::LEADING_ARGUMENTS;
 use super::{Sink, StateMachine};
 use crate::base::cost::EXCESS_MAX;

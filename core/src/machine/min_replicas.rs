@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::request::reject_if_any;
+use super::calls::reject_if_any;
 use crate::base::error::ReplyError;
 use crate::commands::resolve;
 use crate::entry::{INTERNAL_CLIENT, Request, RequestBody};

@@ -8,18 +8,23 @@
 //! back atomically (`admission.rs`). If a request makes a key ready, the requests blocked on that
 //! key are served next (`blocking.rs`), unless any part of the entry records that their clients are
 //! gone (`state/departures.rs`). All results go to a [`Sink`].
+//!
+//! The files of this module do not depend on each other in a cycle, not even through methods.
 
 mod admission;
 mod apply;
 mod backfill;
 mod blocking;
+mod calls;
 pub mod control;
 mod control_requests;
+mod deferred;
 mod departures;
 mod due_work;
 mod eviction;
 mod executor;
 mod gateway_commands;
+mod handler;
 pub mod inspect;
 mod jobs;
 pub mod key_usage;
@@ -37,6 +42,7 @@ pub mod script_suspension;
 pub mod shard;
 mod start_config;
 mod transaction_budget;
+mod waiters;
 
 pub use crate::commands::search::results::{CursorOptions, SearchResults};
 pub use crate::commands::search::scope::SearchScope;
@@ -52,7 +58,7 @@ pub use request_memory::{RequestMemory, may_fit, request_bytes_min};
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-use gateway_commands::Deferred;
+use deferred::Deferred;
 use local_memory::LocalMemory;
 
 use crate::acl::{AclCaller, AclContext, Denial, UserChange, Users};

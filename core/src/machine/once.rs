@@ -7,8 +7,8 @@
 
 use alloc::vec::Vec;
 
-use super::blocking::{finish_waiter, move_waiter};
 use super::control::Control;
+use super::waiters::{finish_waiter, move_waiter};
 use super::{Outcome, RequestStatus, Sink, StateMachine};
 use crate::acl::DEFAULT;
 use crate::base::canary::{Canary, is_injected};

@@ -1,26 +1,33 @@
 //! Runs one request from the log: a command, a transaction, an unblock request or a control request.
+//!
+//! 1. `apply_request` checks the deadline, the password, the slot and the `ONCE` session.
+//! 2. `run_unless_rejected` checks the limits, and runs the request `atomically` (`admission.rs`).
+//! 3. `resolve_and_run` looks up one command of the request, and checks its slot and permission.
+//! 4. `run_handler` calls the code of that command (`handler.rs`).
 
 use alloc::vec::Vec;
 
-use super::admission::{AbortReason, READ_PANICKED};
-use super::blocking::{empty_reply, register_waiter};
+use super::admission::READ_PANICKED;
+use super::calls::{calls_of, reserve_argv};
 use super::departures::{Gone, remove_clients};
 use super::eviction::check_memory_limit;
+use super::handler::{AbortReason, run_handler};
 use super::min_replicas::check_replicas;
 use super::once::{check_once, record_once};
-use super::reports::{gather_deliveries, report_command};
+use super::reports::report_command;
 use super::script_reads::{ScriptRead, is_logged_read};
 use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, suspend_connection, uses_lua};
 use super::transaction_budget::TransactionBudget;
-use super::{Executor, Invocation, Outcome, RequestContext, RequestStatus, Sink, shard};
-use crate::acl::{AclContext, DEFAULT};
+use super::waiters::register_waiter;
+use super::{Executor, Invocation, Outcome, RequestContext, RequestStatus, shard};
+use crate::acl::AclContext;
 use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::{CALLABLE, resolve};
+use crate::commands::resolve;
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::shard::Rejection;
 use crate::state::State;
@@ -29,10 +36,18 @@ use crate::state::tables::sessions::{RequestResult, result_of};
 use crate::state::tables::suspended_clients::has_suspended_scripts;
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
-use crate::txn::{Blocking, Handler, Sandbox, Txn};
+use crate::txn::{Blocking, Handler, Wait};
+
+/// The status of one command after it has run.
+enum CallStatus {
+    Replied(Reply<'static>),
+    /// The command is now a waiter. This never happens in a transaction.
+    Blocked,
+}
 
 impl Executor<'_> {
-    pub(super) fn request<'e>(
+    /// Applies one request, and records its result if it belongs to a `ONCE` session.
+    pub(super) fn apply_request<'e>(
         &mut self,
         request: &Request<'e>,
         context: RequestContext<'_>,
@@ -66,7 +81,7 @@ impl Executor<'_> {
         }
         let revision = self.state.revision;
         self.state.request.slot = slot;
-        let status = self.run_request(request, context, argv);
+        let status = self.run_unless_rejected(request, context, argv);
         self.state.request.slot = None;
         if let Some(id) = request.once {
             let result = match &status {
@@ -90,8 +105,8 @@ impl Executor<'_> {
         argv: &mut Vec<&'e [u8]>,
     ) -> Result<Option<u16>, Rejection> {
         self.atomically(Some(&request.body), |executor| {
-            let fits = reserve_argv(executor.state, calls_of(&request.body), argv);
-            let layout = executor.state.shard().filter(|_| fits);
+            reserve_argv(executor.state, calls_of(&request.body), argv)?;
+            let layout = executor.state.shard();
             Ok(layout.map_or(Ok(None), |layout| shard::check_request(layout, request, argv)))
         })?
     }
@@ -99,7 +114,7 @@ impl Executor<'_> {
     /// Runs a request unless the memory limit, a lack of replicas or a suspension of scripts
     /// forbids it.
     #[inline]
-    fn run_request<'e>(
+    fn run_unless_rejected<'e>(
         &mut self,
         request: &Request<'e>,
         context: RequestContext<'_>,
@@ -125,19 +140,22 @@ impl Executor<'_> {
         // later commands on an evicted key.
         let evicts_for = is_client.then_some(&request.body);
         let outcome = match request.body {
-            RequestBody::Command(call) => {
-                self.atomically(evicts_for, |executor| executor.command(&call, context, argv))
-            }
+            RequestBody::Command(call) => self.atomically(evicts_for, |executor| {
+                reserve_argv(executor.state, core::iter::once(call), argv)?;
+                executor.resolve_and_run(&call, context, argv, &mut 0)
+            }),
             RequestBody::Transaction(transaction) => {
                 let outcome = self.atomically(evicts_for, |executor| {
-                    executor.transaction(&transaction, context, argv)
+                    executor.run_transaction(&transaction, context, argv)
                 });
                 if context.is_local {
                     self.sink.transaction_finished();
                 }
-                outcome.map(Some)
+                outcome.map(CallStatus::Replied)
             }
-            RequestBody::Unblock { client, mode } => Ok(Some(self.unblock(context, client, mode))),
+            RequestBody::Unblock { client, mode } => {
+                Ok(CallStatus::Replied(self.unblock(context, client, mode)))
+            }
             RequestBody::Control(_) => {
                 let outcome = self.run_control(&request.body, context.source.node, evicts_for);
                 return RequestStatus::Outcome(outcome.unwrap_or_else(Outcome::from));
@@ -150,7 +168,8 @@ impl Executor<'_> {
             self.deferred.run(self.state, context.source, self.sink);
         }
         match outcome {
-            Ok(reply) => reply.map_or(RequestStatus::Blocked, RequestStatus::replied),
+            Ok(CallStatus::Replied(reply)) => RequestStatus::replied(reply),
+            Ok(CallStatus::Blocked) => RequestStatus::Blocked,
             Err(rejection) => {
                 if let (Rejection::Error(error), true) = (&rejection, context.is_local) {
                     self.sink.rolled_back(error);
@@ -179,36 +198,7 @@ impl Executor<'_> {
         Reply::flag(was_blocked)
     }
 
-    /// Runs a command outside a transaction. Returns no reply if the command blocks.
-    #[inline]
-    fn command<'e>(
-        &mut self,
-        call: &Call<'e>,
-        context: RequestContext<'_>,
-        argv: &mut Vec<&'e [u8]>,
-    ) -> Result<Option<Reply<'static>>, AbortReason> {
-        if !reserve_argv(self.state, core::iter::once(*call), argv) {
-            return Ok(None);
-        }
-        match self.call(call, context, argv, &mut 0)? {
-            Blocking::Done(reply) => Ok(Some(reply)),
-            Blocking::Wait(wait) => {
-                if self.state.budget().try_reserve(Waiter::bytes_max(argv)) {
-                    let user = context.principal.map(|user_name| user_name.user);
-                    register_waiter(
-                        self.state,
-                        (context.source, user),
-                        usize::from(call.db),
-                        argv,
-                        &wait,
-                    );
-                }
-                Ok(None)
-            }
-        }
-    }
-
-    fn transaction<'e>(
+    fn run_transaction<'e>(
         &mut self,
         transaction: &Transaction<'e>,
         context: RequestContext<'_>,
@@ -221,15 +211,13 @@ impl Executor<'_> {
             coverage::reached(Mark::ExecAborted);
             return Ok(Reply::NilArray);
         }
-        if !reserve_argv(self.state, transaction.calls(), argv) {
-            return Ok(Reply::Nil);
-        }
+        reserve_argv(self.state, transaction.calls(), argv)?;
         let mut rng = Rng::seeded(context.seed);
         let (mut replies, mut read_bytes) = (Vec::new(), 0);
         let mut work = TransactionBudget::new(*transaction, self.state.settings());
         for call in transaction.calls() {
             if !self.state.budget().try_reserve(REPLY_BYTES) {
-                break;
+                return Err(AbortReason::OutOfMemory);
             }
             // Generate a seed even for a rejected command. A read may be rejected on only some
             // replicas, and their seeds must stay in sync.
@@ -244,9 +232,9 @@ impl Executor<'_> {
                 continue;
             }
 
-            let reply = match self.call(&call, command_context, argv, &mut read_bytes)? {
-                Blocking::Done(reply) => reply,
-                Blocking::Wait(_) => empty_reply(argv),
+            let status = self.resolve_and_run(&call, command_context, argv, &mut read_bytes)?;
+            let CallStatus::Replied(reply) = status else {
+                unreachable!("a command in a transaction does not block")
             };
             work.charge(self.state, argv, &reply);
             if context.needs_reply() {
@@ -260,14 +248,14 @@ impl Executor<'_> {
     /// replies.
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
-    fn call<'e>(
+    fn resolve_and_run<'e>(
         &mut self,
         call: &Call<'e>,
         context: RequestContext<'_>,
         argv: &mut Vec<&'e [u8]>,
         read_bytes: &mut u64,
-    ) -> Result<Blocking, AbortReason> {
-        let reject = |error| Ok(Blocking::Done(Reply::Error(error)));
+    ) -> Result<CallStatus, AbortReason> {
+        let reject = |error| Ok(CallStatus::Replied(Reply::Error(error)));
         call.argv_into(argv);
         let db = usize::from(call.db);
         // The client may have selected the database before `databases` was lowered.
@@ -279,7 +267,7 @@ impl Executor<'_> {
             Err(error) => {
                 let caller = context.acl_caller();
                 let reply = self.run_gateway_command(context.source, caller, argv)?;
-                return Ok(Blocking::Done(reply.unwrap_or(Reply::Error(error))));
+                return Ok(CallStatus::Replied(reply.unwrap_or(Reply::Error(error))));
             }
         };
         match shard::admit_command(self.state, spec, argv) {
@@ -291,7 +279,7 @@ impl Executor<'_> {
         let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;
         if !context.is_local && is_read && !self.state.settings().notifies_misses() {
             // the client is on another node, and a read changes nothing
-            return Ok(Blocking::Done(Reply::Nil));
+            return Ok(CallStatus::Replied(Reply::Nil));
         }
         if needs_acl_check(self.state, context.principal)
             && let Err(rejection) = authorize(self.state, context.acl_caller(), spec, argv)
@@ -307,15 +295,15 @@ impl Executor<'_> {
             is_top_level: context.context == AclContext::Toplevel,
         };
         let mut outcome = if is_read {
-            self.execute_read(invocation, argv, *read_bytes)
+            self.run_read(invocation, argv, *read_bytes)
         } else {
-            execute(self.state, invocation, argv, self.sandbox, self.sink)?
+            run_handler(self.state, invocation, argv, self.sandbox, self.sink)?
         };
         if is_injected(Canary::ReplicaDependentOrder) {
             inject_replica_dependent_order(self.state, &mut outcome);
         }
         if outcome.is_err() && self.state.budget().is_exceeded() {
-            return Ok(Blocking::Done(Reply::Nil)); // the request will be rolled back
+            return Err(AbortReason::OutOfMemory);
         }
         let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
         report_command(
@@ -325,20 +313,22 @@ impl Executor<'_> {
             &outcome,
             context.is_local.then_some(&mut *self.sink),
         );
+        let reply = match outcome {
+            Blocking::Done(reply) => reply,
+            Blocking::Wait(wait) => return block(self.state, invocation, argv, &wait),
+        };
         // A transaction buffers its replies until it ends.
-        if let (AclContext::Multi, Blocking::Done(reply)) = (context.context, &outcome) {
-            if is_read {
-                *read_bytes += reply.allocated_bytes() as u64;
-            } else {
-                self.state.budget().try_reserve(reply.allocated_bytes());
-            }
+        if !invocation.is_top_level && is_read {
+            *read_bytes += reply.allocated_bytes() as u64;
+        } else if !invocation.is_top_level {
+            self.state.budget().try_reserve(reply.allocated_bytes());
         }
-        Ok(outcome)
+        Ok(CallStatus::Replied(reply))
     }
 
     /// Runs a read that is part of a request. Other replicas may skip the read, so a failure must
     /// not affect the rest of the request.
-    fn execute_read(
+    fn run_read(
         &mut self,
         invocation: Invocation<'_>,
         argv: &[&[u8]],
@@ -361,7 +351,7 @@ impl Executor<'_> {
         let mark = self.state.mark();
         self.state.local.lru.set_read_private(true);
         let outcome = self.memory.within_read_budget(self.state, earlier_bytes, |state| {
-            execute(state, invocation, argv, self.sandbox, self.sink).unwrap_or_else(|_| {
+            run_handler(state, invocation, argv, self.sandbox, self.sink).unwrap_or_else(|_| {
                 state.roll_back(mark);
                 state.local.counters.contained_panics += 1;
                 Err(READ_PANICKED)
@@ -372,25 +362,25 @@ impl Executor<'_> {
     }
 }
 
-/// Reserves capacity in `argv` for the call with the most arguments. Returns false if the
-/// budget does not allow it.
-#[inline]
-fn reserve_argv<'e>(
-    state: &State,
-    calls: impl Iterator<Item = Call<'e>>,
-    argv: &mut Vec<&'e [u8]>,
-) -> bool {
-    // Only a multipart request can have enough arguments to affect the budget.
-    if state.gateways.partial_bytes() == 0 {
-        return true;
+/// Makes a command that has found no data wait for its keys. In a transaction, it gets its empty
+/// reply instead.
+#[inline(never)]
+fn block(
+    state: &mut State,
+    invocation: Invocation<'_>,
+    argv: &[&[u8]],
+    wait: &Wait,
+) -> Result<CallStatus, AbortReason> {
+    if let (Handler::Block { empty_reply, .. }, false) =
+        (invocation.spec.handler, invocation.is_top_level)
+    {
+        return Ok(CallStatus::Replied(empty_reply.reply()));
     }
-    let count = calls.map(|call| call.arguments().count()).max().unwrap_or(0);
-    let fits = state.budget().try_reserve(count * size_of::<&[u8]>());
-    if fits {
-        argv.clear();
-        argv.reserve_exact(count);
+    if !state.budget().try_reserve(Waiter::bytes_max(argv)) {
+        return Err(AbortReason::OutOfMemory);
     }
-    fits
+    register_waiter(state, invocation, argv, wait);
+    Ok(CallStatus::Blocked)
 }
 
 /// Returns whether a watched key is unchanged since `revision`.
@@ -421,60 +411,4 @@ fn inject_replica_dependent_order(state: &State, outcome: &mut Result<Blocking>)
         let shift = state.local.counters.requests as usize % members.len().max(1);
         members.rotate_left(shift);
     }
-}
-
-/// Runs a command and returns its result. Its changes stay in the undo list until the request
-/// ends.
-#[inline(always)]
-#[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
-pub(super) fn execute(
-    state: &mut State,
-    invocation: Invocation<'_>,
-    argv: &[&[u8]],
-    sandbox: &mut dyn Sandbox,
-    sink: &dyn Sink,
-) -> Result<Result<Blocking>, AbortReason> {
-    let Invocation { principal, spec, db, seed, source, is_top_level } = invocation;
-    let caller = Subscriber { node: source.node, client: source.client };
-    let (mut outcome, now) = (None, state.stamp.now());
-    let skew = is_injected(Canary::ReplicaDependentSeed).then_some(state.local.counters.requests);
-    let seed = seed ^ skew.unwrap_or(0);
-    let completed = sandbox.contain(&mut |engine, monitor| {
-        let mut txn =
-            Txn::new(state, &CALLABLE, db, now, (seed, caller, principal), engine, (monitor, argv));
-        outcome = Some(txn.run_blocking(spec, argv, is_top_level));
-    });
-    if !completed {
-        state.assert_can_roll_back();
-        return Err(AbortReason::Panicked);
-    }
-    state.end_command();
-    if !state.request.feeds.is_empty() {
-        state.request.feeds.attribute(principal.map_or(DEFAULT, |it| it.user));
-    }
-    gather_deliveries(state, sink);
-    Ok(outcome.expect("the sandbox runs the closure exactly once"))
-}
-
-/// Returns the commands of a request.
-pub(super) fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {
-    let (single, several) = match body {
-        RequestBody::Command(call) => (Some(*call), None),
-        RequestBody::Transaction(transaction) => (None, Some(transaction.calls())),
-        RequestBody::Unblock { .. } | RequestBody::Control(_) => (None, None),
-    };
-    single.into_iter().chain(several.into_iter().flatten())
-}
-
-/// Returns `error` if any command of a request is rejected. A transaction is rejected as a whole.
-#[cold]
-pub(super) fn reject_if_any(
-    body: &RequestBody<'_>,
-    error: ReplyError,
-    is_rejected: impl FnMut(Call<'_>) -> bool,
-) -> Option<ReplyError> {
-    let is_transaction = matches!(body, RequestBody::Transaction(_));
-    calls_of(body)
-        .any(is_rejected)
-        .then(|| if is_transaction { error.to_exec_abort() } else { error })
 }

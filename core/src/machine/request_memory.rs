@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::request::calls_of;
+use super::calls::calls_of;
 use crate::base::budget::{ELEMENT_BYTES, REPLY_BYTES};
 use crate::base::xxh3::xxh3_64;
 use crate::commands::{lookup, resolve};

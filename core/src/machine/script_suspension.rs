@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::request::reject_if_any;
+use super::calls::reject_if_any;
 use super::script_reads::{ScriptRead, execute_local_script};
 use super::{Executor, Sink, StateMachine};
 use crate::base::canary::{Canary, is_injected};

@@ -11,7 +11,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::admission::AbortReason;
+use super::handler::AbortReason;
 use super::script_reads::is_logged_read;
 use crate::base::cost::BYTES_PER_INSTRUCTION;
 use crate::base::error::{ReplyError, Result};

@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 pub(super) use moves::begin_repair;
 
 use super::Sink;
+use super::calls::calls_of;
 use super::control::{Control, DefinitionsCopy, Settle, ShardNodes};
-use super::request::calls_of;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::slot_of;

@@ -24,9 +24,9 @@ use crate::base::key_hash::slot_of;
 use crate::base::reply::Reply;
 use crate::commands::resolve;
 use crate::keyspace::Location;
-use crate::machine::blocking::finish_waiter;
 use crate::machine::jobs::return_and_report;
 use crate::machine::reports::{gather_deliveries, is_local_node};
+use crate::machine::waiters::finish_waiter;
 use crate::machine::{Executor, Outcome, Sink};
 use crate::shard::steps::{Discard, MoveFailure, MoveStep, Repair, Stage};
 use crate::shard::{
