@@ -99,6 +99,15 @@ impl StateMachine {
         self.state.local.stats.reset_lookups(LookupCounts::default());
     }
 
+    /// Resets the counters after the replay at startup, which repeats events that an earlier process
+    /// has counted. Only a replay cancels requests, so their count stays.
+    pub fn reset_replayed_statistics(&mut self) {
+        let cancelled_requests = self.state.local.counters.cancelled_requests;
+        self.reset_statistics();
+        self.state.local.counters.cancelled_requests = cancelled_requests;
+        drop(self.state.local.take_evicted_collections());
+    }
+
     /// Sets whether script reports include each call, for MONITOR. Restoring a snapshot resets this
     /// flag.
     pub const fn set_script_monitoring(&mut self, enabled: bool) {

@@ -49,6 +49,10 @@ const REPLY_ERASED: ReplyError = ReplyError::from_static(
     "NOREPLY the ONCE request has already run, but its reply or error was erased by a purge or a \
      change of the user's permissions. Check its result before you repeat it with a higher number",
 );
+const JOB_ACKNOWLEDGED: ReplyError = ReplyError::from_static(
+    "NOREPLY the ONCE request has already popped a job, and that job has been acknowledged. To pop \
+     the next job, use a higher number",
+);
 const TAKEN_OVER: ReplyError = ReplyError::from_static(
     "UNKNOWN another attempt of this ONCE request has taken its place. Repeat the request with the \
      same number to get the reply",
@@ -115,6 +119,7 @@ pub(super) fn check_once(
                 RequestResult::ReplyDiscarded if is_retry => Some(Reply::Error(REPLY_DISCARDED)),
                 RequestResult::ReplyErased if is_injected(Canary::OnceErasedRequestRuns) => None,
                 RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),
+                RequestResult::JobAcknowledged if is_retry => Some(Reply::Error(JOB_ACKNOWLEDGED)),
                 RequestResult::JobPopped(job) if is_retry => {
                     take_over_job(state, &session, &job, source)
                 }
@@ -155,7 +160,7 @@ pub(super) fn check_once(
 }
 
 /// Gives the job that a session has popped to the connection of its retry. Returns the reply of
-/// the pop, or `None` if the job is no longer pending.
+/// the pop, or `None` if the job was taken back or flushed, which has undone the pop.
 fn take_over_job(
     state: &mut State,
     session: &[u8],

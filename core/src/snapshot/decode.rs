@@ -423,6 +423,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             | TableId::IndexCenters
             | TableId::Batches
             | TableId::QueueNames
+            | TableId::JobSessions
             | TableId::SuspendedClients,
             Some(_),
         ) => return Ok(()),

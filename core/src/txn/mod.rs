@@ -54,6 +54,7 @@ use crate::state::notify::{EventClass, notify, notify_new};
 use crate::state::pubsub::{Subscriber, SubscriptionKind, reachable_subscribers, subscribed};
 use crate::state::ready::signal;
 use crate::state::settings::{DATABASES_MAX, Settings};
+use crate::state::tables::batches::outgoing_key_count;
 use crate::types::collection::Collection;
 use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 
@@ -324,6 +325,11 @@ impl<'a> View<'a> {
     /// have not been deleted yet.
     pub fn key_count(&self) -> usize {
         self.state.keyspace.db(self.db).key_count()
+    }
+
+    /// The number of keys of the selected database that are on their way to another shard.
+    pub(crate) fn moving_key_count(&self) -> u64 {
+        outgoing_key_count(self.state, self.db)
     }
 
     /// The statistics of this database, as INFO shows them.

@@ -12,6 +12,7 @@ use crate::state::tables::queue_names::add_queue_name;
 use crate::state::tables::queue_rules::{
     QueueRule, all_queue_rules, delete_queue_rule, put_queue_rule, queue_rule,
 };
+use crate::state::tables::sessions::record_acknowledgement;
 use crate::state::tables::{TableId, delete_row};
 use crate::types::ListEnd;
 use crate::types::value::KeyRole;
@@ -82,7 +83,10 @@ impl Txn<'_> {
     /// Acknowledges the pending job of the calling client. Returns false if it has none.
     pub(crate) fn acknowledge_job(&mut self) -> bool {
         let jobs = jobs_of(self.state, self.caller.node, Some(self.caller.client));
-        jobs.iter().for_each(|job| drop(delete_row(self.state, TableId::PendingJobs, job)));
+        for job in &jobs {
+            delete_row(self.state, TableId::PendingJobs, job);
+            record_acknowledgement(self.state, job);
+        }
         !jobs.is_empty()
     }
 

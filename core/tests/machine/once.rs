@@ -135,6 +135,29 @@ fn a_retried_pop_takes_over_its_pending_job_or_runs_again() {
 }
 
 #[test]
+fn a_pop_is_final_once_its_job_is_acknowledged_and_undone_otherwise() {
+    let ends = [
+        (1, "QUEUE ACK", "-NOREPLY"),
+        (1, "BRPOP q 0", "-NOREPLY"),
+        (2, "FLUSHALL", "-CANCELLED"),
+        (2, "PING", "-CANCELLED"), // the job returns when its client disconnects
+    ];
+    for (client, end, expected) in ends {
+        let mut cluster = TwoGateways::new();
+        cluster.exec(local(9), &[], &["QUEUE SET q", "LPUSH q a b c"]);
+        cluster.send(remote(1).once("s", 1), "BRPOP q 1");
+        assert_eq!(cluster.ask(local(1).once("s", 1), "BRPOP q 1"), "[q a]");
+        cluster.send(local(client), end);
+        cluster.disconnect(local(1));
+        let queue = cluster.query("LRANGE q 0 -1");
+        for line in ["ONCE", "BRPOP q 1"] {
+            assert_eq!(code(&cluster.ask(local(3).once("s", 1), line)), expected, "{end}, {line}");
+        }
+        assert_eq!(cluster.query("LRANGE q 0 -1"), queue, "{end}");
+    }
+}
+
+#[test]
 fn settling_returns_the_reply_or_stops_a_delayed_attempt() {
     let mut cluster = TwoGateways::new();
     cluster.send(remote(1).once("s", 1), "INCR n");

@@ -417,6 +417,26 @@ fn acknowledgement_that_follows_its_slot_spares_another_job() {
 }
 
 #[test]
+fn dbsize_counts_a_batch_on_its_source_and_its_acknowledged_pop_stays_final() {
+    let (mut source, mut target) = shards();
+    for line in ["QUEUE SET b", "LPUSH b one two", "SET {b}other 1", "SET c 1"] {
+        source.query(line);
+    }
+    source.send(local(1).once("s", 1), "BRPOP b 0");
+    assert_eq!(source.ask(local(1), "QUEUE ACK b"), ":1");
+    let frozen = freeze(&mut source);
+    frozen.stage(&mut target);
+    assert_eq!([source.query("DBSIZE"), target.query("DBSIZE")], [":3", ":0"]);
+    frozen.abort(&mut source, MoveFailure::TimedOut);
+    assert_eq!(source.query("DBSIZE"), ":3");
+    frozen.discard(&mut target);
+    frozen.run(&mut source, MoveStep::Finish);
+    assert_eq!(run_plan(&mut source, &mut target), 1);
+    assert_eq!([source.query("DBSIZE"), target.query("DBSIZE")], [":1", ":2"]);
+    assert_eq!(code(&target.ask(local(1).once("s", 1), "ONCE KEY b")), "-NOREPLY");
+}
+
+#[test]
 fn target_refuses_what_it_cannot_serve() {
     let (mut source, mut target) = shards();
     source.query("SETRANGE b 300000 x");

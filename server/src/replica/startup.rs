@@ -27,6 +27,8 @@ pub(crate) struct Startup {
     is_configured: bool,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
+    /// Whether the statistics of the replayed log have been dropped.
+    has_reset_statistics: bool,
     /// Whether this node has proposed to make its group a shard.
     has_proposed_shard: bool,
     /// Whether it has logged that the group has data, and so is not a shard yet.
@@ -66,6 +68,9 @@ impl Startup {
             return false;
         }
         replica.observer.serving();
+        if !std::mem::replace(&mut self.has_reset_statistics, true) {
+            replica.machine.reset_replayed_statistics();
+        }
         if matches!(self.shared_changes, SharedChanges::Due(_) | SharedChanges::Sent)
             || !self.is_in_configured_shard(replica, front)
         {

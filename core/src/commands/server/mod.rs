@@ -83,7 +83,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
 };
 
 fn dbsize<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(view.key_count() as i64))
+    Ok(Reply::Int((view.key_count() as u64 + view.moving_key_count()) as i64))
 }
 
 fn flushall(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {

@@ -37,6 +37,7 @@ const STEP_WORK_MAX: u64 = EXCESS_MAX / 2;
 /// The second byte of a row's key. A part's key ends with its offset.
 const PART: u8 = b'p';
 const RESERVATION: u8 = b'r';
+const KEY_COUNT: u8 = b'c';
 
 type Result<T> = core::result::Result<T, MoveFailure>;
 
@@ -72,6 +73,18 @@ pub(crate) fn put_batch(state: &mut State, side: Side, bytes: Vec<u8>, memory_by
     let reservation = FieldWriter::default().number(reserved).finish();
     put_row(state, TableId::Batches, &[side as u8, RESERVATION], NEVER, reservation);
     put_part(state, side, 0, bytes);
+}
+
+/// Returns the key of the row that counts the keys of a database in the outgoing batch.
+const fn key_count_row(db: usize) -> [u8; 4] {
+    let [high, low] = (db as u16).to_be_bytes();
+    [Side::Outgoing as u8, KEY_COUNT, high, low]
+}
+
+/// Returns how many keys of a database are in the outgoing batch.
+pub(crate) fn outgoing_key_count(state: &Replicated, db: usize) -> u64 {
+    let row = state.tables.get(TableId::Batches).get(&key_count_row(db));
+    row.and_then(|row| FieldReader::new(&row.value).number()).unwrap_or(0)
 }
 
 /// Deletes what is stored of a batch.
@@ -118,6 +131,7 @@ pub(crate) fn take_slots(state: &mut State, slots: &Range<u16>) -> Result<(Vec<u
     fields.bytes(&take_feeds(state, slots));
     for db in used_databases(state) {
         state.work().scan_slots(slots.len());
+        let earlier = count;
         for slot in slots.clone() {
             let keys = state.keyspace.items(db, slot).len();
             for position in (0..keys).rev() {
@@ -128,6 +142,10 @@ pub(crate) fn take_slots(state: &mut State, slots: &Range<u16>) -> Result<(Vec<u
                 check_work(state, start)?;
                 count += 1;
             }
+        }
+        if count > earlier {
+            let value = FieldWriter::default().number(count - earlier).finish();
+            put_row(state, TableId::Batches, &key_count_row(db), NEVER, value);
         }
     }
     Ok((fields.finish(), count))

@@ -60,6 +60,11 @@ fn row_key(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
 }
 
+/// Returns the job's key in [`TableId::JobSessions`]. Unlike `row_key`, it does not depend on the owner.
+pub(super) fn job_id(row_key: &[u8]) -> &[u8] {
+    row_key.last_chunk::<8>().map_or(row_key, |id| id)
+}
+
 /// Sorts the row keys of jobs from newest to oldest. Returning the jobs in this order restores the
 /// order that they had in their queue.
 pub(crate) fn sort_for_return(row_keys: &mut [Arc<[u8]>]) {
@@ -200,6 +205,7 @@ pub(in crate::state) fn drop_jobs(state: &mut State, db: Option<usize>) {
     let jobs = pending_jobs(state).filter(|job| db.is_none_or(|db| db == job.db));
     for key in jobs.map(|job| job.row_key()).collect::<Vec<_>>() {
         delete_row(state, TableId::PendingJobs, &key);
+        delete_row(state, TableId::JobSessions, job_id(&key));
     }
 }
 
@@ -209,6 +215,7 @@ pub(in crate::state) fn drop_jobs(state: &mut State, db: Option<usize>) {
 /// returned.
 pub(crate) fn return_job(state: &mut State, row_key: &[u8]) -> Option<JobDestination> {
     let row = delete_row(state, TableId::PendingJobs, row_key)?;
+    delete_row(state, TableId::JobSessions, job_id(row_key));
     let job = PendingJob::decode(&row)?;
     state.charge_due_item(bytes_to_return(&row));
     let rule = queue_rule(state, job.db, job.key);

@@ -65,10 +65,12 @@ pub(crate) enum TableId {
     Batches,
     /// The names of the keys from which workers take jobs.
     QueueNames,
+    /// The `ONCE` session that has popped each pending job, if there is one.
+    JobSessions,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -83,6 +85,7 @@ impl TableId {
         Self::Shards,
         Self::Batches,
         Self::QueueNames,
+        Self::JobSessions,
     ];
 }
 

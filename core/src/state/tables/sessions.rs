@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::codec::{FieldReader, FieldWriter};
-use super::jobs::{jobs_of, pending_job};
+use super::jobs::{job_id, jobs_of, pending_job};
 use super::{ROW_BYTES, Row, TableId, deadline_after, delete_row, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
@@ -44,9 +44,11 @@ pub(crate) enum RequestResult<'a> {
     ReplyDiscarded,
     /// The request ran, but its reply was purged or its user has lost a permission.
     ReplyErased,
-    /// The request was a pop, and made its element the pending job with this row key. Once that job
-    /// is no longer pending, the request may run again.
+    /// The request was a pop, and made its element the pending job with this row key. If that job
+    /// is taken back or flushed, the request may run again.
     JobPopped(Vec<u8>),
+    /// The request was a pop, and its job has been acknowledged.
+    JobAcknowledged,
     /// The request is blocked, as the waiter with this number.
     Blocked(u64),
     /// The request was blocked, and lost its client before it had any effect. It may run again.
@@ -111,6 +113,7 @@ fn decode_request(value: &[u8]) -> Option<LastRequest<'_>> {
         3 => RequestResult::Interrupted,
         5 => RequestResult::JobPopped(fields.bytes()?.to_vec()),
         6 => RequestResult::ReplyErased,
+        7 => RequestResult::JobAcknowledged,
         _ => RequestResult::Cancelled,
     };
     Some(LastRequest { number, fingerprint, result, slot })
@@ -180,6 +183,10 @@ fn put_session(state: &mut State, session: &[u8], request: &LastRequest<'_>, mut
             put_row(state, table, &key, NEVER, session.to_vec());
             None
         }
+        RequestResult::JobPopped(job) => {
+            put_row(state, TableId::JobSessions, job_id(job), NEVER, session.to_vec());
+            None
+        }
         _ => None,
     };
     let mut value = encode_request(request, shortened.as_ref().unwrap_or(&request.result));
@@ -200,6 +207,7 @@ fn encode_request(request: &LastRequest<'_>, result: &RequestResult<'_>) -> Vec<
         RequestResult::Cancelled => fields.number(slot | 4),
         RequestResult::JobPopped(job) => fields.number(slot | 5).bytes(job),
         RequestResult::ReplyErased => fields.number(slot | 6),
+        RequestResult::JobAcknowledged => fields.number(slot | 7),
     }
     .finish()
 }
@@ -295,8 +303,10 @@ fn erase_reply(state: &mut State, session: &[u8], deadline: u64, includes_job: b
     else {
         return;
     };
-    if matches!(result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
-        || includes_job && matches!(result, RequestResult::JobPopped(_))
+    if matches!(
+        result,
+        RequestResult::Replied(_) | RequestResult::ReplyDiscarded | RequestResult::JobAcknowledged
+    ) || includes_job && matches!(result, RequestResult::JobPopped(_))
     {
         let fingerprint = fingerprint & ERASED_FINGERPRINT_MASK;
         let erased = LastRequest { number, fingerprint, result: RequestResult::ReplyErased, slot };
@@ -319,5 +329,17 @@ pub(crate) fn record_waiter_result<'a>(
     if let Some(LastRequest { number, fingerprint, slot, .. }) = last {
         let result = result(state);
         record_request(state, &row.value, &LastRequest { number, fingerprint, result, slot });
+    }
+}
+
+/// Records in the session that has popped a job, if there is one, that the pop is now final.
+pub(crate) fn record_acknowledgement(state: &mut State, job: &[u8]) {
+    let Some(link) = delete_row(state, TableId::JobSessions, job_id(job)) else { return };
+    let Some(row) = state.tables.get(TableId::Sessions).get(&link.value).cloned() else { return };
+    if let Some(last) = decode_request(&row.value)
+        && matches!(&last.result, RequestResult::JobPopped(popped) if popped == job)
+    {
+        let request = LastRequest { result: RequestResult::JobAcknowledged, ..last };
+        put_session(state, &link.value, &request, row.deadline);
     }
 }

@@ -41,6 +41,7 @@ fn eviction_keeps_locks_and_queues() {
     node.kill();
     node.restart();
     let mut client = node.client();
+    assert_eq!(info_number(&node, "evicted_keys"), 0, "the replay does not count");
     set_all(&mut client, 10_000..14_000);
     assert_eq!(query(&mut client, "GET lock:job"), "token");
     assert_eq!(query(&mut client, "LLEN queue"), "1");
