@@ -58,7 +58,7 @@ fn layout_gives_each_slot_to_one_shard_and_is_assigned_once() {
         "a c1 0 9 - b c1 10 16383 -",
         "a c1 0 9 - b 2 10 9 - c 3 10 16383 -",
         "a c1 0 65535 -",
-        "a c1 0 16383",
+        "a c1 0 16383 - b",
     ] {
         let reply = cluster.query(&format!("CLUSTER ASSIGN {layout}"));
         assert!(reply.starts_with("-ERR the layout is invalid"), "{layout}: {reply}");

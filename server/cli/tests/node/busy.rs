@@ -360,14 +360,19 @@ fn a_client_that_is_still_sending_gets_the_error() {
 #[test]
 fn a_closed_connection_leaves_no_suspension_behind() {
     let dir = TempDir::new();
-    let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
-    let mut open = node.client();
-    check(&mut open, &[(&format!("EVAL '{ENDLESS}' 0"), STOPPED)]);
+    let mut node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
+    let (mut open, mut writer) = (node.client(), node.client());
     node.client().send(&["EVAL", ENDLESS, "0"]).expect("send request");
-    wait_for("the end of both connections is logged", || {
-        let mut inspect = steadfast(&["inspect", "log", "--from", "1"]);
-        let output = inspect.arg(dir.path()).output().expect("run steadfast");
-        let log = String::from_utf8_lossy(&output.stdout).into_owned();
-        (log.matches("unblock client").count() == 2).then_some(())
+    check(&mut open, &[(&format!("EVAL '{ENDLESS}' 0"), STOPPED)]);
+    wait_for("the node has closed both connections", || {
+        query(&mut writer, "INFO clients").contains("connected_clients:1\r").then_some(())
     });
+    // The node proposes a departure before it has answered the second of two writes.
+    for count in ["1", "2", "3"] {
+        check(&mut writer, &[("INCR n", count)]);
+    }
+    node.kill();
+    let mut inspect = steadfast(&["inspect", "log", "--from", "1"]);
+    let log = inspect.arg(dir.path()).output().expect("run steadfast").stdout;
+    assert_eq!(String::from_utf8_lossy(&log).matches("unblock client").count(), 2);
 }
