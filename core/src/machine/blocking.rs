@@ -124,19 +124,14 @@ impl Executor<'_> {
             Err(error) if needs_acl_check => Err(error),
             _ => self
                 .atomically(None, |executor| {
-                    let start = executor.state.work().mark();
-                    let outcome = run_handler(
-                        executor.state,
-                        invocation,
-                        &argv,
-                        executor.sandbox,
-                        executor.sink,
-                    );
+                    let Executor { state, sandbox, sink, .. } = executor;
+                    let start = state.work().mark();
+                    let outcome = run_handler(state, invocation, &argv, *sandbox, *sink);
                     if let Ok(Ok(Blocking::Done(reply))) = &outcome {
-                        executor.state.work().write(reply.bytes());
+                        state.work().write(reply.bytes());
                     }
                     // Only the last attempt is the same on all replicas.
-                    *instructions = before + executor.state.work().instructions_since(start);
+                    *instructions = before + state.work().instructions_since(start);
                     outcome
                 })
                 .unwrap_or_else(|rejection| Err(rejection.into_error())),

@@ -23,8 +23,8 @@ pub(super) enum AbortReason {
     NotServed(u16),
 }
 
-/// Runs the handler of a command and returns its result. Its changes stay in the undo list until the request
-/// ends.
+/// Runs the handler of a command and returns its result. Its changes stay in the undo list
+/// until the request ends.
 #[inline(always)]
 #[allow(clippy::inline_always)] // runs on every write, and its arguments and result are large
 pub(super) fn run_handler(

@@ -1,7 +1,8 @@
 //! Works out how much room the leader must make for this node's large requests and replies.
 //!
 //! A large request needs room twice: for the buffers that receive it, and to run on all replicas. The
-//! node logs the amount with `Control::MakeRoom`, and the leader's ordinary eviction keeps that much free.
+//! node logs the amount with `Control::MakeRoom`, and the leader's ordinary eviction keeps that
+//! much free.
 //! Meanwhile the request waits, first in its socket and then at the head of the proposal queue.
 
 use steadfast_core::base::canary::{Canary, is_injected};
@@ -61,7 +62,8 @@ impl<'a> Room<'a> {
         }
     }
 
-    /// Returns the argument of the next `Control::MakeRoom`, if the node needs more room than it has asked for,
+    /// Returns the argument of the next `Control::MakeRoom`, if the node needs more room than it
+    /// has asked for,
     /// or much less. `request` is the room of the next waiting request.
     pub(super) fn change(&self, budget: &Budget, request: u64) -> Option<u64> {
         let (own, bytes) = (self.own, self.needed(budget, request));

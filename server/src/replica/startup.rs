@@ -123,7 +123,8 @@ impl Startup {
         false
     }
 
-    /// Takes the [`Control::Configure`] request that must be sent to the configuration shard, if there is one.
+    /// Takes the [`Control::Configure`] request that must be sent to the configuration shard, if
+    /// there is one.
     /// Startup continues after [`Self::finish_shared_changes`].
     pub(crate) fn take_shared_changes(&mut self) -> Option<StartConfig> {
         let SharedChanges::Due(config) = &mut self.shared_changes else { return None };
