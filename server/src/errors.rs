@@ -10,16 +10,6 @@ use std::io;
 use steadfast_core::base::error::ReplyError;
 use steadfast_replication::driver::OpenError;
 
-/// The codes of the errors that Steadfast itself returns.
-const CODES: &str = "BUSY BUSYGROUP BUSYKEY CANCELLED DENIED ERR EXECABORT FENCED \
-    INVALIDOBJ LOADING NOAUTH NOGROUP NOPERM NOPROTO NOQUORUM NOREPLICAS NOREPLY NOSCRIPT NOTBUSY \
-    OOM TRYAGAIN UNBLOCKED UNKILLABLE UNKNOWN WRONGPASS WRONGTYPE";
-
-/// Returns whether Steadfast itself uses an error code. Any other code may be text from a client.
-pub(crate) fn is_builtin_code(code: &str) -> bool {
-    CODES.split(' ').any(|builtin| builtin == code)
-}
-
 /// An error that prevented a node from starting or forced it to stop. The message states what
 /// failed, which data is safe, and what to do.
 #[derive(Debug, thiserror::Error)]

@@ -11,6 +11,88 @@ pub struct ReplyError(Cow<'static, [u8]>);
 /// The result type of command handlers.
 pub type Result<T, E = ReplyError> = core::result::Result<T, E>;
 
+macro_rules! codes {
+    ($($(#[$doc:meta])* $name:ident = $word:literal;)*) => {
+        /// The error codes that Steadfast returns (docs/errors.md). Code that reacts to an error
+        /// compares these, and never the message. A script can return an error with any code.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Code { $($(#[$doc])* $name,)* }
+
+        impl Code {
+            /// Returns the code that is the first word of `text`, unless Steadfast has no such code.
+            pub fn of(text: &[u8]) -> Option<Self> {
+                match text.split(|byte| *byte == b' ').next()? {
+                    $($word => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    /// A script is running, so the command was not applied.
+    Busy = b"BUSY";
+    /// The consumer group already exists.
+    BusyGroup = b"BUSYGROUP";
+    /// The target key of RESTORE exists.
+    BusyKey = b"BUSYKEY";
+    /// The ONCE request was cancelled.
+    Cancelled = b"CANCELLED";
+    /// A shard that the command needs is not serving.
+    ClusterDown = b"CLUSTERDOWN";
+    /// The keys are in different slots.
+    CrossSlot = b"CROSSSLOT";
+    /// Protected mode rejected a remote client.
+    Denied = b"DENIED";
+    /// An error that has no code of its own.
+    Generic = b"ERR";
+    /// The transaction was discarded.
+    ExecAbort = b"EXECABORT";
+    /// The fencing token is stale.
+    Fenced = b"FENCED";
+    /// A HyperLogLog value is corrupted.
+    InvalidObject = b"INVALIDOBJ";
+    /// The node is not serving, so the command was not applied.
+    Loading = b"LOADING";
+    /// Another shard owns the key.
+    Moved = b"MOVED";
+    /// The client has not authenticated.
+    NoAuth = b"NOAUTH";
+    /// The stream or the consumer group does not exist.
+    NoGroup = b"NOGROUP";
+    /// Another client has ended the restore or import.
+    NoLoad = b"NOLOAD";
+    /// ACL rules deny the command, a key or a channel.
+    NoPermission = b"NOPERM";
+    /// HELLO requested an unsupported protocol version.
+    NoProtocol = b"NOPROTO";
+    /// SENTINEL CKQUORUM found no leader or no majority.
+    NoQuorum = b"NOQUORUM";
+    /// Too few nodes are available for `min-replicas-to-write`.
+    NoReplicas = b"NOREPLICAS";
+    /// The ONCE request was applied, but its reply is no longer stored.
+    NoReply = b"NOREPLY";
+    /// The script is not cached.
+    NoScript = b"NOSCRIPT";
+    /// No script is running.
+    NotBusy = b"NOTBUSY";
+    /// The data or the node has too little free memory.
+    OutOfMemory = b"OOM";
+    /// The command was not applied, and may succeed later.
+    TryAgain = b"TRYAGAIN";
+    /// CLIENT UNBLOCK ended a blocking command.
+    Unblocked = b"UNBLOCKED";
+    /// The running script is in the log, and cannot be killed.
+    Unkillable = b"UNKILLABLE";
+    /// The command may or may not have been applied.
+    Unknown = b"UNKNOWN";
+    /// The credentials are wrong, or the user is disabled.
+    WrongPassword = b"WRONGPASS";
+    /// The key holds a value of a different type.
+    WrongType = b"WRONGTYPE";
+}
+
 macro_rules! texts {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)*) => {
         impl ReplyError { $($(#[$doc])* pub const $name: Self = Self::from_static($text);)* }
@@ -68,5 +150,25 @@ impl ReplyError {
     /// Returns the full text, including the error code.
     pub fn text(&self) -> &[u8] {
         &self.0
+    }
+
+    /// Returns the error code, unless the first word is not one of Steadfast's codes.
+    pub fn code(&self) -> Option<Code> {
+        Code::of(self.text())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_is_whole_first_word() {
+        assert_eq!(ReplyError::OUT_OF_MEMORY.code(), Some(Code::OutOfMemory));
+        assert_eq!(ReplyError::UNKNOWN_INDEX.code(), None);
+        assert_eq!(Code::of(b"BUSY"), Some(Code::Busy));
+        assert_eq!(Code::of(b"BUSYKEY Target key name already exists."), Some(Code::BusyKey));
+        assert_eq!(Code::of(b"BUSYBODY here"), None);
+        assert_eq!(Code::of(b""), None);
     }
 }

@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::script::report::CallCount;
-
-use crate::errors::is_builtin_code;
 
 /// The histogram's upper bound in nanoseconds, and its significant digits. Both match Redis, so
 /// that the reported percentiles match too.
@@ -183,7 +181,7 @@ impl CommandStatsTable {
         let word = word.filter(|word| word.len() <= CODE_BYTES_MAX).unwrap_or(b"ERR");
         let code = String::from_utf8_lossy(word).replace(['#', ':'], "_");
         let code = match &*code {
-            code if is_builtin_code(code) => code,
+            code if Code::of(code.as_bytes()).is_some() => code,
             _ if word == text => "ERR",
             code if self.errors.len() < ERRORS_MAX || self.errors.contains_key(code) => code,
             _ => OTHER_ERRORS,

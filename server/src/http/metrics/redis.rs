@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use steadfast_core::base::error::Code;
+
 use super::exposition::MetricFamilies;
 use super::exposition::MetricType::{self, Counter, Gauge};
-use crate::errors::is_builtin_code;
 use crate::info::{InfoField, InfoValue};
 
 /// `(INFO field, metric name, metric type, scale)`. The field's value is multiplied by `scale` to
@@ -266,7 +267,8 @@ fn add_errors(families: &mut MetricFamilies, fields: &BTreeMap<&str, &InfoValue>
         if let Some(code) = field.strip_prefix("errorstat_")
             && let Some(count) = part_number(value, "count")
         {
-            *counts.entry(if is_builtin_code(code) { code } else { "ERR" }).or_default() += count;
+            let code = if Code::of(code.as_bytes()).is_some() { code } else { "ERR" };
+            *counts.entry(code).or_default() += count;
         }
     }
     let help = "Value of count in the INFO fields errorstat_*";
