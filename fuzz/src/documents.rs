@@ -5,7 +5,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::control::{Capacity, Control};
-use steadfast_core::machine::{ReadOutcome, StateMachine};
+use steadfast_core::machine::{ReadContext, ReadOutcome, StateMachine};
 use steadfast_server::replica::sandbox::LuaSandbox;
 
 use crate::NullSink;
@@ -34,7 +34,6 @@ impl Fixture {
             (Capacity { bytes: MEMORY_BYTES, ..Capacity::default() }, Vec::new());
         Control::SetCapacity(capacity).push(&mut batch, 1, UnixMillis(u64::MAX));
         fixture.propose(&batch);
-        fixture.machine.limit_reads(16 << 20);
         fixture.write(&DEFINITION.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         fixture.write(&[b"JSON.SET", b"d", b"$", DOCUMENT]);
         fixture
@@ -61,7 +60,8 @@ impl Fixture {
     }
 
     fn read(&self, argv: &[&[u8]]) -> Reply<'static> {
-        let ReadOutcome::Reply(reply) = self.machine.read(0, argv, NOW, 0) else {
+        let context = ReadContext { bytes_max: 16 << 20, ..ReadContext::unrestricted(0, NOW, 0) };
+        let ReadOutcome::Reply(reply) = self.machine.read_as(&context, argv) else {
             panic!("nothing expires")
         };
         reply.into_owned()

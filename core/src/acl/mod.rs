@@ -29,7 +29,6 @@ pub use user::{PasswordHash, RuleError, User, hash_password, hex};
 
 use crate::base::bytes::{put_prefixed, read_array, read_prefixed};
 use crate::base::xxh3::xxh3_128;
-use crate::entry::Principal;
 use crate::spec::local_commands::CommandNames;
 
 /// The user that a connection runs as until it authenticates as another user.
@@ -111,18 +110,6 @@ impl Users {
     /// Returns the reason for a denial. A user that has been deleted may run no command.
     pub fn check(&self, name: &[u8], request: &AclRequest<'_>) -> Result<(), DenialReason> {
         self.get(name).ok_or(DenialReason::Command)?.check(request)
-    }
-
-    /// Returns a copy of a user's name that lives as long as `self`. The name of a deleted user
-    /// becomes the empty name, which no user has.
-    #[inline]
-    pub fn stored_name(&self, name: &[u8]) -> &[u8] {
-        const INTERNAL: &[u8] = Principal::INTERNAL.user;
-        match name {
-            DEFAULT => DEFAULT,
-            INTERNAL => INTERNAL,
-            _ => self.all.get_key_value(name).map_or(b"", |(stored, _)| stored),
-        }
     }
 
     /// Returns the `default` user.

@@ -67,6 +67,7 @@ impl Executor<'_> {
                             principal: None,
                             password: None,
                             once: None,
+                            no_touch: false,
                             client: entry::INTERNAL_CLIENT,
                             latest: self.state.stamp.time,
                             body,
@@ -149,6 +150,7 @@ impl Executor<'_> {
                     skip_request(self.state, request);
                     continue;
                 }
+                self.state.local.lru.set_no_touch(request.no_touch);
                 let handled = self.apply_request(request, context, &mut argv);
                 let handled = Some(handled).filter(|_| is_local);
                 self.report_outcome((proposal.sequence, position), request, handled);

@@ -57,11 +57,6 @@ impl StateMachine {
         self.state.local.take_evicted_collections()
     }
 
-    /// Sets whether subsequent reads leave LRU and LFU data unchanged (CLIENT NO-TOUCH).
-    pub fn set_no_touch(&self, no_touch: bool) {
-        self.state.local.lru.set_no_touch(no_touch);
-    }
-
     /// Sets whether local reads are recorded for reporting. This is needed when another node
     /// chooses the keys to evict.
     pub fn set_read_reporting(&mut self, enabled: bool) {

@@ -38,8 +38,6 @@ pub(super) struct LocalMemory {
     stored_min: u64,
     /// The part of `total_max` that the node's clients currently use.
     client_bytes: u64,
-    /// Bytes that a read may allocate on this node.
-    read_bytes_max: Cell<u64>,
     /// The budget's total at the start of the last request or read.
     charged_from: Cell<u64>,
     /// The highest charge that a retry or a served waiter has replaced in the budget.
@@ -56,7 +54,6 @@ impl LocalMemory {
             total_max: u64::MAX,
             stored_min: 0,
             client_bytes: 0,
-            read_bytes_max: Cell::new(u64::MAX),
             charged_from: Cell::new(0),
             earlier_charge: 0,
             snapshot_encoder: None,
@@ -66,8 +63,8 @@ impl LocalMemory {
 
     /// Starts the budget of a read outside the log.
     #[inline]
-    pub(super) fn begin_read(&self, budget: &Budget) {
-        budget.start(0, self.read_bytes_max.get());
+    pub(super) fn begin_read(&self, budget: &Budget, bytes_max: u64) {
+        budget.start(0, bytes_max);
         self.charged_from.set(0);
     }
 
@@ -182,31 +179,30 @@ impl LocalMemory {
             self.client_bytes = if remaining < client_bytes { remaining } else { 0 };
         }
     }
+}
 
-    /// Runs a read that is part of a request. The read runs only on the client's node, so it is
-    /// charged to that node's read budget. `earlier` is the number of bytes still held by earlier
-    /// reads in the same transaction.
-    ///
-    /// # Errors
-    /// The read exceeded its budget.
-    pub(super) fn within_read_budget<T>(
-        &self,
-        state: &mut State,
-        earlier: u64,
-        read: impl FnOnce(&mut State) -> Result<T>,
-    ) -> Result<T> {
-        let (request, held) = (Budget::clone(state.budget()), state.held_bytes());
-        state.budget().start(held, held.saturating_add(self.read_bytes_max.get()));
-        state.budget().try_reserve(earlier as usize);
-        let outcome = read(state);
-        let is_exceeded = state.budget().is_exceeded();
-        if is_exceeded {
-            // A transaction pays for a read by the size of its reply, but this reply is discarded.
-            state.work().write(state.budget().peak().saturating_sub(held + earlier) as usize);
-        }
-        state.budget().resume(&request);
-        if is_exceeded { Err(READ_TOO_LARGE) } else { outcome }
+/// Runs a read that may allocate `bytes_max` bytes, and keeps the budget of the running request
+/// unchanged. `earlier` is the number of bytes still held by earlier reads in the same transaction.
+///
+/// # Errors
+/// The read exceeded its budget.
+pub(super) fn within_read_budget<T>(
+    state: &mut State,
+    bytes_max: u64,
+    earlier: u64,
+    read: impl FnOnce(&mut State) -> Result<T>,
+) -> Result<T> {
+    let (request, held) = (Budget::clone(state.budget()), state.held_bytes());
+    state.budget().start(held, held.saturating_add(bytes_max));
+    state.budget().try_reserve(earlier as usize);
+    let outcome = read(state);
+    let is_exceeded = state.budget().is_exceeded();
+    if is_exceeded {
+        // A transaction pays for a read by the size of its reply, but this reply is discarded.
+        state.work().write(state.budget().peak().saturating_sub(held + earlier) as usize);
     }
+    state.budget().resume(&request);
+    if is_exceeded { Err(READ_TOO_LARGE) } else { outcome }
 }
 
 impl StateMachine {
@@ -221,13 +217,6 @@ impl StateMachine {
     /// currently use. If a request needs that memory, [`Sink::recall_memory`] is called first.
     pub const fn set_client_memory(&mut self, bytes: u64) {
         self.memory.client_bytes = bytes;
-    }
-
-    /// Sets how many bytes a read may allocate on this node for its reply and temporary tables. A
-    /// read that needs more fails with an `OOM` error. The limit is not replicated and does not
-    /// survive a restore. It does not apply to scripts that run on all replicas.
-    pub fn limit_reads(&self, bytes: u64) {
-        self.memory.read_bytes_max.set(bytes);
     }
 
     /// Returns the number of snapshots abandoned to free memory since the last completed snapshot.

@@ -51,7 +51,7 @@ pub use crate::search::parts::covers_all_slots;
 pub use crate::types::value::TypeName;
 pub use admission::only_deletes;
 pub use key_usage::ScannedKey;
-pub use reads::SearchOutcome;
+pub use reads::{ReadContext, SearchOutcome};
 pub use reports::ExecutedCommand;
 pub use request_memory::{RequestMemory, may_fit, request_bytes_min};
 
@@ -116,6 +116,11 @@ pub trait Sink {
     /// bytes. Returns how many bytes clients still use (see [`StateMachine::set_client_memory`]).
     fn recall_memory(&mut self, _bytes: u64) -> u64 {
         0
+    }
+    /// Returns how many bytes a local client's logged read may allocate, as in
+    /// [`ReadContext::bytes_max`]. The limit does not apply to scripts that run on all replicas.
+    fn read_bytes_max(&self) -> u64 {
+        u64::MAX
     }
     /// Called when a local client's request blocks. Its outcome arrives later through
     /// [`Self::served`].

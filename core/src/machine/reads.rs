@@ -18,6 +18,42 @@ use crate::txn::{NoOpHandler, ReadHandler, View, temporary_bytes};
 /// and is not charged for them.
 const UNCHARGED_ARGUMENTS_MAX: usize = 2;
 
+/// Everything besides the command and the state that a read depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadContext<'a> {
+    /// The ACL user. A search finds only the keys that this user may read.
+    pub user: &'a [u8],
+    /// The selected database.
+    pub db: usize,
+    /// The node's estimate of log time.
+    pub clock: UnixMillis,
+    /// The seed for random choices.
+    pub seed: u64,
+    /// The bytes that the read may allocate for its reply and temporary tables. A read that needs
+    /// more fails with an `OOM` error.
+    pub bytes_max: u64,
+    /// Whether the read leaves the LRU and LFU data of its keys unchanged (`CLIENT NO-TOUCH`).
+    pub no_touch: bool,
+    /// Whether the client caches the reply (`CLIENT TRACKING`). A script then reports its keys.
+    pub is_tracked: bool,
+}
+
+impl<'a> ReadContext<'a> {
+    /// Returns the context of a read that has all permissions and no memory limit.
+    #[inline]
+    pub const fn unrestricted(db: usize, clock: UnixMillis, seed: u64) -> Self {
+        let (user, bytes_max) = (Principal::INTERNAL.user, u64::MAX);
+        Self { user, db, clock, seed, bytes_max, no_touch: false, is_tracked: false }
+    }
+
+    /// Starts the read, and returns what its handler sees.
+    #[inline]
+    pub(super) fn begin(&self, state: &'a State) -> View<'a> {
+        state.local.lru.set_no_touch(self.no_touch);
+        read_view(state, self.db, self.clock, self.seed).with_user(self.user)
+    }
+}
+
 /// The result of one step of a search.
 #[derive(Debug)]
 pub enum SearchOutcome {
@@ -38,21 +74,16 @@ impl StateMachine {
         self.state.keyspace.prefetch(PrefetchIntent::Read, keys);
     }
 
-    /// Serves a read-only command with all permissions. `clock` is the node's estimate of log time.
+    /// Like [`Self::read_as`], with [`ReadContext::unrestricted`].
+    #[inline]
     pub fn read(&self, db: usize, argv: &[&[u8]], clock: UnixMillis, seed: u64) -> ReadOutcome<'_> {
-        self.read_as(Principal::INTERNAL.user, db, argv, clock, seed)
+        self.read_as(&ReadContext::unrestricted(db, clock, seed), argv)
     }
 
-    /// Like [`Self::read`], for the client of an ACL user. The caller must have checked that the
-    /// user may run the command. A search finds only the keys that the user may read.
-    pub fn read_as<'a>(
-        &'a self,
-        user: &'a [u8],
-        db: usize,
-        argv: &[&[u8]],
-        clock: UnixMillis,
-        seed: u64,
-    ) -> ReadOutcome<'a> {
+    /// Looks up a read-only command and serves it. The caller must have checked that the user may
+    /// run the command.
+    #[inline]
+    pub fn read_as<'a>(&'a self, context: &ReadContext<'a>, argv: &[&[u8]]) -> ReadOutcome<'a> {
         let reader = match resolve(argv) {
             Ok(spec) => spec.handler.reader(argv),
             Err(error) => return ReadOutcome::Reply(Reply::Error(error)),
@@ -61,7 +92,7 @@ impl StateMachine {
             let text = "ERR internal error: a write was sent to a reader";
             return ReadOutcome::Reply(Reply::Error(ReplyError::from_static(text)));
         };
-        self.read_with(read, user, db, argv, clock, seed)
+        self.read_with(context, read, argv)
     }
 
     /// Like [`Self::read_as`], for a command that is already resolved. `argv` must satisfy the
@@ -69,17 +100,14 @@ impl StateMachine {
     #[inline]
     pub fn read_with<'a>(
         &'a self,
+        context: &ReadContext<'a>,
         handler: ReadHandler,
-        user: &'a [u8],
-        db: usize,
         argv: &[&[u8]],
-        clock: UnixMillis,
-        seed: u64,
     ) -> ReadOutcome<'a> {
         let lookups = self.stats().lookups();
-        let view = read_view(&self.state, db, clock, seed).with_user(user);
+        let view = context.begin(&self.state);
         let budget = view.budget();
-        self.memory.begin_read(budget);
+        self.memory.begin_read(budget, context.bytes_max);
         if argv.len() > UNCHARGED_ARGUMENTS_MAX && !budget.try_reserve(temporary_bytes(argv)) {
             return ReadOutcome::Reply(Reply::Error(READ_TOO_LARGE));
         }
@@ -97,21 +125,20 @@ impl StateMachine {
         }
     }
 
-    /// Runs one step of a command that has the flag `ALL_SHARDS`, for the client of an ACL user. Entries
-    /// may be applied between two steps. The results equal those of [`Self::read_as`] at the time of
-    /// one of the steps, usually the first. All steps must get the same command and `clock`, and
-    /// `argv` must satisfy the command's arity.
+    /// Runs one step of a command that has the flag `ALL_SHARDS`. Entries may be applied between two
+    /// steps. The results equal those of [`Self::read_as`] at the time of one of the steps, usually
+    /// the first. All steps must get the same command, user and clock, and `argv` must satisfy the
+    /// command's arity.
     pub fn step_search(
         &self,
         search: &mut SteppedSearch,
-        (user, argv): (&[u8], &[&[u8]]),
-        clock: UnixMillis,
-        seed: u64,
+        context: &ReadContext<'_>,
+        argv: &[&[u8]],
         limits: StepLimits,
     ) -> SearchOutcome {
-        let view =
-            read_view(&self.state, 0, clock.max(self.state.stamp.time), seed).with_user(user);
-        self.memory.begin_read(view.budget());
+        let clock = context.clock.max(self.state.stamp.time);
+        let view = ReadContext { db: 0, clock, ..*context }.begin(&self.state);
+        self.memory.begin_read(view.budget(), context.bytes_max);
         let outcome = search.step(&view, argv, limits);
         match (self.state.local.overdue(), outcome) {
             _ if view.budget().is_exceeded() => SearchOutcome::Failed(READ_TOO_LARGE),
@@ -143,27 +170,26 @@ impl StateMachine {
     }
 
     /// Returns the reply to a write if it is a no-op in the applied state, or `None` if it must go
-    /// through the log. `clock` is the node's estimate of log time. Also returns `None` if a key
-    /// has expired according to `clock` but not yet in log time.
+    /// through the log. Also returns `None` if a key has expired according to the context's clock,
+    /// but not yet in log time.
     ///
     /// Examples are trying to acquire a lock that is already held, and popping from an empty queue.
     /// The tests in `tests/machine` check that each reply matches what the log would have produced.
     pub fn no_op_reply(
         &self,
+        context: &ReadContext<'_>,
         no_op: NoOpHandler,
-        db: usize,
         argv: &[&[u8]],
-        clock: UnixMillis,
     ) -> Option<Reply<'static>> {
-        let (lookups, lru) = (self.stats().lookups(), &self.state.local.lru);
-        let evaluate = || no_op(&read_view(&self.state, db, clock, 0), Args::new(argv));
+        let lookups = self.stats().lookups();
+        let evaluate = |no_touch| {
+            no_op(&ReadContext { no_touch, ..*context }.begin(&self.state), Args::new(argv))
+        };
         // Each key access must be counted exactly once: here if the write is a no-op, or during
         // apply otherwise.
-        let was_no_touch = lru.set_no_touch(true);
-        let reply = evaluate().filter(|_| self.state.local.overdue().is_none());
-        lru.set_no_touch(was_no_touch);
-        if reply.is_some() && lru.is_on() {
-            evaluate();
+        let reply = evaluate(true).filter(|_| self.state.local.overdue().is_none());
+        if reply.is_some() && !context.no_touch {
+            evaluate(false);
         }
         // lookups by writes count as neither hits nor misses
         self.state.local.stats.reset_lookups(lookups);

@@ -12,8 +12,10 @@ use super::calls::{calls_of, reserve_argv};
 use super::departures::{Gone, remove_clients};
 use super::eviction::check_memory_limit;
 use super::handler::{AbortReason, run_handler};
+use super::local_memory::within_read_budget;
 use super::min_replicas::check_replicas;
 use super::once::{check_once, record_once};
+use super::reads::ReadContext;
 use super::reports::report_command;
 use super::script_reads::{ScriptRead, is_logged_read};
 use super::script_suspension::{SCRIPT_NOT_RUN, reject_scripts, suspend_connection, uses_lua};
@@ -334,23 +336,21 @@ impl Executor<'_> {
         argv: &[&[u8]],
         earlier_bytes: u64,
     ) -> Result<Blocking> {
+        let bytes_max = self.sink.read_bytes_max();
         if let Handler::Script { .. } = invocation.spec.handler {
             let Invocation { principal, spec, db, seed, source, .. } = invocation;
             let caller = Subscriber { node: source.node, client: source.client };
-            let read = ScriptRead {
-                spec,
-                argv,
-                db,
-                clock: self.state.stamp.time,
-                seed,
-                caller,
-                principal,
+            let context = ReadContext {
+                bytes_max,
+                no_touch: !self.state.local.lru.is_on(),
+                ..ReadContext::unrestricted(db, self.state.stamp.time, seed)
             };
+            let read = ScriptRead { spec, argv, context, caller, principal };
             return self.execute_logged_local_script(&read, earlier_bytes).map(Blocking::Done);
         }
         let mark = self.state.mark();
         self.state.local.lru.set_read_private(true);
-        let outcome = self.memory.within_read_budget(self.state, earlier_bytes, |state| {
+        let outcome = within_read_budget(self.state, bytes_max, earlier_bytes, |state| {
             run_handler(state, invocation, argv, self.sandbox, self.sink).unwrap_or_else(|_| {
                 state.roll_back(mark);
                 state.local.counters.contained_panics += 1;

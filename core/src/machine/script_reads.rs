@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use super::StateMachine;
 use super::admission::READ_PANICKED;
-use super::local_memory::LocalMemory;
-use super::reads::read_view;
+use super::local_memory::within_read_budget;
+use super::reads::ReadContext;
 use crate::acl::Denial;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
@@ -30,12 +30,8 @@ pub struct ScriptRead<'a> {
     pub spec: &'static CommandSpec<Handler>,
     /// The command's arguments. Their number must match the command's arity.
     pub argv: &'a [&'a [u8]],
-    /// The selected database.
-    pub db: usize,
-    /// The node's estimate of log time.
-    pub clock: UnixMillis,
-    /// The seed for `math.random` and for commands that make random choices.
-    pub seed: u64,
+    /// The context of the script's calls. Their permissions are those of `principal`.
+    pub context: ReadContext<'a>,
     /// The client that sent the command.
     pub caller: Subscriber,
     /// The ACL user and the renamed commands that apply to the script's calls.
@@ -106,14 +102,11 @@ impl StateMachine {
             .is_some_and(|name| is_read_only(&View::new(&self.state, 0, now, now.time, 0), name))
     }
 
-    /// Runs a read-only script against the applied state, within the budget set by
-    /// [`Self::limit_reads`]. Does not change the replicated state. The caller must already have
-    /// checked that the user may run the command itself. If `tracks_keys` is set, the result
-    /// includes the keys that were read.
+    /// Runs a read-only script against the applied state. Does not change the replicated state. The
+    /// caller must already have checked that the user may run the command itself.
     pub fn read_script(
         &mut self,
         read: &ScriptRead<'_>,
-        tracks_keys: bool,
         sandbox: &mut dyn Sandbox,
     ) -> ScriptReadOutcome {
         if !self.is_read_only_script(read.spec, read.argv) {
@@ -122,9 +115,9 @@ impl StateMachine {
         let (start, earlier_denials) =
             (self.state.savepoint(), self.state.request.acl.denial_count());
         let earlier_touches = core::mem::take(&mut self.state.local.tracking);
-        self.set_key_tracking(tracks_keys);
-        let reply = execute_local_script(&mut self.state, &self.memory, read, 0, sandbox)
-            .unwrap_or_else(Reply::Error);
+        self.set_key_tracking(read.context.is_tracked);
+        let reply =
+            execute_local_script(&mut self.state, read, 0, sandbox).unwrap_or_else(Reply::Error);
         let is_exhausted = core::mem::take(&mut self.state.request.is_script_exhausted);
         let touched = core::mem::replace(&mut self.state.local.tracking, earlier_touches).take();
         let report = core::mem::take(&mut self.state.local.script_report);
@@ -141,15 +134,14 @@ impl StateMachine {
 /// reads in the same transaction.
 pub(super) fn execute_local_script(
     state: &mut State,
-    memory: &LocalMemory,
     read: &ScriptRead<'_>,
     earlier_bytes: u64,
     sandbox: &mut dyn Sandbox,
 ) -> Result<Reply<'static>> {
-    let ScriptRead { spec, argv, clock, seed, caller, principal, .. } = *read;
-    let view = read_view(state, read.db, clock, seed);
-    let (db, now) = (view.db(), view.now_with_offset());
-    memory.within_read_budget(state, earlier_bytes, |state| {
+    let ScriptRead { spec, argv, context, caller, principal } = *read;
+    let ReadContext { db, clock, seed, bytes_max, .. } = context;
+    let now = context.begin(state).now_with_offset();
+    within_read_budget(state, bytes_max, earlier_bytes, |state| {
         // Call `end_script` here as well. A panic would skip the call that the script normally
         // makes, and the rest of the transaction would then diverge on this replica.
         let (mark, request) = (state.mark(), state.begin_script());

@@ -63,8 +63,7 @@ impl Executor<'_> {
             return Err(SCRIPT_NOT_RUN);
         }
         let replicated = core::mem::take(&mut self.state.request.is_script_exhausted);
-        let reply =
-            execute_local_script(self.state, self.memory, read, earlier_bytes, self.sandbox);
+        let reply = execute_local_script(self.state, read, earlier_bytes, self.sandbox);
         if core::mem::replace(&mut self.state.request.is_script_exhausted, replicated)
             && read.caller.client != INTERNAL_CLIENT
         {

@@ -43,8 +43,6 @@ bitflags::bitflags! {
         const POPS_JOB = 1 << 41;
         /// Fails if memory is short. No key is evicted to make room for it.
         const NO_EVICT = 1 << 43;
-        /// A search, which a node runs in steps (`StateMachine::step_search`).
-        const STEPPED = 1 << 44;
         /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
         /// read.
         const NOTIFIES_MISSES = 1 << 14;
@@ -61,8 +59,9 @@ bitflags::bitflags! {
         const CHANGES_DEFINITIONS = 1 << 45;
         /// Rejected by a shard. The command must not have a key.
         const NO_SHARDS = 1 << 46;
-        /// With shards, a gateway runs it on all of them and merges the results. It can then not be
-        /// part of a transaction or a script. The command must not have a key.
+        /// A search, which a node runs in steps. With shards, a gateway runs it on all of them and
+        /// merges the results. It can then not be part of a transaction or a script. The command must
+        /// not have a key.
         const ALL_SHARDS = 1 << 47;
         /// Lists or deletes all keys, so a shard does not run it while some of its slots are moving.
         const ALL_SLOTS = 1 << 48;

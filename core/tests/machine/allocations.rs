@@ -25,6 +25,7 @@ use steadfast_generate::{GeneratorRng, extreme_call, large_data};
 
 use crate::world::{Argv, CLIENT, NO_LIMIT, NODE, World, batch, split_args};
 
+const READ_BYTES_MAX: u64 = 8 << 20;
 /// A growing vector allocates up to twice its length. The rest is a margin for estimates.
 const FACTOR: u64 = 3;
 /// Bytes that any request may allocate without a charge: small collections, buffers, and the slots
@@ -96,6 +97,10 @@ struct OomSink {
 }
 
 impl Sink for OomSink {
+    fn read_bytes_max(&self) -> u64 {
+        READ_BYTES_MAX
+    }
+
     fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
@@ -139,7 +144,7 @@ impl Fixture {
             keys.iter().map(dump).chain([4_000, 200_000].map(compressed_string)).collect();
         let capacity = 2 * world.machine.used_bytes() + (4 << 20);
         world.set_capacity(capacity);
-        world.machine.limit_reads(8 << 20);
+        world.read_bytes_max = Some(READ_BYTES_MAX);
         // Allocate the slot table of database 0 now, so that it is not measured.
         world.run(
             0,
@@ -210,7 +215,7 @@ impl Fixture {
             push_transaction(&mut request, CLIENT, NO_LIMIT, &[], &vec![(0, command.clone()); 3]);
             self.apply(&request)
         } else if is_read {
-            peak_of(|| drop(self.world.machine.read(0, &argv, UnixMillis(self.world.now), 1))).1
+            peak_of(|| drop(self.world.machine.read_as(&self.world.read_context(1), &argv))).1
         } else {
             self.apply(&batch(0, std::slice::from_ref(command)))
         };

@@ -152,7 +152,7 @@ fn appending_does_not_double_a_string() {
 fn reads_have_a_local_budget() {
     let mut world = world_with_capacity(8);
     world.query(&format!("RPUSH list{}", " x".repeat(10_000)));
-    world.machine.limit_reads(100_000);
+    world.read_bytes_max = Some(100_000);
     assert!(world.read("LRANGE list 0 -1").starts_with("-OOM the read"));
     assert_eq!(world.read("LRANGE list 0 1"), "[x x]");
     let reply = world.exec(&[], &transaction(&["INCR n", "LRANGE list 0 -1", "INCR n"]));

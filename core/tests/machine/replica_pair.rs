@@ -5,7 +5,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::{encode_entry, encode_tick, push_command, push_transaction};
-use steadfast_core::machine::{Outcome, ReadOutcome, Sink};
+use steadfast_core::machine::{Outcome, ReadContext, ReadOutcome, Sink};
 use steadfast_core::txn::Handler;
 
 use crate::script::Resp2Reply;
@@ -73,7 +73,8 @@ impl ReplicaPair {
         let Handler::WriteUnlessNoOp { no_op, .. } = resolve(argv).ok()?.handler else {
             return None;
         };
-        self.world.machine.no_op_reply(no_op, usize::from(db), argv, UnixMillis(self.world.now))
+        let context = ReadContext { db: usize::from(db), ..self.world.read_context(0) };
+        self.world.machine.no_op_reply(&context, no_op, argv)
     }
 
     /// Applies a transaction.

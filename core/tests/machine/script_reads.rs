@@ -3,6 +3,7 @@
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::commands::resolve;
 use steadfast_core::entry::push_transaction;
+use steadfast_core::machine::ReadContext;
 use steadfast_core::machine::script_reads::{ScriptRead, ScriptReadOutcome};
 use steadfast_core::script::sha1_hex;
 use steadfast_core::state::pubsub::Subscriber;
@@ -35,14 +36,12 @@ fn read_ahead(world: &mut World, name: &str, script: &str, ahead: u64) -> String
     let read = ScriptRead {
         spec: resolve(&argv).expect("the command exists"),
         argv: &argv,
-        db: 0,
-        clock: UnixMillis(world.now + ahead),
-        seed: 1,
+        context: ReadContext { clock: UnixMillis(world.now + ahead), ..world.read_context(1) },
         caller: Subscriber { node: NODE, client: CLIENT },
         principal: None,
     };
     let before = world.machine.digest();
-    let outcome = world.machine.read_script(&read, false, &mut world.sandbox);
+    let outcome = world.machine.read_script(&read, &mut world.sandbox);
     assert_eq!(world.machine.digest(), before, "{name} {script}");
     match outcome {
         ScriptReadOutcome::Done(script) => show(&script.reply),
@@ -158,7 +157,7 @@ fn a_script_waits_for_the_log_to_expire_a_key() {
 fn failures_of_a_script_read_are_contained() {
     let mut world = World::new();
     world.query("SETRANGE large 1000000 x");
-    world.machine.limit_reads(100_000);
+    world.read_bytes_max = Some(100_000);
     assert!(read(&mut world, "EVAL_RO", "GET large").starts_with("-OOM the read"));
     assert!(read(&mut world, "EVAL_RO", "PING; !panic").starts_with("-ERR internal error"));
     assert_eq!(world.machine.statistics().contained_panics, 1);

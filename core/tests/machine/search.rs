@@ -7,6 +7,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::aliases::RenamedCommands;
 use steadfast_core::entry::{Principal, encode_tick, push_as, push_command};
+use steadfast_core::machine::ReadContext;
 use steadfast_core::machine::ReadOutcome;
 use steadfast_core::machine::control::Control;
 use steadfast_lua::LuaEngine;
@@ -32,7 +33,10 @@ pub(crate) fn command(line: &str) -> Argv {
 fn read_as(world: &World, user: &str, line: &str) -> String {
     let args = command(line);
     let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    match world.machine.read_as(user.as_bytes(), 0, &argv, UnixMillis(world.now), 0) {
+    match world
+        .machine
+        .read_as(&ReadContext { user: user.as_bytes(), ..world.read_context(0) }, &argv)
+    {
         ReadOutcome::Reply(reply) => show(&reply),
         ReadOutcome::AwaitStamp(_) => "waits".to_owned(),
     }
@@ -424,7 +428,7 @@ fn path_that_selects_exponentially_many_nodes_is_stopped() {
     let mut world = world();
     let path = format!("${}", "[0,0,0,0]".repeat(40));
     world.query(&format!("JSON.SET d $ {}1{}", "[".repeat(40), "]".repeat(40)));
-    world.machine.limit_reads(1 << 20);
+    world.read_bytes_max = Some(1 << 20);
     assert!(world.read(&format!("JSON.GET d {path}")).starts_with("-OOM"));
     assert_eq!(world.query(&format!("FT.CREATE i ON JSON SCHEMA {path} AS n NUMERIC")), "Ok");
     finish_backfill(&mut world);
@@ -635,7 +639,7 @@ fn punctuation_inside_json_strings_does_not_count_as_values() {
     let mut world = world();
     let commas = ",".repeat(1 << 20);
     assert_eq!(write_as(&mut world, "default", &format!(r#"JSON.SET d $ "\"{commas}""#)), "Ok");
-    world.machine.limit_reads(4 << 20);
+    world.read_bytes_max = Some(4 << 20);
     assert_eq!(world.read("JSON.STRLEN d"), ":1048577");
     let too_many = format!("JSON.SET d $ [{}0]", "0,".repeat(8_000_000));
     assert!(world.query(&too_many).contains("8 million values"));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
-use steadfast_core::machine::{SearchOutcome, StepLimits, SteppedSearch};
+use steadfast_core::machine::{ReadContext, SearchOutcome, StepLimits, SteppedSearch};
 
 use crate::random::split_mix64;
 use crate::search::{command, finish_backfill, read, world};
@@ -115,8 +115,12 @@ impl Corpus {
             (command(line), SteppedSearch::default(), UnixMillis(self.world.now));
         let (argv, mut pauses): (Vec<&[u8]>, _) = (args.iter().map(Vec::as_slice).collect(), 0);
         loop {
-            match self.world.machine.step_search(&mut search, (b"default", &argv), clock, 0, limits)
-            {
+            match self.world.machine.step_search(
+                &mut search,
+                &ReadContext { user: b"default", clock, ..self.world.read_context(0) },
+                &argv,
+                limits,
+            ) {
                 SearchOutcome::Paused if search.awaits_memory() => {
                     return ("awaits memory".into(), pauses);
                 }
@@ -186,12 +190,12 @@ fn search_starts_again_if_it_cannot_keep_its_state() {
 fn replies_and_charges_do_not_depend_on_history() {
     let mut corpus = Corpus::new(1500);
     (0..600).for_each(|_| corpus.change());
-    let restored = corpus.world.restored(5000);
+    let mut restored = corpus.world.restored(5000);
     assert_eq!(restored.machine.used_bytes(), corpus.world.machine.used_bytes());
     for _ in 0..150 {
         let (line, bytes) = (corpus.search(), 2000 << corpus.below(12));
-        let [one, other] = [&corpus.world, &restored].map(|world| {
-            world.machine.limit_reads(bytes);
+        let [one, other] = [&mut corpus.world, &mut restored].map(|world| {
+            world.read_bytes_max = Some(bytes);
             cost(world, &line)
         });
         assert_eq!((&one.0, one.2), (&other.0, other.2), "{line}");

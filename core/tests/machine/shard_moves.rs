@@ -6,7 +6,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{SEMANTICS_LEVEL, encode_bootstrap, encode_level, encode_register};
 use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{
-    SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
+    ReadContext, SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
 };
 use steadfast_core::shard::steps::{Abort, Discard, MoveFailure, MoveStep, Repair, Stage};
 use steadfast_core::shard::{Batch, BatchPhase, Layout};
@@ -379,10 +379,15 @@ fn search_that_overlaps_a_move_is_not_merged() {
     copy_definitions(&source, &mut target);
     (0..20).for_each(|number| drop(source.query(&format!("HSET {{b}}{number} text red"))));
     let step = |shard: &TwoGateways, search: &mut SteppedSearch| {
-        let command = (&b"default"[..], &[&b"FT.SEARCH"[..], b"i", b"red"][..]);
+        let context = ReadContext { user: b"default", ..shard.world.read_context(0) };
         let limits =
             StepLimits { work: 2000, bytes: 1 << 24, retention_divisor: 1, shares_memory: false };
-        match shard.world.machine.step_search(search, command, UnixMillis(NOW), 0, limits) {
+        match shard.world.machine.step_search(
+            search,
+            &context,
+            &[b"FT.SEARCH", b"i", b"red"],
+            limits,
+        ) {
             SearchOutcome::Done(results, _) => match results.reply(false, usize::MAX, 0) {
                 Reply::Bulk(part) => Some(part.into_owned()),
                 other => panic!("{other:?}"),

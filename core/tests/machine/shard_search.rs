@@ -7,7 +7,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::encode_tick;
 use steadfast_core::machine::control::Control;
-use steadfast_core::machine::{SearchOutcome, SearchScope, StepLimits, SteppedSearch};
+use steadfast_core::machine::{ReadContext, SearchOutcome, SearchScope, StepLimits, SteppedSearch};
 
 use crate::search::{command, read, world};
 use crate::shards::install;
@@ -111,7 +111,12 @@ fn run(world: &World, scope: SearchScope, user: &str, line: &str) -> Reply<'stat
         (command(line), SteppedSearch::new(scope), UnixMillis(world.now));
     let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     loop {
-        match world.machine.step_search(&mut search, (user.as_bytes(), &argv), clock, 0, LIMITS) {
+        match world.machine.step_search(
+            &mut search,
+            &ReadContext { user: user.as_bytes(), clock, ..world.read_context(0) },
+            &argv,
+            LIMITS,
+        ) {
             SearchOutcome::Paused => {}
             SearchOutcome::Done(results, _) => {
                 return results.reply(false, usize::MAX, 0).into_owned();

@@ -16,7 +16,9 @@ use steadfast_core::entry::{
     push_transaction, push_unblock,
 };
 use steadfast_core::machine::control::{Capacity, Control};
-use steadfast_core::machine::{Applied, Outcome, ReadOutcome, Sink, StateMachine, WatchOutcome};
+use steadfast_core::machine::{
+    Applied, Outcome, ReadContext, ReadOutcome, Sink, StateMachine, WatchOutcome,
+};
 use steadfast_core::script::functions::Function;
 use steadfast_core::script::{FunctionRef, ScriptEngine, ScriptFailure, ScriptHost};
 use steadfast_core::state::Replicated;
@@ -140,6 +142,7 @@ pub struct Recorded {
     pub muted: bool,
     /// Set during a request with which [`World::proposal`] ends a connection.
     pub is_reconnecting: bool,
+    pub read_bytes_max: Option<u64>,
     pub outcomes: Vec<(u64, u32, String)>,
     pub applied_proposals: Vec<u64>,
     /// Delivered messages, as `(client, message, number of outcomes recorded before it)`.
@@ -166,6 +169,10 @@ fn format_outcome(outcome: &Outcome<'_>) -> String {
 }
 
 impl Sink for Recorded {
+    fn read_bytes_max(&self) -> u64 {
+        self.read_bytes_max.unwrap_or(u64::MAX)
+    }
+
     fn is_local_gateway(&self, node: u64, _incarnation: u64) -> bool {
         node == NODE && !self.muted
     }
@@ -311,6 +318,8 @@ pub struct World {
     pub wall_offset: i64,
     pub sequence: u64,
     pub muted: bool,
+    /// The memory limit of each read.
+    pub read_bytes_max: Option<u64>,
 }
 
 impl World {
@@ -345,6 +354,7 @@ impl World {
             wall_offset: 0,
             sequence: 0,
             muted: false,
+            read_bytes_max: None,
         }
     }
 
@@ -361,6 +371,7 @@ impl World {
             wall_offset: self.wall_offset,
             sequence: self.sequence,
             muted: self.muted,
+            read_bytes_max: self.read_bytes_max,
         }
     }
 
@@ -380,7 +391,11 @@ impl World {
         let wall_offset = WallOffset(self.wall_offset);
         let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
-        let mut recorded = Recorded { muted: self.muted, ..Recorded::default() };
+        let mut recorded = Recorded {
+            muted: self.muted,
+            read_bytes_max: self.read_bytes_max,
+            ..Recorded::default()
+        };
         let applied = self
             .machine
             .apply(index, &payload, &mut self.sandbox, &mut recorded)
@@ -477,11 +492,20 @@ impl World {
         self.read_at(self.now, line)
     }
 
+    /// Returns the context of a read in database 0 at the current time, with all permissions.
+    pub fn read_context(&self, seed: u64) -> ReadContext<'static> {
+        let bytes_max = self.read_bytes_max.unwrap_or(u64::MAX);
+        ReadContext { bytes_max, ..ReadContext::unrestricted(0, UnixMillis(self.now), seed) }
+    }
+
     /// Runs a read in database 0 with the clock at `clock`.
     pub fn read_at(&self, clock: u64, line: &str) -> String {
         let command = split_args(line);
         let argv: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        match self.machine.read(0, &argv, UnixMillis(clock), 42) {
+        match self
+            .machine
+            .read_as(&ReadContext { clock: UnixMillis(clock), ..self.read_context(42) }, &argv)
+        {
             ReadOutcome::Reply(reply) => show(&reply),
             ReadOutcome::AwaitStamp(time) => format!("await {}", time.0 - START),
         }

@@ -54,6 +54,10 @@ struct Gateway {
 }
 
 impl Sink for Gateway {
+    fn read_bytes_max(&self) -> u64 {
+        READ_BYTES_MAX
+    }
+
     fn is_local_gateway(&self, _node: u64, _incarnation: u64) -> bool {
         true
     }
@@ -85,7 +89,6 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn new() -> Self {
         let (machine, sandbox) = (StateMachine::new(), PlainSandbox(LuaEngine::new()));
-        machine.limit_reads(READ_BYTES_MAX);
         let mut replica = Self { machine, sandbox, gateway: Gateway::default(), now: START };
         replica.apply(&entry::encode_bootstrap(1, [2, 3], &[], &[]), None);
         replica.apply(&entry::encode_register(1, 1, ""), None);

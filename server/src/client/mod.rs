@@ -30,7 +30,7 @@ use steadfast_core::entry::INTERNAL_CLIENT;
 pub(crate) use exec_plan::{ExecPlan, PlannedCall};
 pub(crate) use registry::{Clients, PauseMode};
 pub(crate) use reply_queue::{ReplyQueue, ReplySlot};
-pub(crate) use waiting_read::{ReadPurpose, WaitingRead};
+pub(crate) use waiting_read::{CallSettings, CoreSpec, ReadRoute, SearchTarget, WaitingRead};
 
 use block_state::BlockState;
 use budget::Account;

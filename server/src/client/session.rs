@@ -12,6 +12,7 @@ use super::login::{Login, PastLogin};
 use super::sentinel_events::SentinelSubscriptions;
 use super::tracking_mode::{TrackingMode, TrackingPolicy};
 use super::transaction::Transaction;
+use super::waiting_read::CallSettings;
 use crate::resp::Protocol;
 
 /// The size of Redis's fixed reply buffer (`obl`), and of each block in its overflow reply list
@@ -244,6 +245,14 @@ impl Session {
             mode.caching_flag =
                 self.transaction.is_open() || self.last_command.starts_with("CLIENT|");
         }
+    }
+
+    /// Returns the settings for the current command.
+    #[inline]
+    pub(crate) fn call_settings(&self) -> CallSettings {
+        let Self { db, consistency, no_touch, .. } = *self;
+        let (protocol, is_tracked) = (self.reply_protocol(), self.tracks_reads());
+        CallSettings { protocol, db, consistency, no_touch, is_tracked }
     }
 
     /// Returns the protocol for the current command's reply. If CLIENT REPLY suppresses the reply,

@@ -297,11 +297,7 @@ fn parse_on_off(argv: &[&[u8]]) -> Result<bool> {
     }
 }
 
-fn client_setinfo(
-    session: &mut Session,
-    context: &mut Context<'_>,
-    argv: &[&[u8]],
-) -> LocalOutcome {
+fn client_setinfo(session: &mut Session, _: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let (name, value) = (argv[2], argv[3]);
     if !is_printable(value) {
         let text =
@@ -309,12 +305,7 @@ fn client_setinfo(
         return Err(ReplyError::from_static(text));
     }
     match name.to_ascii_uppercase().as_slice() {
-        b"LIB-NAME" => {
-            session.library = value.to_vec();
-            if let Some(client) = context.front.clients.get(session.id) {
-                client.replies.borrow_mut().set_library(value);
-            }
-        }
+        b"LIB-NAME" => session.library = value.to_vec(),
         b"LIB-VER" => session.library_version = value.to_vec(),
         _ => {
             let text = [b"ERR Unrecognized option '", name, b"'"].concat();

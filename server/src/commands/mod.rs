@@ -49,6 +49,7 @@ pub(crate) use context::Closing;
 pub use context::Context;
 pub(crate) use once::{ONCE, OnceQuery, parse_once_query, unwrap_once};
 
+use crate::client::ReadRoute;
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::replica::wait::DeferredCommand;
@@ -143,6 +144,19 @@ const fn transaction(command: CommandSpec<LocalHandler>) -> CommandSpec<LocalHan
     CommandSpec { categories: categories!(TRANSACTION), ..command }
 }
 
+const WATCH: &CommandSpec<LocalHandler> = &CommandSpec {
+    name: "WATCH",
+    arity: Arity::AtLeast(2),
+    keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
+    flags: flags!(FAST),
+    categories: categories!(TRANSACTION),
+    handler: LocalHandler::Watch,
+    summary: "Makes the next EXEC abort if any of the given keys changes first.",
+    syntax: "key [key ...]",
+    since: "2.2.0",
+    complexity: "O(1) per key",
+};
+
 const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Transactions,
     commands: &[
@@ -174,18 +188,7 @@ const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
             LocalHandler::Plain(unwatch),
             ("Stops watching all keys.", "", "2.2.0"),
         )),
-        CommandSpec {
-            name: "WATCH",
-            arity: Arity::AtLeast(2),
-            keys: Keys::Range { first: 1, last: -1, step: 1, flags: KeyFlags::RO },
-            flags: flags!(FAST),
-            categories: categories!(TRANSACTION),
-            handler: LocalHandler::Watch,
-            summary: "Makes the next EXEC abort if any of the given keys changes first.",
-            syntax: "key [key ...]",
-            since: "2.2.0",
-            complexity: "O(1) per key",
-        },
+        *WATCH,
     ],
 };
 
@@ -204,6 +207,15 @@ pub(crate) enum ResolvedCommand {
 }
 
 impl ResolvedCommand {
+    /// Returns the command that takes this route.
+    pub(crate) const fn of(route: ReadRoute) -> Self {
+        match route.spec() {
+            Some(spec) => Self::Core(spec),
+            None if matches!(route, ReadRoute::Watch) => Self::Local(WATCH),
+            None => Self::Local(replication::SYNC),
+        }
+    }
+
     /// Returns the request to check against ACL rules.
     pub(crate) fn acl_request<'a>(self, argv: &'a [&'a [u8]]) -> AclRequest<'a> {
         match self {

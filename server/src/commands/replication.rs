@@ -16,6 +16,19 @@ use crate::client::session::Session;
 use crate::errors;
 use crate::info::topology::{self, ReportedRole};
 
+pub(super) const SYNC: &CommandSpec<LocalHandler> = &CommandSpec {
+    name: "SYNC",
+    arity: Arity::Exactly(1),
+    keys: Keys::None,
+    flags: flags!(ADMIN | NO_MULTI),
+    categories: categories!(),
+    handler: LocalHandler::Dump,
+    summary: "Sends all data as an RDB file, and then closes the connection.",
+    syntax: "",
+    since: "1.0.0",
+    complexity: "O(N) in the number of keys, done incrementally",
+};
+
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
     commands: &[
@@ -117,18 +130,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             since: "1.0.0",
             complexity: "O(1)",
         },
-        CommandSpec {
-            name: "SYNC",
-            arity: Arity::Exactly(1),
-            keys: Keys::None,
-            flags: flags!(ADMIN | NO_MULTI),
-            categories: categories!(),
-            handler: LocalHandler::Dump,
-            summary: "Sends all data as an RDB file, and then closes the connection.",
-            syntax: "",
-            since: "1.0.0",
-            complexity: "O(N) in the number of keys, done incrementally",
-        },
+        *SYNC,
     ],
 };
 

@@ -3,7 +3,6 @@
 //! again, and a client is disconnected when an applied entry revokes its access.
 
 use steadfast_core::acl::{User, UserChange};
-use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry;
 use steadfast_core::spec::Flags;
@@ -12,29 +11,12 @@ use steadfast_core::state::pubsub::SubscriptionKind;
 use super::EventLoop;
 use crate::client::{Client, WaitingRead};
 use crate::commands::{self, find};
-use crate::frontend::Frontend;
-use crate::replica::{Replica, UserEvents};
+use crate::replica::UserEvents;
 use crate::resp::RequestLimits;
 
 /// The largest request accepted before the ACL users are loaded, in bytes. It matches the limit
 /// that applies to unauthenticated clients afterwards.
 const EARLY_REQUEST_BYTES_MAX: usize = 160 << 10;
-
-/// Checks that a queued read is still allowed to run.
-pub(super) fn reauthorize_read(
-    front: &Frontend,
-    replica: &Replica,
-    read: &WaitingRead,
-    argv: &[&[u8]],
-) -> Result<(), ReplyError> {
-    replica.check_health()?;
-    if !front.access(replica.status(), replica.machine()).needs_acl_check(read.login.user()) {
-        return Ok(());
-    }
-    let (name, found) = (read.login.name(), find(argv)?);
-    let request = found.acl_request(argv);
-    replica.machine().users().check(name, &request).map_err(|denied| request.error(name, denied))
-}
 
 impl EventLoop {
     /// Returns the size limits for a client's requests. Until the node is serving, a client that

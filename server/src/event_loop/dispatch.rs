@@ -12,20 +12,19 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::commands::TABLE;
 use steadfast_core::entry::{self, OnceId};
-use steadfast_core::machine::ReadOutcome;
 use steadfast_core::spec::{CommandSpec, Flags, KeyAccess, Keys};
-use steadfast_core::txn::Handler;
+use steadfast_core::txn::{Handler, NoOpHandler};
 
 use super::multi::{queue, runs_immediately_in_multi};
-use super::reads::waiting_read;
+use super::reads::Read;
 use super::{EventLoop, shard};
 use crate::client::login::UserName;
 use crate::client::session::Consistency;
-use crate::client::{Client, ReadPurpose, ReplySlot};
+use crate::client::{CallSettings, Client, CoreSpec, ReadRoute, ReplySlot, WaitingRead};
 use crate::commands::{LocalHandler, ONCE, ResolvedCommand, find, known_name, unwrap_once};
 use crate::errors;
 use crate::info::health;
-use crate::replica::sandbox::contain_read;
+use crate::replica::sandbox::contain_no_op;
 use crate::resp::Protocol;
 use crate::stats::{Counter, RunningCommand};
 
@@ -33,9 +32,7 @@ use crate::stats::{Counter, RunningCommand};
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct CallState<'a> {
     pub(super) client_id: u64,
-    pub(super) protocol: Protocol,
-    pub(super) db: usize,
-    pub(super) consistency: Consistency,
+    pub(super) settings: CallSettings,
     pub(super) in_multi: bool,
     pub(super) authenticated: bool,
 
@@ -44,10 +41,6 @@ pub(super) struct CallState<'a> {
     pub(super) in_subscriber_mode: bool,
     /// Whether the client has run MONITOR.
     pub(super) is_monitor: bool,
-    /// Whether CLIENT NO-TOUCH is on.
-    pub(super) no_touch: bool,
-    /// Whether the client caches what this command reads (CLIENT TRACKING).
-    pub(super) is_tracked: bool,
     pub(super) at_sentinel: bool,
     /// Whether the node has started serving this client.
     pub(super) served: bool,
@@ -102,16 +95,12 @@ impl EventLoop {
             session.begin_command();
             CallState {
                 client_id: client.id,
-                protocol: session.reply_protocol(),
-                db: session.db,
-                consistency: session.consistency,
+                settings: session.call_settings(),
                 in_multi: session.transaction.is_open(),
                 authenticated: session.login.is_authenticated(),
                 user: session.login.user().clone(),
                 in_subscriber_mode,
                 is_monitor: session.is_monitor,
-                no_touch: session.no_touch,
-                is_tracked: session.tracks_reads(),
                 at_sentinel: session.endpoints.is_sentinel_port,
                 served,
                 once,
@@ -139,8 +128,17 @@ impl EventLoop {
                 send_reply(client, &call, &subscriber_pong(argv));
             }
             Ok(ResolvedCommand::Core(spec)) if self.is_local_publish(&call, spec.flags, argv) => {
-                let copy = || waiting_read(client, &call, argv, ReadPurpose::Publish);
-                self.replica.publish(&mut self.front, client, call.protocol, spec, argv, copy);
+                let login = || client.session.borrow().login.clone();
+                let copy =
+                    || WaitingRead::new(ReadRoute::Publish(spec), argv, call.settings, login());
+                self.replica.publish(
+                    &mut self.front,
+                    client,
+                    call.settings.protocol,
+                    spec,
+                    argv,
+                    copy,
+                );
             }
             Ok(ResolvedCommand::Core(spec)) => self.route(client, &call, spec, argv),
             Ok(ResolvedCommand::Local(spec)) => {
@@ -302,7 +300,7 @@ impl EventLoop {
         if self.replica.is_unavailable()
             && found.name() == "PING"
             && !call.in_multi
-            && call.consistency == Consistency::Linearizable
+            && call.settings.consistency == Consistency::Linearizable
         {
             // Clients take PONG as proof that their next command will work.
             return Err(errors::LOADING);
@@ -371,7 +369,7 @@ impl EventLoop {
             })
         };
         (!matches!(spec.handler, Handler::Script { .. }) || spec.keys.extract(argv).all(may_get))
-            && self.machine().is_release((client, call.db), spec, argv)
+            && self.machine().is_release((client, call.settings.db), spec, argv)
             && !is_injected(Canary::DeletesNeedDiskSpace)
     }
 
@@ -430,37 +428,26 @@ impl EventLoop {
         spec: &'static CommandSpec<Handler>,
         argv: &[&[u8]],
     ) {
-        match spec.handler.reader(argv) {
-            // The command reads no key, so this node answers it locally, even without a quorum.
+        let (settings, reader) = (call.settings, spec.handler.reader(argv));
+        if reader.is_some() {
+            self.front.stats.activity.leave_untimed();
+            self.front.stats.activity.restart_timer_if_stale(&self.front.env);
+        }
+        match reader {
             Some(read) if spec.flags.contains(Flags::STALE) => {
-                let clock = self.replica.log_time_at(self.front.stats.activity.began());
-                let seed = self.replica.read_seed();
-                self.machine().limit_reads(self.budget().read_bytes());
-                let user = call.user.as_deref().unwrap_or(DEFAULT);
-                let run = || self.machine().read_with(read, user, call.db, argv, clock, seed);
-                match contain_read(run) {
-                    ReadOutcome::Reply(reply) => send_reply(client, call, &reply),
-                    ReadOutcome::AwaitStamp(_) => {
-                        let read = waiting_read(client, call, argv, ReadPurpose::Command);
-                        self.enqueue_read(client, read);
-                    }
-                }
+                self.read_now(client, call, (spec, read), argv)
             }
-            Some(_) if spec.flags.contains(Flags::ALL_SHARDS) && self.sharding.is_some() => {
-                let read = waiting_read(client, call, argv, shard::search_purpose(self));
-                self.enqueue_read(client, read);
-                // A later write would take the search into the log of this shard.
-                let mut replies = client.replies.borrow_mut();
-                if !replies.is_empty() {
-                    replies.stall();
-                }
+            Some(_) if spec.flags.contains(Flags::ALL_SHARDS) => {
+                let route = ReadRoute::Search(spec, shard::search_target(self));
+                self.enqueue_read(client, settings, route, argv);
             }
-            Some(_) if spec.flags.contains(Flags::STEPPED) => {
-                self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Search));
+            Some(read) if !self.logs_reads(settings.consistency) => {
+                self.read(client, call, (spec, read), argv)
             }
-            Some(read) if !self.logs_reads(call.consistency) => self.read(client, call, read, argv),
-            None if self.is_script_read(call, spec, argv) && !self.logs_reads(call.consistency) => {
-                self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Script));
+            None if self.is_script_read(call, spec, argv)
+                && !self.logs_reads(settings.consistency) =>
+            {
+                self.enqueue_read(client, settings, ReadRoute::Script(spec), argv);
             }
             _ if spec.flags.contains(Flags::CHANGES_DEFINITIONS)
                 && shard::shares_definitions(self) =>
@@ -469,6 +456,55 @@ impl EventLoop {
             }
             _ => self.write(client, call, spec, argv),
         }
+    }
+
+    /// Whether reads go through the log, so that they can publish `keymiss` events. Reads bypass
+    /// the log while it is not accepting writes.
+    pub(super) fn logs_reads(&self, consistency: Consistency) -> bool {
+        self.machine().settings().notifies_misses()
+            && consistency == Consistency::Linearizable
+            && !self.replica.is_unavailable()
+            && !self.replica.status().lacks_disk_space()
+    }
+
+    /// Answers a write that changes nothing without a log entry, if a linearizable read could run
+    /// immediately. Returns true if the write was answered.
+    ///
+    /// A no-op write must not overtake any in-flight write. For example, a client whose `SET` timed
+    /// out may clean up with `DEL`, on any connection and any node.
+    fn answer_no_op(
+        &mut self,
+        client: &Client,
+        call: &CallState<'_>,
+        (spec, no_op): (CoreSpec, NoOpHandler),
+        argv: &[&[u8]],
+    ) -> bool {
+        let (mut replies, Self { front, replica, .. }) = (client.replies.borrow_mut(), self);
+        if !(replies.is_empty()
+            && replica.proposals().is_empty()
+            && front.env.config().skip_noop_writes)
+        {
+            return false;
+        }
+        let index = replica.read_index(&front.env, Consistency::Linearizable);
+        let index = index.map(|index| index.max(replica.status().last_index()));
+        let index = if is_injected(Canary::NoOpWithoutIndex) { Some(0) } else { index };
+        if index.is_none() || index > replica.readable_index() {
+            return false;
+        }
+        front.stats.activity.restart_timer_if_stale(&front.env);
+        let (user, began) = (call.user.as_deref().unwrap_or(DEFAULT), front.stats.activity.began());
+        let (settings, clock) = (call.settings, replica.log_time_at(began));
+        let context =
+            Read { client, spec, argv, user, settings, clock, began }.context(front, replica);
+        let Some(reply) = contain_no_op(|| replica.machine().no_op_reply(&context, no_op, argv))
+        else {
+            return false;
+        };
+        replies.reply(settings.protocol, &reply);
+        // as in Redis, a later WAIT covers the state that this command saw
+        client.record_write(replica.machine().applied_index());
+        true
     }
 
     /// Proposes a command, unless it is a no-op.
@@ -483,7 +519,7 @@ impl EventLoop {
         let once = call.once.filter(|_| self.is_recorded(call, ResolvedCommand::Core(spec), argv));
         if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler
             && once.is_none()
-            && self.answer_no_op(client, call, no_op, argv)
+            && self.answer_no_op(client, call, (spec, no_op), argv)
         {
             return;
         }
@@ -501,9 +537,9 @@ impl EventLoop {
         }
         // Subscription confirmations are push messages, not replies.
         let push_protocol = spec.flags.is_subscription().then(|| client.session.borrow().protocol);
-        let protocol = push_protocol.unwrap_or(call.protocol);
+        let protocol = push_protocol.unwrap_or(call.settings.protocol);
         let slot = ReplySlot::Pending { protocol, exec: None };
-        let (id, db) = (client.id, call.db as u16);
+        let (id, db) = (client.id, call.settings.db as u16);
         let ticket = self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_once(batch, once, |batch| {
                 entry::push_command(batch, id, latest, db, argv);
@@ -620,7 +656,7 @@ pub(super) fn is_exec(argv: &[&[u8]]) -> bool {
 }
 
 pub(super) fn send_reply(client: &Client, call: &CallState<'_>, reply: &Reply<'_>) {
-    client.replies.borrow_mut().reply(call.protocol, reply);
+    client.replies.borrow_mut().reply(call.settings.protocol, reply);
 }
 
 /// Whether a RESP2 client with subscriptions may run a command.

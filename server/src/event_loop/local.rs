@@ -13,9 +13,8 @@ use steadfast_core::machine::control::{Control, Settle};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
 use super::dispatch::{CallState, send_reply};
-use super::reads::waiting_read;
 use super::{EventLoop, shard};
-use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
+use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
     Closing, LocalHandler, OnceQuery, ResolvedCommand, RewriteFn, check_enabled, config_change,
     find, killed_user, parse_once_query,
@@ -87,7 +86,7 @@ impl EventLoop {
                 send_reply(client, call, &Reply::Error(errors::NO_REPLICAS));
             }
             LocalHandler::Dump => {
-                self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Dump));
+                self.enqueue_read(client, call.settings, ReadRoute::Dump, argv);
                 client.replies.borrow_mut().stall(); // no command may follow a dump
             }
             LocalHandler::Exec => {
@@ -98,7 +97,7 @@ impl EventLoop {
                 self.deferred_commands.defer(
                     self.front.env.config(),
                     client,
-                    call.protocol,
+                    call.settings.protocol,
                     command,
                 )
             }) {
@@ -117,7 +116,7 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Unblock => {
-                let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
+                let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
                 self.unblock(client, slot, argv);
                 // The state machine does not report this as an executed command, so record it here.
                 let command = RunningCommand { name: spec.name, flags: spec.flags };
@@ -137,7 +136,7 @@ impl EventLoop {
             return shard::forward(self, client, call, logged, None);
         }
         let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
-        let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
+        let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
         let id = client.id;
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_once(batch, call.once, |batch| {
@@ -280,7 +279,7 @@ impl EventLoop {
         {
             return shard::forward(self, client, call, &replicated, exec);
         }
-        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
+        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_transaction(batch, id, latest, &[], &[(0, replicated)]);
         });
@@ -301,7 +300,8 @@ impl EventLoop {
         if let Err(error) = self.replica.admit_write(Flags::empty()) {
             return send_reply(client, call, &Reply::Error(error));
         }
-        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec: None });
+        let (id, slot) =
+            (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec: None });
         let key = query.key.filter(|_| self.machine().shard().is_some()).map(<[u8]>::to_vec);
         let settle = Control::Settle(Settle { key });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {

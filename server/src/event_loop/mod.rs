@@ -27,6 +27,7 @@ mod sentinel;
 pub(crate) mod shard;
 pub(crate) mod tasks;
 mod timers;
+mod waiting_reads;
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -17,20 +17,19 @@ use steadfast_core::spec::Flags;
 
 use super::dispatch::{CallState, send_reply};
 use super::local::{LOCAL_BYTES_PER_BYTE, local_bytes};
-use super::reads::waiting_read;
+use super::reads::Read;
 use super::{EventLoop, shard};
 use crate::client::login::Login;
 use crate::client::packed::PackedCommands;
 use crate::client::session::Session;
 use crate::client::transaction::Exec;
-use crate::client::{Client, ExecPlan, PlannedCall, ReadPurpose, ReplySlot};
+use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
     LocalHandler, ResolvedCommand, authenticate, find, planned_select, run_hello, selected_database,
 };
 use crate::errors;
 use crate::frontend::{Access, Frontend};
 use crate::replica::AppliedTransaction;
-use crate::replica::sandbox::contain_read;
 use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, RunningCommand};
 
@@ -55,7 +54,7 @@ impl EventLoop {
             errors::TRANSACTION_TOO_LARGE
         } else if client.account.set_session(session.memory_bytes(argv)) {
             drop(session);
-            self.enqueue_read(client, waiting_read(client, call, argv, ReadPurpose::Watch));
+            self.enqueue_read(client, call.settings, ReadRoute::Watch, argv);
             // A following EXEC needs the precondition, so later commands wait until it is recorded.
             let mut replies = client.replies.borrow_mut();
             if !replies.is_empty() && !is_injected(Canary::WatchNotAwaited) {
@@ -103,7 +102,7 @@ impl EventLoop {
         let (plan, replacements) =
             if has_local_calls { self.plan_exec(client, &calls) } else { Default::default() };
         let (mut replacements, mut refused) = (replacements.iter(), plan.refused().into_iter());
-        let (mut db, mut flags) = (call.db, Flags::empty());
+        let (mut db, mut flags) = (call.settings.db, Flags::empty());
         let databases = self.machine().settings().databases();
         let calls = calls.commands().filter(|_| refused.next() != Some(true));
         let calls = calls.filter_map(|argv| match find(&argv) {
@@ -124,7 +123,7 @@ impl EventLoop {
             return self.exec_non_atomically(client, call, &calls.collect::<Vec<_>>());
         }
         let exec = has_local.then(|| Box::new(plan));
-        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.protocol, exec });
+        let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec });
         let ticket = self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             let once = call.once.filter(|_| !is_injected(Canary::OnceIgnoredByExec));
             entry::push_once(batch, once, |batch| {
@@ -149,54 +148,51 @@ impl EventLoop {
         call: &CallState<'_>,
         calls: &PackedCommands,
     ) -> bool {
-        let (user, machine) = (call.user.as_deref().unwrap_or(DEFAULT), self.replica.machine());
-        let is_allowed_read = |argv: Vec<&[u8]>| {
-            find(&argv).is_ok_and(|found| {
-                matches!(found, ResolvedCommand::Core(spec) if spec.handler.reader(&argv).is_some())
-                    && self.machine().users().check(user, &found.acl_request(&argv)).is_ok()
-            })
-        };
+        let (settings, Self { front, replica, .. }) = (call.settings, self);
+        let (user, machine) = (call.user.as_deref().unwrap_or(DEFAULT), replica.machine());
         let needs_log = call.once.is_some()
-            || call.is_tracked
             || machine.shard().is_some() // only the state machine compares the slots
             || machine.settings().notifies_misses()
-            || !self.replica.status().sole_voter()
-            || self.replica.readable_index().is_none()
+            || !replica.status().sole_voter()
+            || replica.readable_index().is_none()
             || !client.replies.borrow().is_empty();
-        if needs_log || !calls.commands().all(is_allowed_read) {
+        let allowed_read = |argv| match find(argv) {
+            Ok(found @ ResolvedCommand::Core(spec)) => {
+                let is_allowed =
+                    |_: &_| machine.users().check(user, &found.acl_request(argv)).is_ok();
+                spec.handler.reader(argv).filter(is_allowed).map(|handler| (spec, handler))
+            }
+            _ => None,
+        };
+        let argvs: Vec<_> = calls.commands().filter(|_| !needs_log).collect();
+        if needs_log || !argvs.iter().all(|argv| allowed_read(argv).is_some()) {
             return false;
         }
-        let (env, mut free_bytes) = (&self.front.env, self.budget().read_bytes());
-        let (clock, mut replies, mut reads) = (self.replica.log_time(env), Vec::new(), Vec::new());
-        let deadline = env.now() + UNLOGGED_EXEC_MAX;
-        for argv in calls.commands() {
-            let (began, seed) = (env.now(), self.replica.read_seed());
-            if began > deadline {
+        let (clock, mut replies, mut reads) =
+            (replica.log_time(&front.env), Vec::new(), Vec::new());
+        let (mut began, mut free_bytes) = (front.env.now(), front.clients.budget().read_bytes());
+        let deadline = began + UNLOGGED_EXEC_MAX;
+        for argv in &argvs {
+            let Some((spec, handler)) = allowed_read(argv).filter(|_| began <= deadline) else {
                 return false;
-            }
-            machine.limit_reads(free_bytes);
-            machine.set_no_touch(call.no_touch);
-            let outcome = contain_read(|| machine.read_as(user, call.db, &argv, clock, seed));
-            machine.set_no_touch(false);
-            let reply = match outcome {
+            };
+            let read = Read { client, spec, argv, user, settings, clock, began };
+            let reply = match read.call(front, replica, handler) {
                 // The state machine decides how an error affects the rest of a transaction.
                 ReadOutcome::AwaitStamp(_) | ReadOutcome::Reply(Reply::Error(_)) => return false,
                 ReadOutcome::Reply(reply) => reply,
             };
-            let bytes = LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, call.protocol);
+            let bytes = LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, settings.protocol);
             let Some(left) = free_bytes.checked_sub(bytes as u64) else { return false };
-            free_bytes = left;
-            reads.extend(
-                self.front.stats.activity.measure_late_read(env, call.db, &argv, &reply, began),
-            );
+            (free_bytes, began) = (left, front.env.now());
+            reads.push((read, began.saturating_sub(read.began)));
             replies.push(reply);
         }
         let is_answered =
-            client.replies.borrow_mut().try_reply(call.protocol, &Reply::Array(replies));
-        if is_answered {
-            reads
-                .iter()
-                .for_each(|read| self.front.stats.activity.record_late_read(env, client, read));
+            client.replies.borrow_mut().try_reply(settings.protocol, &Reply::Array(replies));
+        for (read, took) in reads.into_iter().filter(|_| is_answered) {
+            let began = front.env.now().saturating_sub(took);
+            Read { began, ..read }.finish(front, replica, &Reply::Ok);
         }
         is_answered
     }
@@ -257,7 +253,7 @@ impl EventLoop {
     ) {
         client.replies.borrow_mut().reply_array_header(calls.len());
         for (db, argv) in calls {
-            let slot = ReplySlot::Pending { protocol: call.protocol, exec: None };
+            let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
             self.replica.propose(&mut self.front, client, slot, |batch, latest| {
                 entry::push_command(batch, client.id, latest, *db, argv);
             });

@@ -19,10 +19,10 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::auth::reauthorize_read;
+use super::reads::{Read, authorize_again};
 use super::shard::Charge;
 use super::{EventLoop, SharedEventLoop};
-use crate::client::{Client, ReplyTo};
+use crate::client::{Client, ReplyTo, WaitingRead};
 use crate::frontend::{Cursor, Frontend};
 use crate::replica::Replica;
 use crate::replica::sandbox::contain_search;
@@ -47,6 +47,10 @@ const CLIENT_GONE: ReplyError = ReplyError::from_static(
     "ERR the search was stopped, because its client has closed its side of the connection, and it \
      delays other long searches. Keep the connection open until the reply has arrived",
 );
+
+/// Programs create their index if `FT.INFO` fails with a certain text. Those for Valkey, such as mem0's
+/// store, expect this one instead of [`ReplyError::UNKNOWN_INDEX`].
+const UNKNOWN_INDEX_IN_VALKEY: ReplyError = ReplyError::from_static("Index not found");
 
 /// What a search has proven to need.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,6 +125,19 @@ impl Search {
             self.size = self.size.max(SearchSize::Long);
         }
     }
+}
+
+/// Returns the read of a search, as if all its steps had run in a row until `now`.
+fn read_of<'a>(
+    client: &'a Client,
+    waiting: &'a WaitingRead,
+    argv: &'a [&'a [u8]],
+    search: &Search,
+    now: Duration,
+) -> Read<'a> {
+    let spec = waiting.route.spec().expect("a search is not node-local");
+    let (user, began) = (waiting.login.name(), now.saturating_sub(search.took));
+    Read { client, spec, argv, user, settings: waiting.settings, clock: search.clock, began }
 }
 
 /// How a step has ended.
@@ -269,7 +286,7 @@ impl SearchRunner<'_> {
         clock: UnixMillis,
         scope: SearchScope,
     ) -> bool {
-        let mut replies = client.replies.borrow_mut();
+        let replies = client.replies.borrow();
         let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else {
             return false;
         };
@@ -308,50 +325,41 @@ impl SearchRunner<'_> {
     fn step_search(&mut self, search: &mut Search) -> Progress {
         self.charge_searches();
         let client = Rc::clone(&search.to.client);
-        let mut replies = client.replies.borrow_mut();
-        // A later write may have taken the read into the log.
+        let replies = client.replies.borrow();
         let is_wanted =
             replies.is_head(search.to.ticket) && self.front.clients.get(client.id).is_some();
-        let Some(read) = replies.head_read().filter(|_| is_wanted) else {
+        let Some(waiting) = replies.head_read().filter(|_| is_wanted).cloned() else {
             return Progress::Abandoned;
         };
+        drop(replies);
         if self.replica.readable_index() < search.read_index {
-            read.index = search.read_index;
-            self.replica.await_read_index(
-                &self.front.env,
-                read.index,
-                ReplyTo::new(&client, search.to.ticket),
-            );
+            waiting.index.set(search.read_index);
+            self.replica.await_read_index(&self.front.env, search.read_index, search.to.clone());
             return Progress::Abandoned;
         }
-        let (argv, began, machine) =
-            (read.command.first(), self.front.env.now(), self.replica.machine());
+        let (argv, began) = (&waiting.command.first()[..], self.front.env.now());
         let limits = StepLimits {
             work: self.front.env.config().search_step_work,
             bytes: self.front.clients.budget().search_bytes_max(),
             retention_divisor: 2 + self.searches.running.len() as u64,
             shares_memory: search.size != SearchSize::Large && !self.searches.running.is_empty(),
         };
-        machine.limit_reads(self.front.clients.budget().read_bytes());
-        machine.set_no_touch(client.session.borrow().no_touch);
         let checked = search
             .failure
             .take()
             .map_or_else(|| self.check_client(search), Err)
-            .and_then(|()| reauthorize_read(self.front, self.replica, read, &argv));
+            .and_then(|()| authorize_again(self.front, self.replica, &client, &waiting, argv));
         let outcome = checked.map_or_else(SearchOutcome::Failed, |()| {
-            let (command, seed) = ((read.login.name(), &argv[..]), self.replica.read_seed());
-            contain_search(|| {
-                machine.step_search(&mut search.steps, command, search.clock, seed, limits)
-            })
+            let read = read_of(&client, &waiting, argv, search, began);
+            let (context, machine) =
+                (read.context(self.front, self.replica), self.replica.machine());
+            contain_search(|| machine.step_search(&mut search.steps, &context, argv, limits))
         });
-        machine.set_no_touch(false);
         let took = self.front.env.now().saturating_sub(began);
         self.front.stats.activity.record_event("search-step", took, began + took);
         search.took += took;
-        let is_resp3 = read.protocol == Protocol::Resp3;
-        read.index = search.read_index.filter(|_| !matches!(outcome, SearchOutcome::Paused));
-        drop(replies);
+        waiting.index.set(search.read_index.filter(|_| !matches!(outcome, SearchOutcome::Paused)));
+        let read = read_of(&client, &waiting, argv, search, began + took);
         match outcome {
             SearchOutcome::Paused => {
                 search.record_pause(limits.work);
@@ -361,32 +369,38 @@ impl SearchRunner<'_> {
                 self.replica.await_tick(&self.front.env, &client, stamp, search.clock);
                 Progress::Abandoned
             }
-            SearchOutcome::Failed(error) => self.answer_search(search, Reply::Error(error)),
+            SearchOutcome::Failed(error) => {
+                let is_valkey = client.session.borrow().library.starts_with(b"valkey");
+                let is_replaced = is_valkey && error == ReplyError::UNKNOWN_INDEX;
+                let error = if is_replaced { UNKNOWN_INDEX_IN_VALKEY } else { error };
+                self.answer_search(&search.to, &read, &Reply::Error(error))
+            }
             SearchOutcome::Done(results, origin) => {
-                self.send_results(search, results, origin, is_resp3)
+                self.send_results(&search.to, &read, results, origin)
             }
         }
     }
 
     fn send_results(
         &mut self,
-        search: &Search,
+        to: &ReplyTo,
+        read: &Read<'_>,
         results: SearchResults,
         origin: SearchOrigin,
-        is_resp3: bool,
     ) -> Progress {
+        let is_resp3 = read.settings.protocol == Protocol::Resp3;
         let Some(options) = results.cursor().filter(|it| results.continues_after(it.count)) else {
-            return self.answer_search(search, results.reply(is_resp3, usize::MAX, 0));
+            return self.answer_search(to, read, &results.reply(is_resp3, usize::MAX, 0));
         };
         let cursor = Cursor::new(results, origin, options);
-        let unique = [search.to.client.id, search.to.ticket, self.front.env.wall_ms()];
+        let unique = [to.client.id, to.ticket, self.front.env.wall_ms()];
         let Some(id) =
             self.front.cursors.new_id(&cursor, unique, self.front.clients.budget().available())
         else {
-            return self.answer_search(search, Reply::Error(NO_CURSOR));
+            return self.answer_search(to, read, &Reply::Error(NO_CURSOR));
         };
         let progress =
-            self.answer_search(search, cursor.results().reply(is_resp3, options.count, id));
+            self.answer_search(to, read, &cursor.results().reply(is_resp3, options.count, id));
         if progress == Progress::Answered {
             self.front.cursors.insert_after_page(id, cursor, options.count, self.front.env.now());
             self.charge_searches();
@@ -395,18 +409,13 @@ impl SearchRunner<'_> {
     }
 
     /// Abandons the search if its reply has to wait for memory.
-    fn answer_search(&mut self, Search { to, took, .. }: &Search, reply: Reply<'_>) -> Progress {
-        let (env, activity, mut finished) = (&self.front.env, &mut self.front.stats.activity, None);
-        let mut replies = to.client.replies.borrow_mut();
-        let is_answered = replies.run_head(self.replica.machine().applied_index(), |read| {
-            let began = env.now().saturating_sub(*took);
-            finished =
-                activity.measure_late_read(env, read.db, &read.command.first(), &reply, began);
-            Some(reply)
-        });
-        replies.wake_after_reads(Some(to.ticket));
-        drop(replies);
-        finished.iter().for_each(|read| activity.record_late_read(env, &to.client, read));
-        if is_answered { Progress::Answered } else { Progress::Abandoned }
+    fn answer_search(&mut self, to: &ReplyTo, read: &Read<'_>, reply: &Reply<'_>) -> Progress {
+        let is_answered = to.client.replies.borrow_mut().answer_read(reply);
+        to.client.replies.borrow_mut().wake_after_reads(Some(to.ticket));
+        if !is_answered {
+            return Progress::Abandoned;
+        }
+        read.finish(self.front, self.replica, reply);
+        Progress::Answered
     }
 }

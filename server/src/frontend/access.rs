@@ -150,10 +150,21 @@ impl<'a> Access<'a> {
         request: &AclRequest<'_>,
         context: AclContext,
     ) -> Result<(), ReplyError> {
-        if !self.needs_acl_check(session.login.user()) {
+        self.authorize_as(&session.login, session, request, context)
+    }
+
+    /// Like [`Self::authorize`], for a command that the session has sent under `login`.
+    pub(crate) fn authorize_as(
+        self,
+        login: &Login,
+        session: &Session,
+        request: &AclRequest<'_>,
+        context: AclContext,
+    ) -> Result<(), ReplyError> {
+        if !self.needs_acl_check(login.user()) {
             return Ok(());
         }
-        let name = session.login.name();
+        let name = login.name();
         let Err(denied) = self.state.users().check(name, request) else { return Ok(()) };
         if denied.is_logged() {
             self.log(session, AclLogReason::Denied(denied), context, request.object(denied), name);

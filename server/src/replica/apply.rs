@@ -209,7 +209,6 @@ impl Replica {
         self.machine.set_key_tracking(cx.tracking.is_on());
         self.machine.set_message_observation(!self.early_messages.is_empty());
         self.machine.limit_memory(cx.env.config().apply_bytes_max());
-        self.machine.limit_reads(cx.clients.budget().logged_read_bytes());
         self.machine.set_client_memory(cx.clients.budget().borrowed());
     }
 
@@ -460,6 +459,10 @@ impl Sink for ClientSink<'_, '_> {
     fn recall_memory(&mut self, bytes: u64) -> u64 {
         self.cx.clients.budget().grow_data(bytes);
         self.cx.clients.budget().borrowed()
+    }
+
+    fn read_bytes_max(&self) -> u64 {
+        self.cx.clients.budget().logged_read_bytes()
     }
 
     fn rolled_back(&mut self, error: &ReplyError) {

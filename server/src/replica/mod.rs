@@ -236,12 +236,11 @@ impl Replica {
     pub(crate) fn read_script(
         &mut self,
         read: &ScriptRead<'_>,
-        tracks_keys: bool,
         reports_calls: bool,
         sandbox: &mut dyn Sandbox,
     ) -> ScriptReadOutcome {
         self.machine.set_script_monitoring(reports_calls);
-        self.machine.read_script(read, tracks_keys, sandbox)
+        self.machine.read_script(read, sandbox)
     }
 
     /// Returns true if any client is waiting for a write or a read.

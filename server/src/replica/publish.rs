@@ -13,7 +13,6 @@ use std::time::Duration;
 use steadfast_core::acl::AclRequest;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands::resolve;
 use steadfast_core::entry::INTERNAL_CLIENT;
 use steadfast_core::spec::{CommandSpec, Flags};
 use steadfast_core::state::State;
@@ -26,7 +25,7 @@ use crate::client::{Client, Clients, ReplySlot, ReplyTo, WaitingRead};
 use crate::env::Env;
 use crate::frontend::Frontend;
 use crate::resp::Protocol;
-use crate::stats::{Activity, FinishedCommand, RunningCommand};
+use crate::stats::Activity;
 
 /// A PUBLISH is compared with this many in-flight subscriptions, and waits for all older ones.
 const COMPARED_SUBSCRIPTIONS_MAX: usize = 64;
@@ -111,17 +110,7 @@ pub(super) struct Publisher<'a> {
     pub(super) early_messages: &'a mut EarlyMessages,
 }
 
-impl<'a> Publisher<'a> {
-    fn new(
-        machine: &'a State,
-        node: u64,
-        early_messages: &'a mut EarlyMessages,
-        front: &'a mut Frontend,
-    ) -> Self {
-        let Frontend { env, clients, stats, .. } = front;
-        Self { machine, node, env, clients, activity: &mut stats.activity, early_messages }
-    }
-
+impl Publisher<'_> {
     /// Passes the command's reply to `reply`, and then sends its message.
     fn publish(
         &mut self,
@@ -166,7 +155,7 @@ impl<'a> Publisher<'a> {
                 return;
             };
             let (argv, began, mut error) = (waiting.command.first(), self.env.now(), None);
-            let spec = resolve(&argv).expect("the command was resolved when it arrived");
+            let spec = waiting.route.spec().expect("PUBLISH is not node-local");
             let mut send = |reply: Reply<'static>| {
                 ReplyTo::new(client, ticket).fill(&reply);
                 if let Reply::Error(failure) = reply {
@@ -181,23 +170,21 @@ impl<'a> Publisher<'a> {
                 }
                 _ => self.publish(spec, &argv, began, send),
             }
-            error.iter().for_each(|error| self.activity.commands.record_error(error));
-            let now = self.env.now();
-            let finished = FinishedCommand {
-                command: RunningCommand { name: spec.name, flags: spec.flags },
-                argv: &argv,
-                db: waiting.db,
-                took: now.saturating_sub(began),
-                has_failed: error.is_some(),
-            };
-            self.activity.finish(client, &finished, now, self.env.config().output_limits);
+            let command = (spec, &argv[..], waiting.settings.db);
+            self.activity.record_read(self.env, client, command, began, error.as_ref());
         }
     }
 }
 
 impl Replica {
-    fn publisher<'a>(&'a mut self, front: &'a mut Frontend) -> Publisher<'a> {
-        Publisher::new(&self.machine, self.node_id(), &mut self.early_messages, front)
+    fn publisher<'a>(
+        &'a mut self,
+        front: &'a mut Frontend,
+    ) -> (Publisher<'a>, &'a mut WaitingPublishes) {
+        let (node, Self { machine, early_messages, publishes, .. }) = (self.node_id(), self);
+        let Frontend { env, clients, stats, .. } = front;
+        let activity = &mut stats.activity;
+        (Publisher { machine, node, env, clients, activity, early_messages }, publishes)
     }
 
     /// Returns whether all subscribers are on this node.
@@ -214,7 +201,7 @@ impl Replica {
         payload: &[u8],
     ) {
         let now = front.env.now();
-        self.publisher(front).send(false, (channel, payload), now, drop);
+        self.publisher(front).0.send(false, (channel, payload), now, drop);
     }
 
     /// Returns whether a command publishes a message and needs no log entry, unless it is in a
@@ -250,11 +237,12 @@ impl Replica {
             front.stats.activity.restart_timer_if_stale(&front.env);
             let now = front.stats.activity.began();
             let reply = |reply| client.replies.borrow_mut().reply(protocol, &reply);
-            return self.publisher(front).publish(spec, argv, now, reply);
+            return self.publisher(front).0.publish(spec, argv, now, reply);
         }
         front.stats.activity.leave_untimed(); // the command is timed when it runs
-        let waiting = WaitingRead { index: subscription.is_none().then_some(0), ..copy() };
-        let ticket = client.replies.borrow_mut().reserve(ReplySlot::Read(Box::new(waiting)));
+        let waiting = copy();
+        waiting.index.set(subscription.is_none().then_some(0));
+        let ticket = client.replies.borrow_mut().reserve(ReplySlot::Read(Rc::new(waiting)));
         if let Some(subscription) = subscription {
             subscription.publishes.push(ReplyTo::new(client, ticket));
         }
@@ -298,7 +286,7 @@ impl Replica {
     pub(crate) fn run_publishes(&mut self, front: &mut Frontend, client: &Rc<Client>) -> bool {
         let can_run = client.replies.borrow().has_publish_at_head();
         if can_run {
-            self.publisher(front).run_waiting(client);
+            self.publisher(front).0.run_waiting(client);
         }
         can_run
     }
@@ -306,9 +294,8 @@ impl Replica {
     /// Runs the PUBLISH commands that were waiting for a subscription which has ended outside an
     /// entry, for example by timing out.
     pub(crate) fn release_publishes(&mut self, front: &mut Frontend) {
-        let mut publisher =
-            Publisher::new(&self.machine, self.node_id(), &mut self.early_messages, front);
-        self.publishes.run(&mut publisher);
+        let (mut publisher, publishes) = self.publisher(front);
+        publishes.run(&mut publisher);
     }
 
     /// Starts to hold messages for a proposed command, if it subscribes. `request` is the client's

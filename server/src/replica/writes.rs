@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::Replica;
 use super::unavailable::reject_unsent;
-use crate::client::{Client, ReplySlot, ReplyTo, WaitingRead};
+use crate::client::{CallSettings, Client, ReplySlot, ReplyTo, WaitingRead};
 use crate::config::Config;
 use crate::env::Env;
 use crate::errors;
@@ -47,15 +47,16 @@ pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Outcome<'static>>
 fn encode_as(
     config: &Config,
     batch: &mut Vec<u8>,
-    user: Option<&[u8]>,
-    password: Option<&PasswordHash>,
+    (user, password): (Option<&[u8]>, Option<&PasswordHash>),
+    no_touch: bool,
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
-    if password.is_none() && user.is_none() && config.renamed.is_empty() {
-        encode(batch);
-    } else {
-        entry::push_as(batch, config.script_caller(user), password, encode);
+    if password.is_none() && user.is_none() && config.renamed.is_empty() && !no_touch {
+        return encode(batch);
     }
+    let encode =
+        |batch: &mut Vec<u8>| entry::push_as(batch, config.script_caller(user), password, encode);
+    if no_touch { entry::push_no_touch(batch, encode) } else { encode(batch) }
 }
 
 /// Appends a waiting read of `client` to a batch.
@@ -66,8 +67,9 @@ fn encode_read(
     read: &WaitingRead,
     password: Option<&PasswordHash>,
 ) {
-    encode_as(config, batch, read.login.user().as_deref(), password, |batch| {
-        entry::push_command(batch, client, LATEST_UNSET, read.db as u16, &read.command.first());
+    let CallSettings { db, no_touch, .. } = read.settings;
+    encode_as(config, batch, (read.login.user().as_deref(), password), no_touch, |batch| {
+        entry::push_command(batch, client, LATEST_UNSET, db as u16, &read.command.first());
     });
 }
 
@@ -113,9 +115,8 @@ impl Replica {
         }
         let password = session.login.provisional(applied).filter(|_| may_be_revoked);
         self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-            encode_as(config, open, session.login.user().as_deref(), password, |open| {
-                encode(open, LATEST_UNSET);
-            });
+            let login = (session.login.user().as_deref(), password);
+            encode_as(config, open, login, session.no_touch, |open| encode(open, LATEST_UNSET));
         });
         front.env.request_flush();
         front.stats.activity.leave_untimed(); // the command is timed when it is applied

@@ -259,11 +259,6 @@ impl Activity {
         self.script_log.write(report, now);
     }
 
-    /// Whether a command with this duration must be recorded with its arguments.
-    fn needs_argv(&self, took: Duration) -> bool {
-        nanos(took) >= self.detail_threshold_nanos
-    }
-
     fn record_if_slow(&mut self, client: &Client, finished: &FinishedCommand<'_>, now: Duration) {
         let FinishedCommand { command, argv, took, .. } = *finished;
         let event = if command.flags.contains(Flags::FAST) { "fast-command" } else { "command" };

@@ -6,22 +6,10 @@ use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::commands;
 
 use super::{Activity, FinishedCommand, RunningCommand, nanos};
-use crate::client::Client;
-use crate::client::packed::PackedCommands;
+use crate::client::{Client, CoreSpec};
 use crate::env::Env;
-
-/// A read that had to wait and has now run.
-pub(crate) struct LateRead {
-    command: RunningCommand,
-    db: usize,
-    /// The arguments, if the slow log or a monitor needs them.
-    argv: Option<PackedCommands>,
-    took: Duration,
-    error: Option<ReplyError>,
-}
 
 impl Activity {
     /// Starts the timer for a batch of commands from one connection.
@@ -46,7 +34,7 @@ impl Activity {
     /// Keeps [`Self::end_command`] from recording the running command, because it finishes later.
     #[inline]
     pub(crate) const fn leave_untimed(&mut self) {
-        self.running = None;
+        (self.running, self.is_began_stale) = (None, true);
     }
 
     /// Restarts the timer if untimed commands have run since it was started.
@@ -66,10 +54,7 @@ impl Activity {
         argv: &[&[u8]],
         has_failed: bool,
     ) {
-        let Some(command) = self.running.take() else {
-            self.is_began_stale = true;
-            return;
-        };
+        let Some(command) = self.running.take() else { return };
         self.restart_timer_if_stale(env); // for a write that failed before it was proposed
         let now = env.now();
         let began = std::mem::replace(&mut self.began, now);
@@ -89,7 +74,10 @@ impl Activity {
     ) {
         match self.running {
             Some(_) => self.commands.record_error(error),
-            None => self.record_rejection(name(), error),
+            None => {
+                self.leave_untimed();
+                self.record_rejection(name(), error);
+            }
         }
     }
 
@@ -113,33 +101,27 @@ impl Activity {
         self.finish(client, &finished, now, env.config().output_limits);
     }
 
-    /// Measures a read that had to wait. Returns `None` for a node-local command such as WATCH,
-    /// which was already recorded when it arrived.
-    pub(crate) fn measure_late_read(
-        &self,
+    /// Records a read that has just been answered, and starts the timer of the next command. `began`
+    /// is a monotonic time.
+    #[inline]
+    pub(crate) fn record_read(
+        &mut self,
         env: &Env,
-        db: usize,
-        argv: &[&[u8]],
-        reply: &Reply<'_>,
+        client: &Client,
+        (spec, argv, db): (CoreSpec, &[&[u8]], usize),
         began: Duration,
-    ) -> Option<LateRead> {
-        let spec = commands::resolve(argv).ok()?;
-        let took = env.now().saturating_sub(began);
-        let argv = self.needs_argv(took).then(|| PackedCommands::from_argv(argv));
-        let error = if let Reply::Error(error) = reply { Some(error.clone()) } else { None };
-        let command = RunningCommand { name: spec.name, flags: spec.flags };
-        Some(LateRead { command, db, argv, took, error })
-    }
-
-    /// Records a read that [`Self::measure_late_read`] has measured.
-    pub(crate) fn record_late_read(&mut self, env: &Env, client: &Client, read: &LateRead) {
-        if let Some(error) = &read.error {
+        error: Option<&ReplyError>,
+    ) {
+        let (now, has_failed) = (env.now(), error.is_some());
+        self.began = now;
+        if let Some(error) = error {
             self.commands.record_error(error);
         }
-        let argv = read.argv.as_ref().map_or_else(Vec::new, PackedCommands::first);
-        let LateRead { command, db, took, .. } = *read;
-        let finished =
-            FinishedCommand { command, argv: &argv, db, took, has_failed: read.error.is_some() };
-        self.finish(client, &finished, env.now(), env.config().output_limits);
+        if self.count(spec.name, nanos(now).saturating_sub(nanos(began)), has_failed) {
+            let command = RunningCommand { name: spec.name, flags: spec.flags };
+            let took = now.saturating_sub(began);
+            let finished = FinishedCommand { command, argv, db, took, has_failed };
+            self.record_details(client, &finished, now, env.config().output_limits);
+        }
     }
 }

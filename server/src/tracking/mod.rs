@@ -17,7 +17,6 @@ mod table;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use steadfast_core::commands::resolve;
 use steadfast_core::state::local::tracking::TrackedKeys;
 
 pub(crate) use invalidate::{DeferredTracking, InvalidationContext};
@@ -170,13 +169,4 @@ impl Tracking {
                 .for_each(|client| cx.send(cx.build_invalidation(*client, Some(&[&key]))));
         }
     }
-}
-
-/// Returns the keys of a read-only command. Returns an empty list for a write command, even if it
-/// would not write with these arguments.
-fn keys_read<'a>(argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    let Some(spec) = resolve(argv).ok().filter(|spec| !spec.handler.is_write()) else {
-        return Vec::new();
-    };
-    spec.keys.extract(argv).collect()
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use steadfast_core::state::local::tracking::TrackedKeys;
 
-use super::{InvalidationContext, Tracking, keys_read};
+use super::{InvalidationContext, Tracking};
+use crate::client::CoreSpec;
 
 /// Maximum number of keys evicted or freed per event loop iteration.
 const KEYS_PER_STEP: usize = 1000;
@@ -25,9 +26,12 @@ impl Tracking {
         &mut self,
         cx: &InvalidationContext<'_>,
         client: u64,
+        spec: CoreSpec,
         argv: &[&[u8]],
     ) {
-        self.record_keys(cx, client, keys_read(argv));
+        if !spec.handler.is_write() {
+            self.record_keys(cx, client, spec.keys.extract(argv));
+        }
     }
 
     /// Records the keys that a tracking client has read through a read-only script. Must be called

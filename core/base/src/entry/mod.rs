@@ -28,6 +28,7 @@
 //! request  = like kind 4, with 6 u8 and a password's SHA-256 (32 bytes) after `renamed`
 //! request  = length u32 (of what follows) · 5 u8 · number u64 · session length u32 · session
 //!            · request of kind 1, 2 or 7    (`ONCE`; may be wrapped in kind 4 or 6)
+//! request  = length u32 (of what follows) · 8 u8 · request of another kind    (`CLIENT NO-TOUCH`)
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -48,7 +49,8 @@ use alloc::vec::Vec;
 pub use error::EntryError;
 pub use once::{OnceId, push_once};
 pub use requests::{
-    command_name, push_control, push_transaction, push_transaction_from, raise_latest,
+    command_name, push_control, push_no_touch, push_transaction, push_transaction_from,
+    raise_latest,
 };
 pub use versions::{DIGEST_VERSION, ENTRY_VERSION, FIRST_LEVEL, SEMANTICS_LEVEL};
 
@@ -301,6 +303,8 @@ pub struct Request<'a> {
     pub password: Option<&'a [u8; 32]>,
     /// Set if the request belongs to a `ONCE` session.
     pub once: Option<OnceId<'a>>,
+    /// Set if the request's reads do not count as uses of their keys (`CLIENT NO-TOUCH`).
+    pub no_touch: bool,
     /// The client's id at its gateway.
     pub client: u64,
     /// The last log time at which the request may be executed.
@@ -616,15 +620,22 @@ impl<'a> EntryReader<'a> {
     fn request(&mut self) -> Result<Request<'a>, EntryError> {
         let mut body = EntryReader { rest: self.bytes()? };
         let (mut kind, mut principal, mut password, mut once) = (body.u8()?, None, None, None);
-        if kind == 4 || kind == 6 {
-            principal =
-                Some(Principal { user: body.bytes()?, renamed: RenamedCommands(body.bytes()?) });
-            password = body.password(kind)?;
-            kind = body.enter()?;
-        }
-        if kind == once::ONCE_KIND {
-            once = Some(body.once_id()?);
-            kind = body.enter()?;
+        let mut no_touch = false;
+        // Most requests are plain commands or transactions.
+        if kind > 2 {
+            no_touch = kind == requests::NO_TOUCH_KIND;
+            if no_touch {
+                kind = body.enter()?;
+            }
+            if kind == 4 || kind == 6 {
+                let (user, renamed) = (body.bytes()?, RenamedCommands(body.bytes()?));
+                (principal, password) = (Some(Principal { user, renamed }), body.password(kind)?);
+                kind = body.enter()?;
+            }
+            if kind == once::ONCE_KIND {
+                once = Some(body.once_id()?);
+                kind = body.enter()?;
+            }
         }
         let (client, latest) = (body.u64()?, UnixMillis(body.u64()?));
         let request_body = match kind {
@@ -644,7 +655,7 @@ impl<'a> EntryReader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { principal, password, once, client, latest, body: request_body })
+        Ok(Request { principal, password, once, no_touch, client, latest, body: request_body })
     }
 
     /// Reads the settings and users of a bootstrap operation.

@@ -7,6 +7,17 @@ use super::once::ONCE_KIND;
 use super::{EntryError, EntryReader, WatchedKey, framed, put_call, put_length};
 use crate::stamp::UnixMillis;
 
+/// The kind of the request that wraps another one of a client with `CLIENT NO-TOUCH`.
+pub(super) const NO_TOUCH_KIND: u8 = 8;
+
+/// Appends the request that `encode` writes. Its reads do not count as uses of their keys.
+pub fn push_no_touch(batch: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
+    framed(batch, |batch| {
+        batch.push(NO_TOUCH_KIND);
+        encode(batch);
+    });
+}
+
 /// Appends a transaction request with the preconditions `watched`. Each call is a
 /// `(database, argv)` pair.
 pub fn push_transaction(
@@ -89,6 +100,9 @@ impl<'a> EntryReader<'a> {
 pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
     let mut body = EntryReader { rest: request.get(4..)? };
     let mut kind = body.u8().ok()?;
+    if kind == NO_TOUCH_KIND {
+        kind = body.enter().ok()?;
+    }
     if kind == 4 || kind == 6 {
         let (_user, _renamed, _password) =
             (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
@@ -110,6 +124,9 @@ pub fn command_name(prefix: &[u8]) -> Option<&[u8]> {
     let next_kind = |body: &mut EntryReader<'_>| body.u32().and_then(|_| body.u8()).ok();
     let mut body = EntryReader { rest: prefix };
     let mut kind = next_kind(&mut body)?;
+    if kind == NO_TOUCH_KIND {
+        kind = next_kind(&mut body)?;
+    }
     if kind == 4 || kind == 6 {
         let (_user, _renamed, _password) =
             (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);

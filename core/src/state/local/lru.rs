@@ -83,10 +83,10 @@ impl Lru {
         Self { mode, now_ms: Cell::new(now_ms), ..Self::default() }
     }
 
-    /// Sets whether reads leave the LRU words unchanged (CLIENT NO-TOUCH). Returns the previous
-    /// setting.
-    pub(crate) const fn set_no_touch(&self, is_on: bool) -> bool {
-        self.no_touch.replace(is_on)
+    /// Sets whether the next read or request leaves the LRU words of the keys that it reads
+    /// unchanged (CLIENT NO-TOUCH).
+    pub(crate) fn set_no_touch(&self, is_on: bool) {
+        self.no_touch.set(is_on);
     }
 
     /// Sets whether the running command is a logged read whose reply is visible only to the client

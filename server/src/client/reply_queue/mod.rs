@@ -21,7 +21,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use super::ExecPlan;
 use super::budget::{Account, MemoryDecision};
 use super::session::BufferUsage;
-use super::waiting_read::{AwaitedTick, ReadPurpose, WaitingRead};
+use super::waiting_read::{AwaitedTick, ReadRoute, WaitingRead};
 use crate::errors;
 use crate::resp::Protocol;
 
@@ -50,7 +50,7 @@ pub(crate) enum ReplySlot {
     /// commands of a transaction.
     Pending { protocol: Protocol, exec: Option<Box<ExecPlan>> },
     /// A read that has not run.
-    Read(Box<WaitingRead>),
+    Read(Rc<WaitingRead>),
 }
 
 bitflags::bitflags! {
@@ -83,8 +83,8 @@ bitflags::bitflags! {
         const OVER_OUTPUT_LIMIT = 1 << 10;
         /// The connection was accepted, or its task has run, since the last idle check.
         const ACTIVE = 1 << 11;
-        /// The client has said that it is a library for Valkey.
-        const VALKEY_LIBRARY = 1 << 13;
+        /// A search has been queued since the queue was last empty.
+        const SEARCHING = 1 << 13;
         /// The task was woken and has not run since. This avoids an atomic operation for each reply
         /// of a pipeline.
         const WOKEN = 1 << 12;
@@ -203,6 +203,11 @@ impl ReplyQueue {
         self.has_flag(QueueFlags::SUBSCRIBING)
     }
 
+    /// Returns true if a search may be among the outstanding requests.
+    pub(crate) fn is_searching(&self) -> bool {
+        self.has_flag(QueueFlags::SEARCHING)
+    }
+
     /// Records the size of the connection's unread input.
     pub(crate) fn record_backlog(&mut self, bytes: usize) {
         self.backlog_bytes = bytes;
@@ -316,9 +321,11 @@ impl ReplyQueue {
                 self.plan_bytes += plan.memory_bytes();
             }
             ReplySlot::Read(read) => {
-                if read.purpose != ReadPurpose::Publish {
-                    self.state.insert(QueueFlags::HAS_NEW_READ);
-                }
+                self.state.insert(match read.route {
+                    ReadRoute::Publish(_) => QueueFlags::empty(),
+                    ReadRoute::Search(..) => QueueFlags::SEARCHING,
+                    _ => QueueFlags::HAS_NEW_READ,
+                });
                 self.reads += 1;
                 self.read_bytes += read.memory_bytes();
                 self.recharge();
@@ -395,7 +402,7 @@ impl ReplyQueue {
             ReplySlot::Read(read) => {
                 self.reads -= 1;
                 self.read_bytes -= read.memory_bytes();
-                (read.protocol, read.purpose == ReadPurpose::Watch)
+                (read.settings.protocol, matches!(read.route, ReadRoute::Watch))
             }
         };
         self.state.remove(QueueFlags::EXECUTING);
@@ -438,7 +445,8 @@ impl ReplyQueue {
                 self.pending + self.reads + self.read_bytes + self.held_bytes == 0,
                 "each slot is filled exactly once, so all counters of an empty queue are zero"
             );
-            self.state.remove(QueueFlags::STALLED | QueueFlags::SUBSCRIBING);
+            self.state
+                .remove(QueueFlags::STALLED | QueueFlags::SUBSCRIBING | QueueFlags::SEARCHING);
             self.plan_bytes = 0;
             self.tracked.clear();
         }
@@ -492,35 +500,38 @@ impl ReplyQueue {
         matches!(self.slots.front(), Some(ReplySlot::Read(_)))
     }
 
-    /// Runs the read at the head of the queue, if there is one and `applied` has reached its read
-    /// index. `run` returns `None` if the read must keep waiting. Returns true if a read completed.
-    pub(crate) fn run_head<'m>(
-        &mut self,
-        applied: u64,
-        run: impl FnOnce(&WaitingRead) -> Option<Reply<'m>>,
-    ) -> bool {
-        let index = self.head_read().and_then(|read| read.index);
-        if index.is_none_or(|index| index > applied) || self.has_flag(QueueFlags::ABANDONED) {
-            return false;
+    /// Returns the read at the head of the queue and its ticket, if `applied` has reached its read
+    /// index and there is room for its reply. Rejects the reads whose replies can never fit.
+    pub(crate) fn next_read(&mut self, applied: u64) -> Option<(u64, Rc<WaitingRead>)> {
+        loop {
+            let index = self.head_read()?.index.get()?;
+            if index > applied || self.has_flag(QueueFlags::ABANDONED) {
+                return None;
+            }
+            if self.is_output_full() {
+                self.state.insert(QueueFlags::READS_PAUSED);
+                coverage::reached(Mark::OutputPaused);
+                return None;
+            }
+            match self.admit_head_read() {
+                MemoryDecision::Granted => return Some((self.first, Rc::clone(self.head_read()?))),
+                MemoryDecision::Refused => {
+                    self.answer_read(&Reply::Error(errors::NO_MEMORY_FOR_REPLY)).then_some(())?;
+                }
+                MemoryDecision::Wait => {
+                    self.state.insert(QueueFlags::READS_PAUSED);
+                    return None;
+                }
+            }
         }
-        if self.is_output_full() {
-            self.state.insert(QueueFlags::READS_PAUSED);
-            coverage::reached(Mark::OutputPaused);
-            return false;
-        }
-        let decision = self.admit_head_read();
-        if decision == MemoryDecision::Wait {
-            self.state.insert(QueueFlags::READS_PAUSED);
-        }
-        let Some(read) = self.head_read() else { return false };
-        let reply = match decision {
-            MemoryDecision::Granted => run(read),
-            MemoryDecision::Refused => Some(Reply::Error(errors::NO_MEMORY_FOR_REPLY)),
-            MemoryDecision::Wait => None,
-        };
-        let Some(reply) = reply else { return false };
-        let (protocol, read_bytes) = (read.protocol, read.memory_bytes());
-        if !self.append_read(protocol, &reply) {
+    }
+
+    /// Answers the read at the head of the queue. Returns false if the reply has to wait for memory,
+    /// in which case the read runs again later, or if the connection was abandoned.
+    pub(crate) fn answer_read(&mut self, reply: &Reply<'_>) -> bool {
+        let Some(read) = self.head_read().filter(|_| !self.is_abandoned()) else { return false };
+        let (protocol, read_bytes) = (read.settings.protocol, read.memory_bytes());
+        if !self.append_read(protocol, reply) {
             self.state.insert(QueueFlags::READS_PAUSED);
             return false;
         }
@@ -537,7 +548,7 @@ impl ReplyQueue {
     /// into a batch.
     pub(crate) fn confirm_read(&mut self, ticket: u64, index: u64) {
         if let Some(ReplySlot::Read(read)) = self.slot(ticket) {
-            read.index = Some(index);
+            read.index.set(Some(index));
         }
     }
 
@@ -567,8 +578,8 @@ impl ReplyQueue {
         clock: UnixMillis,
         deadline: Duration,
     ) -> Option<(u64, Duration)> {
-        let Some(ReplySlot::Read(read)) = self.slots.front_mut() else { return None };
-        let tick = match read.tick {
+        let read = self.head_read()?;
+        let tick = match read.tick.get() {
             Some(previous) if previous.stamp == stamp => return None,
             // Only a search that waits for a backfill asks for a stamp ahead of its clock. It may
             // wait for as long as the log advances.
@@ -576,7 +587,7 @@ impl ReplyQueue {
             Some(known) => AwaitedTick { stamp, deadline: known.deadline.min(deadline), ..known },
             None => AwaitedTick { stamp, deadline, clock },
         };
-        read.tick = Some(tick);
+        read.tick.set(Some(tick));
         Some((self.first, tick.deadline))
     }
 
@@ -594,15 +605,15 @@ impl ReplyQueue {
         coverage::reached(Mark::ReadLoggedWithWrite);
         for (offset, slot) in self.slots.iter_mut().enumerate() {
             if let ReplySlot::Read(read) = slot
-                && read.purpose != ReadPurpose::Publish
+                && !read.is_publish()
             {
                 self.reads -= 1;
                 self.read_bytes -= read.memory_bytes();
                 batch(self.first + offset as u64, read);
-                if read.is_tracked {
+                if read.settings.is_tracked {
                     self.tracked.push_back(self.first + offset as u64);
                 }
-                *slot = ReplySlot::Pending { protocol: read.protocol, exec: None };
+                *slot = ReplySlot::Pending { protocol: read.settings.protocol, exec: None };
                 self.pending += 1;
             }
         }
@@ -725,8 +736,8 @@ impl ReplyQueue {
     }
 
     /// Returns the read at the head of the queue, if there is one.
-    pub(crate) fn head_read(&mut self) -> Option<&mut WaitingRead> {
-        match self.slots.front_mut()? {
+    pub(crate) fn head_read(&self) -> Option<&Rc<WaitingRead>> {
+        match self.slots.front()? {
             ReplySlot::Read(read) => Some(read),
             ReplySlot::Ready(_) | ReplySlot::Pending { .. } => None,
         }
@@ -753,11 +764,11 @@ impl ReplyQueue {
         let Some(slot) = self.slots.front_mut() else { return };
         let ReplySlot::Read(read) = slot else { return };
         batch(self.first, read);
-        if read.is_tracked {
+        if read.settings.is_tracked {
             self.tracked.push_front(self.first);
         }
         self.read_bytes -= read.memory_bytes();
-        *slot = ReplySlot::Pending { protocol: read.protocol, exec: None };
+        *slot = ReplySlot::Pending { protocol: read.settings.protocol, exec: None };
         self.reads -= 1;
         self.pending += 1;
     }

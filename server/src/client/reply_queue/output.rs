@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
 use super::{QueueFlags, ReplyQueue};
@@ -146,32 +145,9 @@ impl ReplyQueue {
         let bytes = encoded_bytes_max(reply, protocol);
         let fits = self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes);
         if fits {
-            if let Reply::Error(error) = reply {
-                self.record_error(error);
-            }
-            self.encode_read(protocol, reply);
+            encode(reply, protocol, &mut self.output);
         }
         fits
-    }
-
-    /// Records the name from `CLIENT SETINFO LIB-NAME`.
-    pub(crate) fn set_library(&mut self, name: &[u8]) {
-        self.state.set(QueueFlags::VALKEY_LIBRARY, name.starts_with(b"valkey"));
-    }
-
-    /// Programs create their index if `FT.INFO` fails with a certain text, and those for Valkey, such as
-    /// mem0's store, expect another one than those for Redis.
-    #[inline]
-    fn encode_read(&mut self, protocol: Protocol, reply: &Reply<'_>) {
-        match reply {
-            Reply::Error(error)
-                if self.has_flag(QueueFlags::VALKEY_LIBRARY)
-                    && *error == ReplyError::UNKNOWN_INDEX =>
-            {
-                self.output.extend_from_slice(b"-Index not found\r\n");
-            }
-            _ => encode(reply, protocol, &mut self.output),
-        }
     }
 
     /// Releases excess buffer capacity after output has been sent, and updates the charge.
@@ -193,13 +169,9 @@ impl ReplyQueue {
     /// Appends the reply to a read, or appends an error if the node cannot provide the memory.
     /// Returns false if the read must wait for memory.
     pub(super) fn append_read(&mut self, protocol: Protocol, reply: &Reply<'_>) -> bool {
-        let bytes = encoded_bytes_max(reply, protocol);
-        if self.missing_capacity(bytes) == 0 || self.grow_for_read(reply, bytes) {
-            self.encode_read(protocol, reply);
-            return true;
-        }
-        !self.wait_for_output(bytes)
-            && self.append(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY))
+        self.try_reply(protocol, reply)
+            || !self.wait_for_output(encoded_bytes_max(reply, protocol))
+                && self.append(protocol, &Reply::Error(errors::NO_MEMORY_FOR_REPLY))
     }
 
     /// Decides whether the read at the head of the queue may run. If its reply did not fit on an

@@ -2,26 +2,34 @@
 
 use std::cell::Cell;
 
+use steadfast_core::commands::lookup;
+
 use super::*;
-use crate::client::PlannedCall;
 use crate::client::budget::Budget;
 use crate::client::login::Login;
-use crate::client::packed::PackedCommands;
-use crate::client::session::Consistency;
+use crate::client::{CallSettings, PlannedCall};
 use crate::config::limits::OutputLimit;
 
+fn waiting(route: ReadRoute, name: &[u8]) -> ReplySlot {
+    let read = WaitingRead::new(route, &[name], CallSettings::default(), Login::default());
+    ReplySlot::Read(Rc::new(read))
+}
+
 fn read(name: &[u8]) -> ReplySlot {
-    ReplySlot::Read(Box::new(WaitingRead {
-        protocol: Protocol::Resp2,
-        db: 0,
-        login: Login::default(),
-        command: PackedCommands::from_argv(&[name]),
-        consistency: Consistency::Linearizable,
-        purpose: ReadPurpose::Command,
-        is_tracked: false,
-        index: None,
-        tick: None,
-    }))
+    let spec = lookup(b"GET").expect("the command exists");
+    waiting(ReadRoute::Command(spec, spec.handler.reader(&[]).expect("GET is a read")), name)
+}
+
+impl ReplyQueue {
+    /// Answers the next read with the result of `run`, if there is one. Returns true if it did.
+    fn run_head<'m>(
+        &mut self,
+        applied: u64,
+        run: impl FnOnce(&WaitingRead) -> Option<Reply<'m>>,
+    ) -> bool {
+        let reply = self.next_read(applied).and_then(|(_, read)| run(&read));
+        reply.is_some_and(|reply| self.answer_read(&reply))
+    }
 }
 
 fn pending_slot() -> ReplySlot {
@@ -31,12 +39,8 @@ fn pending_slot() -> ReplySlot {
 #[test]
 fn fill_reports_failed_watch() {
     let mut queue = ReplyQueue::default();
-    let mut reserve_read = |watch| {
-        let ReplySlot::Read(mut waiting) = read(b"WATCH") else { panic!("expected a read slot") };
-        waiting.purpose = if watch { ReadPurpose::Watch } else { ReadPurpose::Command };
-        queue.reserve(ReplySlot::Read(waiting))
-    };
-    let (watch, other) = (reserve_read(true), reserve_read(false));
+    let watch = queue.reserve(waiting(ReadRoute::Watch, b"WATCH"));
+    let other = queue.reserve(read(b"GET"));
     let error = Reply::Error(errors::LOADING);
     assert!(queue.fill(watch, &error) && !queue.fill(other, &error));
 }
@@ -152,7 +156,7 @@ fn read_awaiting_tick_keeps_first_deadline() {
     assert_eq!(queue.await_stamp(later, UnixMillis(9), second), Some((ticket, first)));
     let mut clock = None;
     queue.run_head(5, |read| {
-        clock = read.tick.map(|tick| tick.clock);
+        clock = read.tick.get().map(|tick| tick.clock);
         None
     });
     assert_eq!(clock, Some(later), "the read keeps the time of its first run");
@@ -302,8 +306,8 @@ fn read_waiting_for_memory_is_retried_only_when_reply_fits() {
     let other = Account::new(&budget, 2, 0);
     let mut queue =
         ReplyQueue { account: Rc::new(Account::new(&budget, 1, 0)), ..ReplyQueue::default() };
-    let ReplySlot::Read(mut waiting) = read(b"DUMP") else { panic!("expected a read slot") };
-    waiting.index = Some(0);
+    let ReplySlot::Read(waiting) = read(b"DUMP") else { panic!("expected a read slot") };
+    waiting.index.set(Some(0));
     queue.reserve(ReplySlot::Read(waiting));
     let (value, runs) = (vec![0; 8 << 20], Cell::new(0));
     let mut poll = || {

@@ -497,7 +497,9 @@ fn run_unless_held(
     } else {
         client.block_state.resume();
     }
-    if is_paused || client.must_wait_for_replies(argv) {
+    // A write would take the waiting search into the log, where it would block the node.
+    let follows_search = client.replies.borrow().is_searching() && !reads_key(argv);
+    if is_paused || follows_search || client.must_wait_for_replies(argv) {
         client.replies.borrow_mut().stall();
         return false;
     }

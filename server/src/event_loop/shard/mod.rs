@@ -40,7 +40,7 @@ use self::redirects::{Redirects, check_slot};
 use super::dispatch::{CallState, send_reply};
 use super::{EventLoop, SharedEventLoop};
 use crate::client::packed::PackedCommands;
-use crate::client::{Client, ExecPlan, ReadPurpose, ReplySlot, ReplyTo};
+use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo, SearchTarget};
 use crate::commands::{ResolvedCommand, find};
 use crate::frontend::Frontend;
 use crate::info::topology;
@@ -262,8 +262,12 @@ pub(super) fn shares_definitions(node: &EventLoop) -> bool {
 }
 
 /// Returns how a node with `--shard` searches. Its group may not be a shard yet.
-pub(super) fn search_purpose(node: &EventLoop) -> ReadPurpose {
-    if has_joined(node) { ReadPurpose::SearchAllShards } else { ReadPurpose::Search }
+pub(super) fn search_target(node: &EventLoop) -> SearchTarget {
+    if has_joined(node) && node.sharding.is_some() {
+        SearchTarget::AllShards
+    } else {
+        SearchTarget::Cluster
+    }
 }
 
 /// Returns whether this shard has joined a deployment.
@@ -285,7 +289,7 @@ pub(super) fn forward(
     let change = Command {
         user: login.name().to_vec(),
         password: password.map(|hash| hash.to_vec()).unwrap_or_default(),
-        db: call.db as u32,
+        db: call.settings.db as u32,
         argv: logged.iter().map(|argument| Bytes::copy_from_slice(argument.as_ref())).collect(),
     };
     if change.argument_bytes() > FRAME_BYTES_MAX / 2 {
@@ -295,7 +299,7 @@ pub(super) fn forward(
         node.front.stats.activity.leave_untimed(); // the command is timed when its plan runs
     }
     let mut replies = client.replies.borrow_mut();
-    let ticket = replies.reserve(ReplySlot::Pending { protocol: call.protocol, exec });
+    let ticket = replies.reserve(ReplySlot::Pending { protocol: call.settings.protocol, exec });
     replies.stall(); // later commands must see this change
     submit(node, change.argument_bytes(), Job::Change(change, ReplyTo::new(client, ticket)));
 }

@@ -21,7 +21,7 @@ use steadfast_core::spec::Flags;
 use steadfast_core::txn::Handler;
 
 use crate::client::packed::PackedCommands;
-use crate::client::{Client, ReadPurpose, ReplyTo, WaitingRead};
+use crate::client::{Client, ReadRoute, ReplyTo, SearchTarget, WaitingRead};
 use crate::commands::{LocalHandler, ResolvedCommand, find, parse_once_query};
 use crate::event_loop::EventLoop;
 use crate::event_loop::dispatch::is_exec;
@@ -196,40 +196,41 @@ fn redirect(node: &EventLoop, client: u64, slot: u16) -> ReplyError {
     ReplyError::new(format!("MOVED {slot} {}:{}", leader.host, leader.port))
 }
 
-/// Checks a read that has reached its read index, and is not before the ticket `first` in its queue.
-/// Returns false if it must wait, in which case [`await_batch`] must follow.
+/// Checks the read with this ticket, which has reached its read index. Returns false if it must wait,
+/// in which case [`await_batch`] must follow.
 ///
 /// # Errors
 /// This shard does not serve the slot of the read.
 #[inline(never)]
 pub(in crate::event_loop) fn check_read(
     node: &EventLoop,
-    (client, first): (&Client, u64),
+    (client, ticket): (&Client, u64),
     read: &WaitingRead,
     argv: &[&[u8]],
 ) -> Result<bool, ReplyError> {
-    let (Some(layout), Ok(found)) = (node.machine().shard(), find(argv)) else { return Ok(true) };
-    let slot = match read.purpose {
+    let Some(layout) = node.machine().shard() else { return Ok(true) };
+    let found = ResolvedCommand::of(read.route);
+    let slot = match read.route {
         _ if is_injected(Canary::WaitingReadIgnoresMove) => return Ok(true),
         _ if is_injected(Canary::SlotOwnerUncheckedByReads) => return Ok(true),
-        ReadPurpose::Command | ReadPurpose::Script | ReadPurpose::Watch => found.slot(argv)?,
-        ReadPurpose::Search | ReadPurpose::SearchPart => None,
+        ReadRoute::Command(..) | ReadRoute::Script(_) | ReadRoute::Watch => found.slot(argv)?,
+        ReadRoute::Search(_, SearchTarget::AllShards) | ReadRoute::Publish(_) => return Ok(true),
+        ReadRoute::Search(..) => None,
         // A backup would claim slots that this shard may have given away.
-        ReadPurpose::Dump => return layout.check_not_repairing().map(|()| true),
-        ReadPurpose::SearchAllShards | ReadPurpose::Publish => return Ok(true),
+        ReadRoute::Dump => return layout.check_not_repairing().map(|()| true),
     };
     let Err(rejection) =
         layout.check_slot(slot).and_then(|()| Ok(layout.check_all_slots(found.flags())?))
     else {
         let is_early =
-            |slot: &u16| retrying(node, client.id, *slot).is_some_and(|it| first < it.next_ticket);
+            |slot: &u16| retrying(node, client.id, *slot).is_some_and(|it| ticket < it.next_ticket);
         return slot.filter(is_early).map_or(Ok(true), |slot| Err(redirect(node, client.id, slot)));
     };
     let is_frozen = slot.is_none_or(|slot| layout.frozen_slots().contains(&slot));
     if is_frozen && may_wait(node) {
         return Ok(false);
     }
-    if is_frozen && read.purpose == ReadPurpose::Watch {
+    if is_frozen && matches!(read.route, ReadRoute::Watch) {
         client.session.borrow_mut().transaction.fail_watch(); // the slot may stay here
     }
     Err(match rejection {

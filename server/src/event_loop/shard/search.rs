@@ -10,21 +10,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::commands::resolve;
 use steadfast_core::machine::covers_all_slots;
 use steadfast_core::shard::Layout;
+use steadfast_core::spec::Flags;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Charge, Job, RETRY_PAUSE, ShardNode, submit};
 use crate::client::login::Login;
-use crate::client::packed::PackedCommands;
-use crate::client::session::Consistency;
-use crate::client::{Client, ReadPurpose, ReplyTo, WaitingRead};
+use crate::client::{CallSettings, Client, ReadRoute, ReplyTo, SearchTarget};
 use crate::event_loop::connection::serve_client;
 use crate::event_loop::searches::GatheredParts;
 use crate::event_loop::{EventLoop, searches};
-use crate::resp::Protocol;
 use crate::shard::{CHUNK_BYTES, Command, FRAME_BYTES_MAX, LINK_BYTES};
 
 /// How many searches take turns at once. Each has a connection to every other shard.
@@ -56,7 +55,7 @@ const QUERY_TOO_LARGE: ReplyError = ReplyError::from_static(
 
 /// Starts to collect the parts of the search at the head of a client's reply queue.
 pub(in crate::event_loop) fn begin(node: &EventLoop, client: &Rc<Client>) {
-    let mut replies = client.replies.borrow_mut();
+    let replies = client.replies.borrow();
     let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else { return };
     let to = ReplyTo::new(client, ticket);
     let argv = read.command.first().into_iter().map(Bytes::copy_from_slice).collect();
@@ -253,31 +252,24 @@ impl ShardNode {
     /// Searches this shard, and writes the reply to `output`. Writes nothing if the node cannot serve.
     pub(super) async fn run_part(&self, command: &Command, output: DuplexStream) {
         let _charge = Charge::new(&self.charged.commands, command.argument_bytes());
+        let argv: Vec<&[u8]> = command.argv.iter().map(AsRef::as_ref).collect();
+        let Some(spec) = resolve(&argv).ok().filter(|it| it.flags.contains(Flags::ALL_SHARDS))
+        else {
+            return;
+        };
         let client = {
             let node = &mut *self.event_loop.borrow_mut();
             let login = Login::verified_elsewhere(&command.user);
             let can_serve = node.front.lifecycle.is_serving()
                 && !node.replica.is_unavailable()
                 && node.replica.check_health().is_ok();
-            let Some(client) =
-                can_serve.then(|| node.front.admit_for_shard(login.clone())).flatten()
+            let Some(client) = can_serve.then(|| node.front.admit_for_shard(login)).flatten()
             else {
                 return;
             };
-            let argv: Vec<&[u8]> = command.argv.iter().map(AsRef::as_ref).collect();
-            let read = WaitingRead {
-                protocol: Protocol::Resp2,
-                db: 0,
-                login,
-                command: PackedCommands::from_argv(&argv),
-                consistency: Consistency::Linearizable,
-                purpose: ReadPurpose::SearchPart,
-                is_tracked: false,
-                index: None,
-                tick: None,
-            };
+            let route = ReadRoute::Search(spec, SearchTarget::ThisShard);
             node.timers.wake();
-            node.enqueue_read(&client, read);
+            node.enqueue_read(&client, CallSettings::default(), route, &argv);
             client.replies.borrow_mut().close_after_replies();
             client
         };
