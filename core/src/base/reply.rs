@@ -90,6 +90,11 @@ impl<'a> Reply<'a> {
         }
     }
 
+    /// Returns the error, if the reply is one.
+    pub const fn as_error(&self) -> Option<&ReplyError> {
+        if let Self::Error(error) = self { Some(error) } else { None }
+    }
+
     /// Returns a lower bound on the bytes that a script needs to hold the reply.
     pub fn bytes(&self) -> usize {
         const VALUE_BYTES: usize = 16;

@@ -15,7 +15,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "ECHO",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: flags!(FAST),
+            flags: flags!(FAST | AWAITS_MESSAGES),
             categories: categories!(CONNECTION),
             handler: Handler::Read(echo),
             summary: "Sends the message back to the client.",
@@ -27,7 +27,13 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "PING",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: flags!(FAST | WHILE_SUBSCRIBED | REQUEST_ALL_SHARDS | RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(
+                FAST | WHILE_SUBSCRIBED
+                    | REQUEST_ALL_SHARDS
+                    | RESPONSE_ALL_SUCCEEDED
+                    | HEALTH_CHECK
+                    | AWAITS_MESSAGES
+            ),
             categories: categories!(CONNECTION),
             handler: Handler::Read(ping),
             summary: "Tests the connection. Replies with PONG, or with the message if one is given.",

@@ -66,7 +66,26 @@ bitflags::bitflags! {
         /// Lists or deletes all keys, so a shard does not run it while some of its slots are moving.
         const ALL_SLOTS = 1 << 48;
         /// Lists all shards of a deployment, and so confirms that a recovered shard has forgotten none.
-        const LISTS_SHARDS = 1 << 60;
+        const LISTS_SHARDS = 1 << 57;
+        /// Begins a load, which is interrupted when its connection closes.
+        const BEGINS_LOAD = 1 << 44;
+        /// May define a feed, and so change where a message goes.
+        const DEFINES_FEED = 1 << 49;
+        /// Clients take its reply as proof that their next command will work. A RESP2 subscriber gets
+        /// that reply in the form of a message.
+        const HEALTH_CHECK = 1 << 50;
+        /// Changes or enables push messages, which can overtake replies. It therefore waits until its
+        /// connection has no outstanding reply.
+        const AWAITS_REPLIES = 1 << 51;
+        /// Its reply tells a subscriber that all earlier messages were delivered, including those of its
+        /// own commands. For a subscriber, it is therefore like `AWAITS_REPLIES`.
+        const AWAITS_MESSAGES = 1 << 52;
+        /// Stops the running script, if that is not a function.
+        const KILLS_SCRIPT = 1 << 53;
+        /// Stops the running function.
+        const KILLS_FUNCTION = 1 << 54;
+        /// Describes the running function.
+        const REPORTS_FUNCTION = 1 << 55;
 
         /// A node-local command that has a separate implementation for scripts.
         const IN_SCRIPTS = 1 << 18;
@@ -76,7 +95,8 @@ bitflags::bitflags! {
         const NO_QUEUE = 1 << 20;
         /// Allowed for a RESP2 client that has subscriptions.
         const WHILE_SUBSCRIBED = 1 << 21;
-        /// Allowed while the node's state is disputed or has diverged.
+        /// Administers the members. It is allowed while the node's state is disputed or has diverged,
+        /// and its `LOADING` error says what the node is waiting for.
         const WHILE_DIVERGED = 1 << 22;
         /// May change ACL users. The calling client gets the reply even if the change closes its
         /// connection.
@@ -87,6 +107,8 @@ bitflags::bitflags! {
         const SKIP_SLOWLOG = 1 << 25;
         /// Returns one command description per argument, so the reply can be very large.
         const DESCRIBES_COMMANDS = 1 << 26;
+        /// A command that runs by itself if it has no arguments, and has subcommands otherwise.
+        const HAS_SUBCOMMANDS = 1 << 56;
         /// Clients use the reply to choose a node. An unavailable node closes the connection
         /// instead, because it might name itself.
         const DISCOVERY = 1 << 42;

@@ -95,7 +95,7 @@ pub enum AwaitedKeys {
 
 impl Keys {
     /// Where the inner command of [`Self::Fenced`] begins in argv.
-    pub(crate) const FENCED_AT: usize = 3;
+    pub const FENCED_AT: usize = 3;
 
     /// One key at this index.
     pub const fn at(index: usize, flags: KeyFlags) -> Self {

@@ -37,8 +37,6 @@ use budget::Account;
 use dump::Dump;
 use session::{BufferUsage, Session};
 
-use crate::resp::Protocol;
-
 /// The size of one socket read. Most requests are smaller, so a short read means that no more input
 /// is available.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
@@ -143,7 +141,7 @@ impl Client {
         // EXEC and DISCARD have no arguments, and free memory.
         self.account.queued() > 0 && argv.len() > 1 && {
             let released = input_bytes.map_or(0, |kept| self.account.input().saturating_sub(kept));
-            let bytes = 2 * packed::PackedCommands::encoded_len(argv);
+            let bytes = transaction::QueuedCalls::memory_of(argv);
             self.account.wait_to_queue(bytes.saturating_sub(released))
         }
     }
@@ -160,32 +158,6 @@ impl Client {
         let mut replies = self.replies.borrow_mut();
         replies.reply(self.session.borrow().protocol, &Reply::Error(error));
         replies.close_after_replies();
-    }
-
-    /// Returns true if the command must wait until all earlier replies are ready.
-    ///
-    /// * HELLO and MONITOR wait because they change or enable push messages, and push messages can
-    ///   overtake replies.
-    /// * On a subscribed connection, PING, ECHO and QUIT wait because their reply implies that all
-    ///   earlier messages were delivered. This includes messages triggered by the client's own last
-    ///   command.
-    /// * In RESP2, other commands wait for a pending subscription change, unless they are allowed
-    ///   in subscriber mode.
-    #[inline]
-    pub(crate) fn must_wait_for_replies(&self, argv: &[&[u8]]) -> bool {
-        let is =
-            |name: &[u8]| argv.first().is_some_and(|command| command.eq_ignore_ascii_case(name));
-        let changes_messages = is(b"HELLO") || is(b"MONITOR");
-        let is_barrier = self.is_subscriber() && (is(b"PING") || is(b"ECHO") || is(b"QUIT"));
-        if (changes_messages || is_barrier) && !self.replies.borrow().is_empty() {
-            return true;
-        }
-        let is_open = !self.replies.borrow().is_subscribing();
-        if is_open || self.session.borrow().protocol == Protocol::Resp3 {
-            return false;
-        }
-        let spec = steadfast_core::commands::TABLE.resolve_top_level(argv).and_then(Result::ok);
-        !spec.is_some_and(|spec| spec.flags.is_subscription())
     }
 
     /// Returns true if the client has sent a subscribe command and may still have subscriptions.

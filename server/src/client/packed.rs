@@ -9,7 +9,6 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PackedCommands {
     bytes: Vec<u8>,
-    count: usize,
 }
 
 impl PackedCommands {
@@ -33,12 +32,6 @@ impl PackedCommands {
             self.bytes.extend_from_slice(&(argument.len() as u32).to_le_bytes());
             self.bytes.extend_from_slice(argument);
         }
-        self.count += 1;
-    }
-
-    /// Returns the number of commands.
-    pub(crate) const fn count(&self) -> usize {
-        self.count
     }
 
     /// Returns the encoded size of all commands.

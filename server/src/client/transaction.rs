@@ -6,7 +6,9 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::WatchedKey;
+use steadfast_core::spec::Flags;
 
+use super::CoreSpec;
 use super::packed::PackedCommands;
 use crate::errors;
 
@@ -30,10 +32,56 @@ pub(crate) struct Transaction {
     has_watch_failed: bool,
 }
 
+/// What a transaction records about a command besides its arguments.
+pub(crate) struct QueuedCall {
+    /// The command's table entry, or `None` if the command is node-local.
+    pub(crate) spec: Option<CoreSpec>,
+    pub(crate) flags: Flags,
+    /// Whether `CLIENT PAUSE WRITE` delays the command.
+    pub(crate) may_write: bool,
+    /// The memory that EXEC needs to run the command on this node.
+    pub(crate) local_bytes: usize,
+}
+
+/// The commands of a transaction.
+#[derive(Debug, Default)]
+pub(crate) struct QueuedCalls {
+    arguments: PackedCommands,
+    specs: Vec<Option<CoreSpec>>,
+    flags: Flags,
+    may_write: bool,
+}
+
+impl QueuedCalls {
+    /// Returns the bytes that a transaction needs for a command, including the copy that EXEC makes.
+    pub(crate) fn memory_of(argv: &[&[u8]]) -> usize {
+        2 * PackedCommands::encoded_len(argv) + size_of::<CoreSpec>()
+    }
+
+    pub(crate) const fn count(&self) -> usize {
+        self.specs.len()
+    }
+
+    /// Returns the union of the commands' flags.
+    pub(crate) const fn flags(&self) -> Flags {
+        self.flags
+    }
+
+    /// Returns whether [`QueuedCall::may_write`] is set for any command.
+    pub(crate) const fn may_write(&self) -> bool {
+        self.may_write
+    }
+
+    /// Returns [`QueuedCall::spec`] and the arguments of each command, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<CoreSpec>, Vec<&[u8]>)> {
+        self.specs.iter().copied().zip(self.arguments.commands())
+    }
+}
+
 /// The commands since MULTI.
 #[derive(Debug, Default)]
 struct Queue {
-    calls: PackedCommands,
+    calls: QueuedCalls,
     /// The memory that EXEC needs to run the node-local commands, or 0 if there are none.
     local_bytes: usize,
     /// The size of all queued arguments in bytes, including overhead.
@@ -44,7 +92,7 @@ struct Queue {
 
 /// A transaction that EXEC may run.
 pub(crate) struct Exec {
-    pub(crate) calls: PackedCommands,
+    pub(crate) calls: QueuedCalls,
     pub(crate) has_local_calls: bool,
     /// The preconditions.
     pub(crate) watched: Vec<WatchedKey>,
@@ -61,7 +109,7 @@ impl Transaction {
     }
 
     /// Returns the queued commands, or `None` outside MULTI.
-    pub(crate) fn calls(&self) -> Option<&PackedCommands> {
+    pub(crate) fn calls(&self) -> Option<&QueuedCalls> {
         self.queue.as_ref().map(|queue| &queue.calls)
     }
 
@@ -83,7 +131,11 @@ impl Transaction {
     pub(crate) fn queue_memory_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| {
             let planned = if queue.local_bytes > 0 { queue.calls.count() } else { 0 };
-            2 * queue.calls.bytes() + queue.local_bytes + planned * PLANNED_CALL_BYTES
+            let specs = queue.calls.count() * size_of::<CoreSpec>();
+            2 * queue.calls.arguments.bytes()
+                + specs
+                + queue.local_bytes
+                + planned * PLANNED_CALL_BYTES
         })
     }
 
@@ -125,12 +177,12 @@ impl Transaction {
     }
 
     /// Queues a command for EXEC. The whole transaction becomes a single request, which is limited
-    /// to `bytes_max` bytes. `local_bytes` is the memory that EXEC needs to run the command on this
-    /// node. `fits` checks whether the connection may use that many more bytes of memory.
+    /// to `bytes_max` bytes. `fits` checks whether the connection may use that many more bytes of
+    /// memory.
     pub(crate) fn queue(
         &mut self,
+        call: &QueuedCall,
         argv: &[&[u8]],
-        local_bytes: usize,
         bytes_max: usize,
         fits: impl FnOnce(usize) -> bool,
     ) -> Reply<'static> {
@@ -143,9 +195,12 @@ impl Transaction {
             || queue.bytes + self.watched_bytes > bytes_max
         {
             errors::TRANSACTION_TOO_LARGE
-        } else if fits(2 * PackedCommands::encoded_len(argv) + local_bytes) {
-            queue.calls.push(argv);
-            queue.local_bytes += local_bytes;
+        } else if fits(QueuedCalls::memory_of(argv) + call.local_bytes) {
+            queue.calls.arguments.push(argv);
+            queue.calls.specs.push(call.spec);
+            queue.calls.flags |= call.flags;
+            queue.calls.may_write |= call.may_write;
+            queue.local_bytes += call.local_bytes;
             return Reply::status("QUEUED");
         } else {
             errors::NO_MEMORY_FOR_REQUEST

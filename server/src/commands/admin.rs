@@ -85,7 +85,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             since: "2.8.0",
             complexity: "O(1)",
         },
-        local_commands::CONFIG_SET.with_handler(Plain(config_set)),
+        local_commands::CONFIG_SET.with_handler(LocalHandler::ConfigSet(config_set)),
         CommandSpec {
             name: "FENCEFLOOR",
             arity: Arity::Exactly(2),
@@ -118,7 +118,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(ADMIN | STALE | NO_MULTI),
             categories: categories!(),
-            handler: Plain(shutdown),
+            handler: LocalHandler::Shutdown(shutdown),
 
             summary: "Syncs the log to disk and stops this node.",
             syntax: "[NOSAVE | SAVE]",

@@ -29,7 +29,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             name: "COMMAND",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: flags!(STALE | NONDETERMINISTIC_ORDER),
+            flags: flags!(STALE | NONDETERMINISTIC_ORDER | HAS_SUBCOMMANDS),
             categories: categories!(CONNECTION),
             handler: Plain(command),
             summary: "Describes every supported command.",

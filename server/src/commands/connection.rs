@@ -32,7 +32,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(FAST | NO_AUTH | STALE | SECRET_ARGUMENTS),
             categories: categories!(CONNECTION),
-            handler: Plain(auth),
+            handler: LocalHandler::Session(auth),
             summary: "Logs in with a password, as the given user or the default user.",
             syntax: "[username] password",
             since: "1.0.0",
@@ -151,9 +151,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             name: "HELLO",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: flags!(FAST | NO_AUTH | STALE),
+            flags: flags!(FAST | NO_AUTH | STALE | AWAITS_REPLIES),
             categories: categories!(CONNECTION),
-            handler: Plain(hello),
+            handler: LocalHandler::Session(hello),
             summary: "Selects the protocol version, optionally logs in, and returns server details.",
             syntax: "[protover [AUTH username password] [SETNAME clientname]]",
             since: "6.0.0",
@@ -163,9 +163,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             name: "QUIT",
             arity: Arity::AtLeast(1),
             keys: Keys::None,
-            flags: flags!(FAST | NO_AUTH | STALE | NO_QUEUE | WHILE_SUBSCRIBED),
+            flags: flags!(FAST | NO_AUTH | STALE | NO_QUEUE | WHILE_SUBSCRIBED | AWAITS_MESSAGES),
             categories: categories!(CONNECTION),
-            handler: Plain(quit),
+            handler: LocalHandler::Quit(quit),
             summary: "Replies OK and disconnects.",
             syntax: "",
             since: "1.0.0",
@@ -177,7 +177,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(FAST | NO_AUTH | STALE | NO_QUEUE | WHILE_SUBSCRIBED),
             categories: categories!(CONNECTION),
-            handler: Plain(reset),
+            handler: LocalHandler::Reset(reset),
             summary: "Restores this connection to its initial state.",
             syntax: "",
             since: "6.2.0",
@@ -187,16 +187,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
-fn auth(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    authenticate(session, node.view().access(), argv)
-}
-
-/// Runs AUTH.
-pub(crate) fn authenticate(
-    session: &mut Session,
-    access: Access<'_>,
-    argv: &[&[u8]],
-) -> Result<Reply<'static>> {
+fn auth(session: &mut Session, access: Access<'_>, argv: &[&[u8]]) -> LocalOutcome {
     // During startup, it is not yet known whether `default` accepts all passwords.
     let needs_no_password =
         access.state.users().default_user().needs_no_password() && access.lifecycle.is_serving();
@@ -328,16 +319,7 @@ fn is_printable(arg: &[u8]) -> bool {
     arg.iter().all(u8::is_ascii_graphic)
 }
 
-fn hello(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    run_hello(session, node.view().access(), argv)
-}
-
-/// Runs HELLO.
-pub(crate) fn run_hello(
-    session: &mut Session,
-    access: Access<'_>,
-    argv: &[&[u8]],
-) -> Result<Reply<'static>> {
+fn hello(session: &mut Session, access: Access<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let mut protocol = session.protocol;
     let mut args = argv.iter().skip(1);
     if let Some(version) = args.next() {

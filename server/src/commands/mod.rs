@@ -44,14 +44,15 @@ pub(crate) use clients::killed_user;
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
-pub(crate) use connection::{authenticate, planned_select, run_hello, selected_database};
+pub(crate) use connection::{planned_select, selected_database};
 pub(crate) use context::Closing;
 pub use context::Context;
 pub(crate) use once::{ONCE, OnceQuery, parse_once_query, unwrap_once};
 
-use crate::client::ReadRoute;
 use crate::client::session::Session;
+use crate::client::{CoreSpec, ReadRoute};
 use crate::config::Config;
+use crate::frontend::Access;
 use crate::replica::wait::DeferredCommand;
 
 /// How a node-local command is run.
@@ -59,8 +60,22 @@ use crate::replica::wait::DeferredCommand;
 pub enum LocalHandler {
     /// A function that computes the reply immediately.
     Plain(HandlerFn),
-    /// MULTI. The event loop handles this variant and the following ones itself
-    /// (`event_loop/local.rs`).
+    /// Like `Plain`, for a command that needs only its session. It also runs during a long script.
+    Session(SessionFn),
+    /// Like `Plain`, for QUIT. This variant and the following ones tell the event loop which commands
+    /// it must treat specially (`event_loop/local.rs`).
+    Quit(HandlerFn),
+    /// RESET, which must wait for the log if the client has subscriptions.
+    Reset(HandlerFn),
+    /// MONITOR, which is not allowed in a transaction.
+    Monitor(HandlerFn),
+    /// SHUTDOWN, which can stop a long script.
+    Shutdown(HandlerFn),
+    /// CLIENT CACHING, which takes effect when it is queued.
+    Caching(HandlerFn),
+    /// CONFIG SET, whose replicated settings go through the log first.
+    ConfigSet(HandlerFn),
+    /// MULTI
     Multi,
     /// EXEC
     Exec,
@@ -81,8 +96,27 @@ pub enum LocalHandler {
     Await(fn(&[&[u8]]) -> Result<DeferredCommand, ReplyError>),
 }
 
+impl LocalHandler {
+    /// Returns the function that computes the reply immediately from the whole node, if there is one.
+    pub(crate) const fn plain(self) -> Option<HandlerFn> {
+        match self {
+            Self::Plain(run)
+            | Self::Quit(run)
+            | Self::Reset(run)
+            | Self::Monitor(run)
+            | Self::Shutdown(run)
+            | Self::Caching(run)
+            | Self::ConfigSet(run) => Some(run),
+            _ => None,
+        }
+    }
+}
+
 /// Runs a node-local command.
 pub type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcome;
+
+/// Runs a node-local command that needs only its session.
+pub type SessionFn = fn(&mut Session, Access<'_>, &[&[u8]]) -> LocalOutcome;
 
 /// Rewrites a client's command into the arguments that are written to the log.
 pub type RewriteFn = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;
@@ -185,7 +219,7 @@ const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
             "UNWATCH",
             Arity::Exactly(1),
             flags!(FAST | STALE),
-            LocalHandler::Plain(unwatch),
+            LocalHandler::Session(unwatch),
             ("Stops watching all keys.", "", "2.2.0"),
         )),
         *WATCH,
@@ -194,7 +228,7 @@ const TRANSACTIONS: CommandFamily<LocalHandler> = CommandFamily {
 
 /// Clears the watched keys. A queued UNWATCH does not affect its transaction, because EXEC has
 /// already taken the keys.
-fn unwatch(session: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+fn unwatch(session: &mut Session, _: Access<'_>, _: &[&[u8]]) -> LocalOutcome {
     session.transaction.unwatch();
     Ok(Reply::Ok)
 }
@@ -214,6 +248,12 @@ impl ResolvedCommand {
             None if matches!(route, ReadRoute::Watch) => Self::Local(WATCH),
             None => Self::Local(replication::SYNC),
         }
+    }
+
+    /// Returns a command that a transaction has queued. `spec` is `None` if it is node-local.
+    #[inline]
+    pub(crate) fn queued(spec: Option<CoreSpec>, argv: &[&[u8]]) -> Self {
+        spec.map_or_else(|| find(argv).expect("only known commands are queued"), Self::Core)
     }
 
     /// Returns the request to check against ACL rules.
@@ -275,16 +315,21 @@ fn find_slow_path(argv: &[&[u8]]) -> Result<ResolvedCommand, ReplyError> {
 /// Looks up a node-local command and checks its arity. Returns `None` if the command is not
 /// node-local.
 fn find_local(argv: &[&[u8]]) -> Option<Result<&'static CommandSpec<LocalHandler>, ReplyError>> {
-    let name = argv.first()?;
-    let is_container = TABLE.is_container(name);
-    match argv.get(1) {
-        Some(sub) if is_container => commands::TABLE
-            .get_subcommand(name, sub)
-            .is_none()
-            .then(|| TABLE.resolve_subcommand(argv)),
-        _ if is_container => Some(TABLE.resolve(argv)),
-        _ => TABLE.resolve_top_level(argv),
+    let (name, subcommand) = (argv.first()?, argv.get(1));
+    match TABLE.resolve_top_level(argv) {
+        Some(Ok(spec)) if spec.flags.contains(Flags::HAS_SUBCOMMANDS) && subcommand.is_some() => {}
+        Some(found) => return Some(found),
+        None => {}
     }
+    let is_in_core =
+        subcommand.is_some_and(|it| commands::TABLE.get_subcommand(name, it).is_some());
+    (!is_in_core && TABLE.is_container(name)).then(|| TABLE.resolve_subcommand(argv))
+}
+
+/// Returns the handler of the node-local command in `argv`, with or without ONCE, even if its
+/// arguments are invalid or missing.
+pub(crate) fn known_handler(argv: &[&[u8]]) -> Option<LocalHandler> {
+    TABLE.identify(unwrap_once(argv).map_or(argv, |(_, inner)| inner)).map(|spec| spec.handler)
 }
 
 /// Returns the canonical name of the command in `argv`, even if its arguments are invalid.
@@ -311,6 +356,13 @@ mod tests {
                     spec.name
                 );
                 assert!(!spec.summary.is_empty(), "{}", spec.name);
+                let is_container = TABLE.is_container(spec.name.as_bytes());
+                assert_eq!(
+                    spec.flags.contains(Flags::HAS_SUBCOMMANDS),
+                    is_container,
+                    "{}",
+                    spec.name
+                );
             }
         }
     }

@@ -85,7 +85,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             Arity::Exactly(1),
             monitor,
             ("Streams a live feed of every command that this node receives.", "", "1.0.0"),
-        ),
+        )
+        .with(flags!(AWAITS_REPLIES))
+        .with_handler(LocalHandler::Monitor(monitor)),
         command(
             "SLOWLOG|GET",
             Arity::AtLeast(2),

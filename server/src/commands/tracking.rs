@@ -38,7 +38,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(STALE),
             categories: categories!(CONNECTION),
-            handler: Plain(caching),
+            handler: LocalHandler::Caching(caching),
             summary: "Overrides whether the next command's keys are tracked. Requires OPTIN or OPTOUT \
                  mode.",
             syntax: "YES | NO",

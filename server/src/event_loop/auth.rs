@@ -32,15 +32,6 @@ impl EventLoop {
         }
     }
 
-    /// Returns the original name of a command that has been renamed with `rename-command`.
-    #[inline]
-    pub(super) fn real_name(&self, client: &Client, name: &[u8]) -> Option<Vec<u8>> {
-        if client.id == entry::INTERNAL_CLIENT {
-            return None; // the internal client always uses the original names
-        }
-        self.config().real_name(name)
-    }
-
     /// Called once the ACL users are loaded. Applies the rules for new connections to the
     /// connections that were accepted during startup. A client that has already logged in stays
     /// connected, because the node accepts a password during startup only if it is certain to

@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::EventLoop;
+use super::request::Request;
 use crate::client::Client;
-use crate::commands::{LocalHandler, ResolvedCommand, find};
+use crate::frontend::Frontend;
 use crate::replica::Replica;
 
 /// The parked connections, in arrival order.
@@ -30,58 +30,36 @@ impl Backpressure {
             client.grant_quota();
         }
     }
-}
 
-impl EventLoop {
-    /// Parks the connection if its next command must wait for space in the queue. Returns whether
-    /// it was parked.
+    /// Parks the connection if `request` must wait for space in the queue. Returns whether it was
+    /// parked.
     #[inline]
     pub(super) fn park_if_full(
         &mut self,
+        front: &Frontend,
+        replica: &Replica,
         client: &Rc<Client>,
-        argv: &[&[u8]],
-        is_once: bool,
+        request: &Request<'_>,
     ) -> bool {
-        (self.replica.queue_free_bytes() == 0 || self.backpressure.has_parked())
-            && self.park(client, argv, is_once)
+        (replica.queue_free_bytes() == 0 || self.has_parked())
+            && request.needs_log()
+            && self.park(front, replica, client)
     }
 
     #[cold]
-    fn park(&mut self, client: &Rc<Client>, argv: &[&[u8]], is_once: bool) -> bool {
-        if client.has_quota(self.replica.proposals().waiting_bytes())
-            || self.replica.is_unavailable()
-            || !self.is_logged(client, argv, is_once)
+    fn park(&mut self, front: &Frontend, replica: &Replica, client: &Rc<Client>) -> bool {
+        // A client that has not logged in is rejected, so that its commands are never buffered.
+        let is_logged_in = client.session.borrow().login.is_authenticated()
+            || front.access(replica.status(), replica.machine()).is_open();
+        if !is_logged_in
+            || client.has_quota(replica.proposals().waiting_bytes())
+            || replica.is_unavailable()
         {
             return false;
         }
         client.replies.borrow_mut().park();
-        self.backpressure.parked.push_back(Rc::clone(client));
-        self.front.env.request_flush();
+        self.parked.push_back(Rc::clone(client));
+        front.env.request_flush();
         true
-    }
-
-    /// Whether a command may add a request to the queue.
-    pub(super) fn is_logged(&self, client: &Client, argv: &[&[u8]], is_once: bool) -> bool {
-        let session = client.session.borrow();
-        let logs_reads = self.logs_reads(session.consistency);
-        match find(argv) {
-            _ if !session.login.is_authenticated() && !self.access().is_open() => false,
-            Ok(ResolvedCommand::Core(spec)) => {
-                let is_read = spec.handler.reader(argv).is_some()
-                    || self.machine().is_read_only_script(spec, argv);
-                let is_local = !is_once && self.replica.is_local_publish(spec.flags, argv);
-                !session.transaction.is_open() && !is_local && (logs_reads || !is_read)
-            }
-            Ok(ResolvedCommand::Local(spec)) => {
-                matches!(
-                    spec.handler,
-                    LocalHandler::Exec
-                        | LocalHandler::Logged(_)
-                        | LocalHandler::Once
-                        | LocalHandler::Unblock
-                )
-            }
-            Err(_) => false,
-        }
     }
 }

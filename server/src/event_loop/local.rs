@@ -12,7 +12,8 @@ use steadfast_core::entry::{self, OnceId, UnblockMode};
 use steadfast_core::machine::control::{Control, Settle};
 use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
 
-use super::dispatch::{CallState, send_reply};
+use super::request::{CallState, Request, send_reply, shares_definitions};
+use super::shard::routing;
 use super::{EventLoop, shard};
 use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
@@ -26,47 +27,22 @@ use crate::stats::RunningCommand;
 /// The arguments of a command.
 type OwnedArgv = Vec<Vec<u8>>;
 
-/// The memory that a node-local command may use per byte of its arguments, and per argument. It is
-/// needed because handlers copy their arguments, and error messages quote them.
-pub(super) const LOCAL_BYTES_PER_BYTE: usize = 8;
-const LOCAL_BYTES_PER_ARGUMENT: usize = 256;
-/// The size of a reply tree that describes one command with its subcommands.
-const DESCRIPTION_BYTES: usize = 64 << 10;
-
 impl EventLoop {
-    /// Checks that there is enough memory to run a command on this node.
-    pub(super) fn admit_local(
-        &self,
-        found: ResolvedCommand,
-        argv: &[&[u8]],
-    ) -> Result<(), ReplyError> {
-        // WATCH has its own check, which also makes the next EXEC fail.
-        let fits = local_bytes(found, argv) as u64 <= self.budget().read_bytes()
-            || found.name() == "WATCH";
-        if fits { Ok(()) } else { Err(errors::NO_MEMORY_FOR_REQUEST) }
-    }
-
+    /// Runs a node-local command other than WATCH and EXEC, outside a transaction.
     pub(super) fn run_local(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
+        call: &CallState,
         spec: &'static CommandSpec<LocalHandler>,
-        argv: &[&[u8]],
+        request: &Request<'_>,
     ) {
+        let argv = request.argv;
         match spec.handler {
-            LocalHandler::Plain(_) if spec.name == "RESET" && client.is_replicated_subscriber() => {
+            LocalHandler::Reset(_) if client.is_replicated_subscriber() => {
                 let protocol = client.session.borrow().protocol;
                 self.replica.reset_subscriber(&mut self.front, client, protocol);
             }
-            // Redis sends no reply either
-            LocalHandler::Plain(_) if call.is_monitor && spec.name == "MONITOR" => {}
-            LocalHandler::Plain(_) => match self.replicated_part(&mut None, argv) {
-                Ok(None) => self.run_plain(client, spec, argv),
-                Ok(Some(replicated)) => {
-                    self.propose_replicated_part(client, call, argv, replicated);
-                }
-                Err(error) => send_reply(client, call, &Reply::Error(error)),
-            },
+            LocalHandler::Monitor(_) if call.is_monitor => {} // Redis sends no reply either
             LocalHandler::Multi => {
                 let reply = client.session.borrow_mut().transaction.begin();
                 send_reply(client, call, &reply);
@@ -78,20 +54,12 @@ impl EventLoop {
                     send_reply(client, call, &reply);
                 }
             }
-            LocalHandler::Watch if call.in_multi => {
-                send_reply(client, call, &Reply::Error(errors::WATCH_IN_MULTI));
-            }
-            LocalHandler::Watch => self.watch(client, call, argv),
             LocalHandler::Dump if !client.session.borrow().rdb_only => {
                 send_reply(client, call, &Reply::Error(errors::NO_REPLICAS));
             }
             LocalHandler::Dump => {
                 self.enqueue_read(client, call.settings, ReadRoute::Dump, argv);
                 client.replies.borrow_mut().stall(); // no command may follow a dump
-            }
-            LocalHandler::Exec => {
-                client.session.borrow_mut().record_exec_name(argv);
-                self.exec(client, call);
             }
             LocalHandler::Await(parse) => match parse(argv).and_then(|command| {
                 self.deferred_commands.defer(
@@ -105,16 +73,21 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
-                Ok(logged) => self.propose_logged(client, call, spec.flags, &logged),
+                Ok(logged) => self.propose_logged(client, call, request, &logged),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
-            LocalHandler::Once => match parse_once_query(argv, call.once.is_some())
-                .and_then(|query| shard::admit_settle(self, call, query.key).map(|()| query))
-            {
-                Ok(query) if query.asks_if_blocked => self.report_blocked(client, call, query.id),
-                Ok(query) => self.settle_once(client, call, &query),
-                Err(error) => send_reply(client, call, &Reply::Error(error)),
-            },
+            LocalHandler::Once => {
+                match parse_once_query(argv, request.once.is_some()).and_then(|query| {
+                    routing::admit_settle(self.view(), &self.redirects, call, query.key)
+                        .map(|()| query)
+                }) {
+                    Ok(query) if query.asks_if_blocked => {
+                        self.report_blocked(client, call, query.id)
+                    }
+                    Ok(query) => self.settle_once(client, call, &query),
+                    Err(error) => send_reply(client, call, &Reply::Error(error)),
+                }
+            }
             LocalHandler::Unblock => {
                 let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
                 self.unblock(client, slot, argv);
@@ -122,24 +95,33 @@ impl EventLoop {
                 let command = RunningCommand { name: spec.name, flags: spec.flags };
                 self.front.stats.activity.begin_command(command);
             }
+            _ => match self.replicated_part(&mut None, argv) {
+                Ok(None) => self.run_plain(client, spec, argv),
+                Ok(Some(replicated)) => {
+                    self.propose_replicated_part(client, call, argv, replicated)
+                }
+                Err(error) => send_reply(client, call, &Reply::Error(error)),
+            },
         }
     }
 
     fn propose_logged(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
-        flags: Flags,
+        call: &CallState,
+        request: &Request<'_>,
         logged: &[Vec<u8>],
     ) {
-        if flags.contains(Flags::CHANGES_DEFINITIONS) && shard::shares_definitions(self) {
+        if request.flags().contains(Flags::CHANGES_DEFINITIONS)
+            && shares_definitions(&self.front, &self.replica)
+        {
             return shard::forward(self, client, call, logged, None);
         }
         let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
         let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
         let id = client.id;
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            entry::push_once(batch, call.once, |batch| {
+            entry::push_once(batch, request.recorded_id(), |batch| {
                 entry::push_command(batch, id, latest, 0, &args);
             });
         });
@@ -172,12 +154,9 @@ impl EventLoop {
     ) -> (Reply<'static>, Option<Closing>) {
         let mut closing = None;
         let reply = match spec.handler {
-            LocalHandler::Plain(run) => check_enabled(self.config(), spec).and_then(|()| {
-                let mut context = self.command_context();
-                let reply = run(&mut client.session.borrow_mut(), &mut context, argv);
-                closing = context.closing;
-                reply
-            }),
+            LocalHandler::Session(run) => {
+                run(&mut client.session.borrow_mut(), self.access(), argv)
+            }
             LocalHandler::Await(parse) => parse(argv).and_then(|command| {
                 self.deferred_commands.reply_now(&self.replica, self.config(), client, command)
             }),
@@ -187,7 +166,13 @@ impl EventLoop {
             LocalHandler::Logged(rewrite) => {
                 self.rewrite_for_log(rewrite, argv).and(Err(ReplyError::SYNTAX))
             }
-            _ => Err(ReplyError::SYNTAX),
+            handler => check_enabled(self.config(), spec).and_then(|()| {
+                let (run, mut context) =
+                    (handler.plain().ok_or(ReplyError::SYNTAX)?, self.command_context());
+                let reply = run(&mut client.session.borrow_mut(), &mut context, argv);
+                closing = context.closing;
+                reply
+            }),
         };
         (reply.unwrap_or_else(Reply::Error), closing)
     }
@@ -264,7 +249,7 @@ impl EventLoop {
     fn propose_replicated_part(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
+        call: &CallState,
         argv: &[&[u8]],
         replicated: OwnedArgv,
     ) {
@@ -274,7 +259,7 @@ impl EventLoop {
             only_last_reply: true,
         };
         let exec = Some(Box::new(exec));
-        if shard::shares_definitions(self)
+        if shares_definitions(&self.front, &self.replica)
             && find(argv).is_ok_and(|found| found.flags().contains(Flags::CHANGES_DEFINITIONS))
         {
             return shard::forward(self, client, call, &replicated, exec);
@@ -288,7 +273,7 @@ impl EventLoop {
 
     /// Implements `ONCE … BLOCKED` from the applied state. A node without a leader replies 0, because
     /// it cannot tell whether the request has ended.
-    fn report_blocked(&self, client: &Client, call: &CallState<'_>, once: OnceId<'_>) {
+    fn report_blocked(&self, client: &Client, call: &CallState, once: OnceId<'_>) {
         let is_blocked = self.replica.status().leader_id() != 0
             && self.machine().is_once_blocked(call.user.as_deref(), once);
         send_reply(client, call, &Reply::flag(is_blocked));
@@ -296,7 +281,7 @@ impl EventLoop {
 
     /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
     /// same request.
-    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState<'_>, query: &OnceQuery<'_>) {
+    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState, query: &OnceQuery<'_>) {
         if let Err(error) = self.replica.admit_write(Flags::empty()) {
             return send_reply(client, call, &Reply::Error(error));
         }
@@ -354,13 +339,6 @@ impl EventLoop {
         }
         was_waiting
     }
-}
-
-/// Returns an upper bound on the memory that a node-local command needs for its arguments.
-pub(super) fn local_bytes(found: ResolvedCommand, argv: &[&[u8]]) -> usize {
-    let describes = found.flags().contains(Flags::DESCRIBES_COMMANDS);
-    let per_argument = if describes { DESCRIPTION_BYTES } else { LOCAL_BYTES_PER_ARGUMENT };
-    argv.iter().map(|argument| LOCAL_BYTES_PER_BYTE * argument.len() + per_argument).sum()
 }
 
 /// Parses CLIENT UNBLOCK into the target's client ID and the kind of reply that the target gets.

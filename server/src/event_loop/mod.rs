@@ -9,6 +9,7 @@
 //! the connections) borrow it between their await points. The parts never call back into the event
 //! loop. Instead, they return or queue any follow-up work.
 
+mod admission;
 mod auth;
 mod backpressure;
 mod busy;
@@ -19,8 +20,9 @@ mod iteration;
 pub(crate) mod listeners;
 mod local;
 mod multi;
-mod pause;
 mod reads;
+mod rejection;
+mod request;
 mod script_reads;
 mod searches;
 mod sentinel;
@@ -28,6 +30,7 @@ pub(crate) mod shard;
 pub(crate) mod tasks;
 mod timers;
 mod waiting_reads;
+mod writes;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -43,6 +46,7 @@ use connection::Buffers;
 use searches::{SearchRunner, Searches};
 use sentinel::Sentinel;
 use shard::Sharding;
+use shard::redirects::Redirects;
 use timers::Timers;
 
 use crate::client::Client;
@@ -86,6 +90,7 @@ pub(crate) struct EventLoop {
     sentinel: Sentinel,
     /// Set if this node is part of a shard.
     sharding: Option<Sharding>,
+    redirects: Redirects,
     timers: Timers,
     health_log: HealthLog,
 }
@@ -116,6 +121,7 @@ impl EventLoop {
             searches: Searches::default(),
             sentinel: Sentinel::default(),
             sharding: None,
+            redirects: Redirects::default(),
             timers: Timers::new(now),
             health_log: HealthLog::default(),
             front: Frontend::new(env, replica.node_id()),
@@ -132,6 +138,22 @@ impl EventLoop {
             rdb_saves: &self.rdb_saves,
             sandbox: self.scripts.sandbox(),
         }
+    }
+
+    /// Returns the connections that a move of slots affects, and a view of the rest of the node.
+    const fn split_redirects(&mut self) -> (&mut Redirects, NodeView<'_>) {
+        let Self { front, replica, deferred_commands, rdb_saves, scripts, redirects, .. } = self;
+        (
+            redirects,
+            NodeView { front, replica, deferred_commands, rdb_saves, sandbox: scripts.sandbox() },
+        )
+    }
+
+    /// Called before a connection runs a batch of commands.
+    #[inline]
+    fn begin_commands(&mut self) {
+        self.timers.wake();
+        self.front.stats.activity.begin_commands(&self.front.env);
     }
 
     #[inline]
@@ -176,7 +198,7 @@ impl EventLoop {
     ///
     /// # Errors
     /// Returns the error reply to send before closing the connection.
-    pub(crate) fn admit(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
+    pub(crate) fn accept_client(&mut self, endpoints: Endpoints) -> Result<Rc<Client>, ReplyError> {
         let admitted = self.access().admit(endpoints, 0);
         self.front.register(&admitted);
         admitted

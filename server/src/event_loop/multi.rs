@@ -6,30 +6,29 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::acl::{AclContext, DEFAULT};
+use steadfast_core::acl::{AclContext, AclRequest, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry;
 use steadfast_core::machine::ReadOutcome;
-use steadfast_core::spec::Flags;
+use steadfast_core::spec::{CommandSpec, Flags};
 
-use super::dispatch::{CallState, send_reply};
-use super::local::{LOCAL_BYTES_PER_BYTE, local_bytes};
+use super::EventLoop;
+use super::admission::{LOCAL_BYTES_PER_BYTE, local_bytes};
 use super::reads::Read;
-use super::{EventLoop, shard};
+use super::request::{CallState, Request, send_reply};
+use super::shard::routing;
+use super::writes::record_proposal;
 use crate::client::login::Login;
-use crate::client::packed::PackedCommands;
 use crate::client::session::Session;
-use crate::client::transaction::Exec;
+use crate::client::transaction::{Exec, QueuedCall, QueuedCalls};
 use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
-use crate::commands::{
-    LocalHandler, ResolvedCommand, authenticate, find, planned_select, run_hello, selected_database,
-};
+use crate::commands::{LocalHandler, ResolvedCommand, find, planned_select, selected_database};
 use crate::errors;
 use crate::frontend::{Access, Frontend};
-use crate::replica::AppliedTransaction;
+use crate::replica::{AppliedTransaction, Replica};
 use crate::resp::{Protocol, encoded_bytes_max};
 use crate::stats::{EXEC, RunningCommand};
 
@@ -37,17 +36,65 @@ use crate::stats::{EXEC, RunningCommand};
 const UNLOGGED_EXEC_MAX: Duration = Duration::from_millis(20);
 
 impl EventLoop {
-    fn admit_queued(&mut self, call: &CallState<'_>, argv: &[&[u8]]) -> Result<(), ReplyError> {
-        self.admit_command(call, find(argv)?, argv).map_err(|error| {
-            let aborts = error.text().starts_with(b"OOM ") || error == ReplyError::NO_REPLICAS;
-            if aborts { errors::exec_aborted_by(&error) } else { error }
-        })?;
-        self.replicated_part(&mut None, argv).map(drop)
+    /// Queues a command inside MULTI.
+    pub(super) fn queue(&mut self, client: &Client, call: &CallState, request: &Request<'_>) {
+        let (handler, flags, argv) = (request.local_handler(), request.flags(), request.argv);
+        let mut session = client.session.borrow_mut();
+        match handler {
+            // Inside EXEC, the command cannot wait for the leader's response.
+            Some(LocalHandler::Await(_)) => self.replica.raft().query_match_indexes(),
+            Some(LocalHandler::Caching(_)) => session.queue_caching(argv[2]),
+            _ => {}
+        }
+        let reply = if flags.contains(Flags::NO_MULTI) {
+            session.transaction.fail();
+            Reply::Error(errors::NOT_IN_MULTI)
+        } else {
+            let (spec, local_bytes) = match request.command {
+                ResolvedCommand::Core(spec) => (Some(spec), 0),
+                ResolvedCommand::Local(_) => (None, local_bytes(request)),
+            };
+            let queued = QueuedCall { spec, flags, may_write: request.may_write, local_bytes };
+            let used = session.memory_bytes(&[]);
+            let fits = |more| client.account.fits_session(used + more);
+            session.transaction.queue(&queued, argv, self.config().max_request, fits)
+        };
+        drop(session);
+        client.charge_session();
+        send_reply(client, call, &reply);
+        self.front.stats.activity.leave_untimed(); // the command is timed when EXEC runs
+    }
+
+    /// Repeats the checks of the queued commands whose result may have changed. For example, the disk
+    /// may have filled up.
+    fn admit_exec(
+        &mut self,
+        call: &CallState,
+        request: &Request<'_>,
+        Exec { calls, watched, .. }: &Exec,
+    ) -> Result<(), ReplyError> {
+        for (spec, argv) in calls.iter() {
+            let queued = request.queued(self.config(), spec, &argv)?;
+            self.check_state(call, &queued).map_err(|error| match error.code() {
+                Some(Code::OutOfMemory | Code::NoReplicas) => errors::exec_aborted_by(&error),
+                _ => error,
+            })?;
+            if spec.is_none() {
+                self.replicated_part(&mut None, &argv)?;
+            }
+        }
+        match request.once.filter(|_| watched.is_empty()) {
+            Some(once) => routing::admit_exec(self.view(), &self.redirects, call, once, calls),
+            None => Ok(()),
+        }
     }
 
     /// Handles WATCH. The command is rejected if the keys would make the EXEC request too large, or
     /// if the node has no memory for them.
-    pub(super) fn watch(&mut self, client: &Rc<Client>, call: &CallState<'_>, argv: &[&[u8]]) {
+    pub(super) fn watch(&mut self, client: &Rc<Client>, call: &CallState, argv: &[&[u8]]) {
+        if call.in_multi {
+            return send_reply(client, call, &Reply::Error(errors::WATCH_IN_MULTI));
+        }
         let key_bytes: usize = argv.iter().map(|key| key.len()).sum();
         let mut session = client.session.borrow_mut();
         let error = if session.transaction.watched_bytes() + key_bytes > self.config().max_request {
@@ -70,52 +117,60 @@ impl EventLoop {
 
     /// Handles EXEC by proposing one request with the watched revisions as preconditions.
     /// Node-local commands run after the request has been applied.
-    pub(super) fn exec(&mut self, client: &Rc<Client>, call: &CallState<'_>) {
+    pub(super) fn exec(&mut self, client: &Rc<Client>, call: &CallState, request: &Request<'_>) {
+        client.session.borrow_mut().record_exec_name(request.argv);
         let taken = client.session.borrow_mut().transaction.take();
-        let Exec { calls, has_local_calls, watched } = match taken {
-            Ok(exec) => exec,
-            Err(error) => {
-                if error == errors::EXEC_AFTER_FAILED_WATCH {
-                    coverage::reached(Mark::WatchRejected);
-                }
-                let erased = self.erased_reply(call).filter(|_| error == errors::EXEC_ABORTED);
-                return send_reply(client, call, &Reply::Error(erased.unwrap_or(error)));
+        let taken = taken.map_err(|error| {
+            if error == errors::EXEC_AFTER_FAILED_WATCH {
+                coverage::reached(Mark::WatchRejected);
             }
+            // A queued command may have lost its permission since an earlier attempt was applied.
+            let once = request.once.filter(|_| error.code() == Some(Code::ExecAbort));
+            once.and_then(|id| self.machine().erased_once_reply(call.user.as_deref(), *id))
+                .unwrap_or(error)
+        });
+        let exec = match taken {
+            Ok(exec) if exec.calls.count() == 0 && exec.watched.is_empty() => {
+                return send_reply(client, call, &Reply::Array(Vec::new()));
+            }
+            taken => taken.and_then(|exec| self.admit_exec(call, request, &exec).map(|()| exec)),
         };
-        if calls.count() == 0 && watched.is_empty() {
-            return send_reply(client, call, &Reply::Array(Vec::new()));
-        }
-        if let Err(error) = calls.commands().try_for_each(|argv| self.admit_queued(call, &argv)) {
-            // for example, the disk has filled up since the command was queued
-            return send_reply(client, call, &Reply::Error(error));
-        }
-        if watched.is_empty()
-            && let Err(error) = shard::admit_exec(self, call, &calls)
-        {
-            return send_reply(client, call, &Reply::Error(error));
-        }
+        let exec = match exec {
+            Ok(exec) => exec,
+            Err(error) => return send_reply(client, call, &Reply::Error(error)),
+        };
         let lookups = self.machine().stats().lookups();
-        if watched.is_empty() && self.exec_reads(client, call, &calls) {
-            return;
+        let may_only_read =
+            exec.watched.is_empty() && !exec.calls.may_write() && request.once.is_none();
+        if !(may_only_read && exec_reads(&mut self.front, &self.replica, client, call, &exec.calls))
+        {
+            self.machine().stats().reset_lookups(lookups);
+            self.propose_exec(client, call, request, exec);
         }
-        self.machine().stats().reset_lookups(lookups);
+    }
+
+    fn propose_exec(
+        &mut self,
+        client: &Rc<Client>,
+        call: &CallState,
+        request: &Request<'_>,
+        exec: Exec,
+    ) {
+        let Exec { calls, has_local_calls, watched } = exec;
         let (plan, replacements) =
             if has_local_calls { self.plan_exec(client, &calls) } else { Default::default() };
         let (mut replacements, mut refused) = (replacements.iter(), plan.refused().into_iter());
-        let (mut db, mut flags) = (call.settings.db, Flags::empty());
+        let (mut db, flags) = (call.settings.db, calls.flags());
         let databases = self.machine().settings().databases();
-        let calls = calls.commands().filter(|_| refused.next() != Some(true));
-        let calls = calls.filter_map(|argv| match find(&argv) {
-            Ok(ResolvedCommand::Local(_)) => {
-                // a queued SELECT has not run yet, but already affects later commands
-                db = selected_database(&argv, databases).unwrap_or(db);
-                let replacement = replacements.next()?.as_ref()?;
-                Some((db as u16, replacement.iter().map(Vec::as_slice).collect()))
+        let calls = calls.iter().filter(|_| refused.next() != Some(true));
+        let calls = calls.filter_map(|(spec, argv)| {
+            if spec.is_some() {
+                return Some((db as u16, argv));
             }
-            found => {
-                flags |= found.map_or(Flags::empty(), ResolvedCommand::flags);
-                Some((db as u16, argv))
-            }
+            // a queued SELECT has not run yet, but already affects later commands
+            db = selected_database(&argv, databases).unwrap_or(db);
+            let replacement = replacements.next()?.as_ref()?;
+            Some((db as u16, replacement.iter().map(Vec::as_slice).collect()))
         });
         let has_local = plan.calls.iter().any(|call| *call != PlannedCall::Logged);
         #[cfg(feature = "canaries")]
@@ -125,7 +180,7 @@ impl EventLoop {
         let exec = has_local.then(|| Box::new(plan));
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec });
         let ticket = self.replica.propose(&mut self.front, client, slot, |batch, latest| {
-            let once = call.once.filter(|_| !is_injected(Canary::OnceIgnoredByExec));
+            let once = request.once.filter(|_| !is_injected(Canary::OnceIgnoredByExec));
             entry::push_once(batch, once, |batch| {
                 entry::push_transaction_from::<&[u8]>(batch, id, latest, &watched, calls);
             });
@@ -134,67 +189,7 @@ impl EventLoop {
             // later commands must see the effects of the node-local commands
             client.replies.borrow_mut().stall();
         }
-        self.replica.order_publishes_after(client, ticket, flags, &[]);
-        if flags.is_subscription() {
-            client.begin_subscribing();
-        }
-    }
-
-    /// On a sole voter, answers a transaction that only reads without a log entry, so that it waits
-    /// for no sync. Libraries wrap plain pipelines in MULTI. Returns false if it must be logged.
-    fn exec_reads(
-        &mut self,
-        client: &Client,
-        call: &CallState<'_>,
-        calls: &PackedCommands,
-    ) -> bool {
-        let (settings, Self { front, replica, .. }) = (call.settings, self);
-        let (user, machine) = (call.user.as_deref().unwrap_or(DEFAULT), replica.machine());
-        let needs_log = call.once.is_some()
-            || machine.shard().is_some() // only the state machine compares the slots
-            || machine.settings().notifies_misses()
-            || !replica.status().sole_voter()
-            || replica.readable_index().is_none()
-            || !client.replies.borrow().is_empty();
-        let allowed_read = |argv| match find(argv) {
-            Ok(found @ ResolvedCommand::Core(spec)) => {
-                let is_allowed =
-                    |_: &_| machine.users().check(user, &found.acl_request(argv)).is_ok();
-                spec.handler.reader(argv).filter(is_allowed).map(|handler| (spec, handler))
-            }
-            _ => None,
-        };
-        let argvs: Vec<_> = calls.commands().filter(|_| !needs_log).collect();
-        if needs_log || !argvs.iter().all(|argv| allowed_read(argv).is_some()) {
-            return false;
-        }
-        let (clock, mut replies, mut reads) =
-            (replica.log_time(&front.env), Vec::new(), Vec::new());
-        let (mut began, mut free_bytes) = (front.env.now(), front.clients.budget().read_bytes());
-        let deadline = began + UNLOGGED_EXEC_MAX;
-        for argv in &argvs {
-            let Some((spec, handler)) = allowed_read(argv).filter(|_| began <= deadline) else {
-                return false;
-            };
-            let read = Read { client, spec, argv, user, settings, clock, began };
-            let reply = match read.call(front, replica, handler) {
-                // The state machine decides how an error affects the rest of a transaction.
-                ReadOutcome::AwaitStamp(_) | ReadOutcome::Reply(Reply::Error(_)) => return false,
-                ReadOutcome::Reply(reply) => reply,
-            };
-            let bytes = LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, settings.protocol);
-            let Some(left) = free_bytes.checked_sub(bytes as u64) else { return false };
-            (free_bytes, began) = (left, front.env.now());
-            reads.push((read, began.saturating_sub(read.began)));
-            replies.push(reply);
-        }
-        let is_answered =
-            client.replies.borrow_mut().try_reply(settings.protocol, &Reply::Array(replies));
-        for (read, took) in reads.into_iter().filter(|_| is_answered) {
-            let began = front.env.now().saturating_sub(took);
-            Read { began, ..read }.finish(front, replica, &Reply::Ok);
-        }
-        is_answered
+        record_proposal(&mut self.replica, client, ticket, flags, &[]);
     }
 
     /// Decides where each queued command runs. For each node-local command, also returns the
@@ -202,7 +197,7 @@ impl EventLoop {
     fn plan_exec(
         &self,
         client: &Client,
-        calls: &PackedCommands,
+        calls: &QueuedCalls,
     ) -> (ExecPlan, Vec<Option<Vec<Vec<u8>>>>) {
         // a queued CONFIG SET has not run yet, but already affects later commands
         let mut config = None;
@@ -210,20 +205,18 @@ impl EventLoop {
         let endpoints = client.session.borrow().endpoints.clone();
         let mut scratch = Session::new(client.id, endpoints, Login::default(), 0);
         let access = Access { acl_log: None, ..self.access() };
-        for argv in calls.commands() {
-            let found = find(&argv).ok();
-            if let Some(Err(error)) =
-                found.map(|found| check_queued_login(&mut scratch, access, found, &argv))
-            {
+        for (spec, argv) in calls.iter() {
+            let found = ResolvedCommand::queued(spec, &argv);
+            if let Err(error) = check_queued_login(&mut scratch, access, found, &argv) {
                 plan.calls.push(PlannedCall::Refused(error));
                 continue;
             }
-            if found.is_some_and(|found| found.name() == "MONITOR") {
-                plan.calls.push(PlannedCall::Refused(errors::MONITOR_IN_MULTI));
-                continue;
-            }
-            if !matches!(found, Some(ResolvedCommand::Local(_))) {
+            let ResolvedCommand::Local(local) = found else {
                 plan.calls.push(PlannedCall::Logged);
+                continue;
+            };
+            if let LocalHandler::Monitor(_) = local.handler {
+                plan.calls.push(PlannedCall::Refused(errors::MONITOR_IN_MULTI));
                 continue;
             }
             let local_argv = || planned_select(&argv, self.machine().settings().databases());
@@ -248,7 +241,7 @@ impl EventLoop {
     fn exec_non_atomically(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
+        call: &CallState,
         calls: &[(u16, Vec<&[u8]>)],
     ) {
         client.replies.borrow_mut().reply_array_header(calls.len());
@@ -324,9 +317,14 @@ fn check_queued_login(
     argv: &[&[u8]],
 ) -> Result<(), ReplyError> {
     // A failed login changes nothing. Its error is reported when the command actually runs.
-    match found.name() {
-        "AUTH" => drop(authenticate(scratch, access, argv)),
-        "HELLO" => drop(run_hello(scratch, access, argv)),
+    match found {
+        ResolvedCommand::Local(CommandSpec {
+            handler: LocalHandler::Session(log_in),
+            flags,
+            ..
+        }) if flags.contains(Flags::NO_AUTH) => {
+            drop(log_in(scratch, access, argv));
+        }
         _ if scratch.login.is_authenticated() => {
             access.authorize(scratch, &found.acl_request(argv), AclContext::Multi)?;
         }
@@ -335,47 +333,53 @@ fn check_queued_login(
     Ok(())
 }
 
-/// Queues a command inside MULTI.
-pub(super) fn queue(
-    client: &Rc<Client>,
-    call: &CallState<'_>,
-    found: ResolvedCommand,
-    argv: &[&[u8]],
-    bytes_max: usize,
-) {
-    let mut session = client.session.borrow_mut();
-    let reply = if found.flags().contains(Flags::NO_MULTI) {
-        session.transaction.fail();
-        Reply::Error(errors::NOT_IN_MULTI)
-    } else {
-        if found.name() == "CLIENT|CACHING" {
-            session.queue_caching(argv[2]);
-        }
-        let local_bytes =
-            if matches!(found, ResolvedCommand::Local(_)) { local_bytes(found, argv) } else { 0 };
-        let used = session.memory_bytes(&[]);
-        let fits = |more| client.account.fits_session(used + more);
-        session.transaction.queue(argv, local_bytes, bytes_max, fits)
+/// On a sole voter, answers a transaction that only reads without a log entry, so that it waits for no
+/// sync. Libraries wrap plain pipelines in MULTI. Returns false if it must be logged.
+fn exec_reads(
+    front: &mut Frontend,
+    replica: &Replica,
+    client: &Client,
+    call: &CallState,
+    calls: &QueuedCalls,
+) -> bool {
+    let (user, machine) = (call.user.as_deref().unwrap_or(DEFAULT), replica.machine());
+    let needs_log = machine.shard().is_some() // only the state machine compares the slots
+        || machine.settings().notifies_misses()
+        || !replica.status().sole_voter()
+        || replica.readable_index().is_none()
+        || !client.replies.borrow().is_empty();
+    let allowed_reads = calls.iter().map(|(spec, argv)| {
+        let handler = spec?.handler.reader(&argv)?;
+        machine.users().check(user, &AclRequest::new(spec?, &argv)).ok()?;
+        Some((spec?, handler, argv))
+    });
+    let Some(calls) = (!needs_log).then(|| allowed_reads.collect::<Option<Vec<_>>>()).flatten()
+    else {
+        return false;
     };
-    drop(session);
-    client.charge_session();
-    send_reply(client, call, &reply);
-}
-
-/// Whether a command runs immediately inside MULTI instead of being queued.
-pub(super) fn runs_immediately_in_multi(found: ResolvedCommand) -> bool {
-    match found {
-        ResolvedCommand::Core(_) => false,
-        ResolvedCommand::Local(spec) => {
-            !matches!(
-                spec.handler,
-                LocalHandler::Plain(_)
-                    | LocalHandler::Once
-                    | LocalHandler::Unblock
-                    | LocalHandler::Logged(_)
-                    | LocalHandler::Await(_)
-                    | LocalHandler::Dump
-            ) || spec.flags.contains(Flags::NO_QUEUE)
+    let (settings, clock) = (call.settings, replica.log_time(&front.env));
+    let (mut began, mut free_bytes) = (front.env.now(), front.clients.budget().read_bytes());
+    let (deadline, mut replies, mut reads) = (began + UNLOGGED_EXEC_MAX, Vec::new(), Vec::new());
+    for &(spec, handler, ref argv) in &calls {
+        if began > deadline {
+            return false;
         }
+        let read = Read { client, spec, argv, user, settings, clock, began };
+        let reply = match read.call(front, replica, handler) {
+            // The state machine decides how an error affects the rest of a transaction.
+            ReadOutcome::AwaitStamp(_) | ReadOutcome::Reply(Reply::Error(_)) => return false,
+            ReadOutcome::Reply(reply) => reply,
+        };
+        let bytes = LOCAL_BYTES_PER_BYTE * encoded_bytes_max(&reply, settings.protocol);
+        let Some(left) = free_bytes.checked_sub(bytes as u64) else { return false };
+        (free_bytes, began) = (left, front.env.now());
+        reads.push((read, began.saturating_sub(read.began)));
+        replies.push(reply);
     }
+    let is_answered =
+        client.replies.borrow_mut().try_reply(settings.protocol, &Reply::Array(replies));
+    for (read, took) in reads.into_iter().filter(|_| is_answered) {
+        Read { began: front.env.now().saturating_sub(took), ..read }.finish(front, replica, None);
+    }
+    is_answered
 }

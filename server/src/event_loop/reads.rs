@@ -54,7 +54,7 @@ impl<'a> Read<'a> {
     ) -> ReadStatus {
         match self.call(front, replica, handler) {
             ReadOutcome::Reply(reply) if send(&reply) => {
-                self.finish(front, replica, &reply);
+                self.finish(front, replica, reply.as_error());
                 ReadStatus::Answered
             }
             ReadOutcome::Reply(_) => ReadStatus::Unsent,
@@ -93,13 +93,17 @@ impl<'a> Read<'a> {
     /// The second half of [`Self::run`]: records a read whose reply has been queued, for client-side
     /// caching, the statistics, the slow log and MONITOR.
     #[inline]
-    pub(super) fn finish(&self, front: &mut Frontend, replica: &Replica, reply: &Reply<'_>) {
+    pub(super) fn finish(
+        &self,
+        front: &mut Frontend,
+        replica: &Replica,
+        error: Option<&ReplyError>,
+    ) {
         let Self { client, spec, argv, settings, began, .. } = *self;
         if settings.is_tracked {
             let (tracking, cx) = front.split_tracking(replica.machine());
             tracking.record_read(&cx, client.id, spec, argv);
         }
-        let error = if let Reply::Error(error) = reply { Some(error) } else { None };
         front.stats.activity.record_read(
             &front.env,
             client,

@@ -57,7 +57,7 @@ impl EventLoop {
             read.client.suspend_scripts();
         }
         if status == ReadStatus::Answered {
-            read.finish(front, replica, &reply);
+            read.finish(front, replica, reply.as_error());
             let (now, limits) = (front.stats.activity.began(), front.env.config().output_limits);
             front.stats.activity.report_script(&report, now, limits);
             if read.settings.is_tracked {

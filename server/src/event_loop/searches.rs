@@ -415,7 +415,7 @@ impl SearchRunner<'_> {
         if !is_answered {
             return Progress::Abandoned;
         }
-        read.finish(self.front, self.replica, reply);
+        read.finish(self.front, self.replica, reply.as_error());
         Progress::Answered
     }
 }

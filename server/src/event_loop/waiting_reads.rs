@@ -13,9 +13,8 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{SearchScope, WatchOutcome};
 use steadfast_core::txn::ReadHandler;
 
-use super::dispatch::CallState;
 use super::reads::{Read, ReadStatus, authorize_again};
-use super::shard::redirects;
+use super::request::CallState;
 use super::{EventLoop, shard};
 use crate::client::session::Consistency;
 use crate::client::{
@@ -31,7 +30,7 @@ impl EventLoop {
     pub(super) fn read(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
+        call: &CallState,
         (spec, handler): (CoreSpec, ReadHandler),
         argv: &[&[u8]],
     ) {
@@ -59,7 +58,7 @@ impl EventLoop {
     pub(super) fn read_now(
         &mut self,
         client: &Rc<Client>,
-        call: &CallState<'_>,
+        call: &CallState,
         (spec, handler): (CoreSpec, ReadHandler),
         argv: &[&[u8]],
     ) {
@@ -174,13 +173,11 @@ impl EventLoop {
         argv: &[&[u8]],
     ) -> Result<bool, ReplyError> {
         authorize_again(&self.front, &self.replica, client, read, argv)?;
-        if self.machine().shard().is_none()
-            || redirects::check_read(self, (client, ticket), read, argv)?
-        {
+        if self.machine().shard().is_none() {
             return Ok(true);
         }
-        redirects::await_batch(self, client);
-        Ok(false)
+        let (redirects, node) = self.split_redirects();
+        redirects.check_read(node, (client, ticket), read, argv)
     }
 
     /// Starts the search at the head of a client's reply queue. Returns true if it was answered.

@@ -32,7 +32,7 @@ pub(crate) fn log_time(status: &Status, state: &State, now: Duration) -> UnixMil
 
 /// The parts of a node that access control needs. All of them are available while a script runs.
 #[derive(Clone, Copy)]
-pub(crate) struct Access<'a> {
+pub struct Access<'a> {
     pub(crate) env: &'a Env,
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) clients: &'a Clients,

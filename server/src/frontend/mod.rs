@@ -9,6 +9,7 @@ mod limits;
 
 use std::rc::Rc;
 
+use steadfast_core::entry::INTERNAL_CLIENT;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
@@ -16,10 +17,10 @@ pub(crate) use access::{Access, log_time};
 pub(crate) use admission::is_rejected;
 pub(crate) use cursors::{Cursor, Cursors};
 
-use crate::client::Clients;
 use crate::client::budget::Budget;
 use crate::client::session::Session;
 use crate::client::tracking_mode::TrackingMode;
+use crate::client::{Client, Clients};
 use crate::config::MemoryPlan;
 use crate::env::Env;
 use crate::lifecycle::Lifecycle;
@@ -61,6 +62,15 @@ impl Frontend {
     pub(crate) fn access<'a>(&'a self, status: &'a Status, state: &'a StateMachine) -> Access<'a> {
         let Self { env, lifecycle, clients, stats, .. } = self;
         Access { env, lifecycle, clients, status, state, acl_log: Some(&stats.acl_log) }
+    }
+
+    /// Returns the original name of a command that has been renamed with `rename-command`.
+    #[inline]
+    pub(crate) fn real_name(&self, client: &Client, name: &[u8]) -> Option<Vec<u8>> {
+        if client.id == INTERNAL_CLIENT {
+            return None; // the internal client always uses the original names
+        }
+        self.env.config().real_name(name)
     }
 
     /// Returns the tracking table and the context for sending invalidation messages.

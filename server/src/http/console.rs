@@ -120,7 +120,7 @@ fn admit(
         is_sentinel_port: false,
         is_tls: browser.is_tls,
     };
-    let admitted = event_loop.borrow_mut().admit(endpoints);
+    let admitted = event_loop.borrow_mut().accept_client(endpoints);
     let client = admitted
         .map_err(|error| ConnectError::from_reply(String::from_utf8_lossy(error.text()).into()))?;
     let (console_end, node_end) = duplex(STREAM_BYTES);

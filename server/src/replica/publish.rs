@@ -262,8 +262,8 @@ impl Replica {
             return;
         }
         if flags.contains(Flags::ADMIN) {
-            client.replies.borrow_mut().stall(); // the request may define a feed
-            if argv.first().is_none_or(|name| name.eq_ignore_ascii_case(b"FEED")) {
+            client.replies.borrow_mut().stall(); // the request may change where messages go
+            if flags.contains(Flags::DEFINES_FEED) {
                 self.publishes.feed_change = Some(ReplyTo::new(client, ticket));
             }
         }

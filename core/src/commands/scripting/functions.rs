@@ -98,7 +98,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "FUNCTION|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED | KILLS_FUNCTION),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
             summary: "Stops a running read-only function.",
@@ -150,7 +150,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "FUNCTION|STATS",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: flags!(NO_SCRIPT | NONDETERMINISTIC | REQUEST_ALL_SHARDS | RESPONSE_SPECIAL),
+            flags: flags!(
+                NO_SCRIPT
+                    | NONDETERMINISTIC
+                    | REQUEST_ALL_SHARDS
+                    | RESPONSE_SPECIAL
+                    | REPORTS_FUNCTION
+            ),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(stats),
             summary: "Reports the running function and the number of libraries and functions.",

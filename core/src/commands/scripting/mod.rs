@@ -124,7 +124,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "SCRIPT|KILL",
             arity: Arity::Exactly(2),
             keys: Keys::None,
-            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED),
+            flags: flags!(NO_SCRIPT | REQUEST_ALL_SHARDS | RESPONSE_ONE_SUCCEEDED | KILLS_SCRIPT),
             categories: categories!(SCRIPTING),
             handler: Handler::Read(kill),
             summary: "Stops a running read-only script.",

@@ -50,7 +50,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "LOAD|BEGIN",
             arity: Arity::AtLeast(2),
             keys: Keys::None,
-            flags: FLAGS,
+            flags: FLAGS.union(Flags::BEGINS_LOAD),
             categories: categories!(WRITE),
             handler: Handler::Write(begin),
             summary: "Starts a restore or an import on this connection.",

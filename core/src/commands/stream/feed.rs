@@ -66,7 +66,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "FEED|SET",
             arity: Arity::AtLeast(5),
             keys: Keys::at(2, KeyFlags::RW_UPDATE),
-            flags: flags!(ADMIN | NO_SCRIPT),
+            flags: flags!(ADMIN | NO_SCRIPT | DEFINES_FEED),
             categories: categories!(),
             handler: Handler::Write(set),
             summary: "Appends the matching messages or keyspace events to a stream from now on.",

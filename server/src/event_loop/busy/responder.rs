@@ -15,10 +15,10 @@ use steadfast_replication::api::Status;
 use super::{BusyStats, NodeParts};
 use crate::client::session::{Endpoints, Session};
 use crate::client::{Client, ReplyTo};
-use crate::commands::{Closing, ResolvedCommand, authenticate, find, known_name, run_hello};
+use crate::commands::{Closing, LocalHandler, ResolvedCommand, find, known_name};
 use crate::config::Config;
 use crate::errors;
-use crate::event_loop::dispatch::{is_http, reject_for_now, send_outside_dispatch};
+use crate::event_loop::rejection::{is_http, reject_for_now, send_outside_dispatch};
 use crate::frontend::{Access, is_rejected};
 use crate::resp::Protocol;
 
@@ -126,7 +126,7 @@ impl<'a> Responder<'a> {
         session.last_command = found.as_ref().map_or("NULL", |found| found.name());
         let outcome = found.and_then(|found| {
             self.check_permission(&session, found, argv)?;
-            self.execute(&mut session, found.name(), argv)
+            self.execute(&mut session, found, argv)
         });
         drop(session);
         let (reply, closing) = match outcome {
@@ -163,37 +163,36 @@ impl<'a> Responder<'a> {
     fn execute(
         &mut self,
         session: &mut Session,
-        name: &str,
+        found: ResolvedCommand,
         argv: &[&[u8]],
     ) -> Result<(Reply<'a>, Option<Closing>)> {
         let is_subscriber = !self.node.clients.subscriptions(self.access.state, session).is_empty();
         // Subscriptions are part of the state, and the event loop owns the tables of monitors and
         // tracking clients.
         let can_reset = !is_subscriber && !session.is_monitor && session.tracking.is_none();
-        let reply = match name {
-            "QUIT" => return Ok((Reply::Ok, Some(Closing::AfterReply))),
-            "RESET" if can_reset => {
+        let flags = found.flags();
+        let handler =
+            if let ResolvedCommand::Local(spec) = found { Some(spec.handler) } else { None };
+        let reply = match handler {
+            Some(LocalHandler::Quit(_)) => return Ok((Reply::Ok, Some(Closing::AfterReply))),
+            Some(LocalHandler::Reset(_)) if can_reset => {
                 session.reset(self.access.initial_login());
                 Ok(Reply::status("RESET"))
             }
             _ if is_subscriber && session.protocol == Protocol::Resp2 => return Err(self.busy()),
-            "MULTI" => Ok(session.transaction.begin()),
-            "DISCARD" => Ok(session.transaction.discard()),
+            Some(LocalHandler::Multi) => Ok(session.transaction.begin()),
+            Some(LocalHandler::Discard) => Ok(session.transaction.discard()),
             _ if session.transaction.is_open() => return Err(self.busy()),
-            "AUTH" => authenticate(session, self.access, argv),
-            "HELLO" => run_hello(session, self.access, argv),
-            "UNWATCH" => {
-                session.transaction.unwatch();
-                Ok(Reply::Ok)
-            }
-            "SCRIPT|KILL" => self.kill(false),
-            "FUNCTION|KILL" => self.kill(true),
-            "FUNCTION|STATS" if self.script.is_function() => {
-                Ok(self.script.function_stats(self.elapsed.as_millis() as u64))
-            }
-            "SHUTDOWN" if is_nosave(argv) => {
+            Some(LocalHandler::Session(run)) => run(session, self.access, argv),
+            Some(LocalHandler::Shutdown(_)) if is_nosave(argv) => {
                 self.node.env.process().request_stop();
                 return Ok((Reply::Ok, Some(Closing::WithoutReply)));
+            }
+            _ if flags.intersects(Flags::KILLS_SCRIPT | Flags::KILLS_FUNCTION) => {
+                self.kill(flags.contains(Flags::KILLS_FUNCTION))
+            }
+            _ if flags.contains(Flags::REPORTS_FUNCTION) && self.script.is_function() => {
+                Ok(self.script.function_stats(self.elapsed.as_millis() as u64))
             }
             _ => return Err(self.busy()),
         };

@@ -70,7 +70,7 @@ impl<N: Listeners> ConnectionSet<N> {
         endpoints: Endpoints,
     ) -> bool {
         let speaks_tls = endpoints.is_tls;
-        let admitted = event_loop.borrow_mut().admit(endpoints);
+        let admitted = event_loop.borrow_mut().accept_client(endpoints);
         let is_admitted = admitted.is_ok();
         match admitted {
             Ok(client) => self.spawn(Connection::new(Rc::clone(event_loop), stream, client)),

@@ -14,7 +14,7 @@ use super::reader::RequestReader;
 use crate::client::budget::{InputClass, MemoryDecision};
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
-use crate::event_loop::dispatch::reject_for_now;
+use crate::event_loop::rejection::reject_for_now;
 use crate::event_loop::{EventLoop, SharedEventLoop};
 use crate::resp::{Discard, command_name};
 
@@ -57,7 +57,7 @@ pub(super) fn reject_request(
     error: &ReplyError,
 ) {
     let name = command_name(reader.unread());
-    let real = event_loop.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
+    let real = event_loop.front.real_name(client, name.get(..FREE_INPUT_BYTES).unwrap_or(name));
     client.session.borrow_mut().begin_command();
     let is_served = event_loop.front.lifecycle.serves(client.id);
     let error =
@@ -95,7 +95,7 @@ fn classify_large(
 ) -> Option<InputClass> {
     let (budget, config, unread) = (event_loop.budget(), event_loop.config(), reader.unread());
     let name = command_name(&unread[..FREE_INPUT_BYTES]);
-    let real = event_loop.real_name(client, name);
+    let real = event_loop.front.real_name(client, name);
     let name = real.as_deref().unwrap_or(name);
     if only_deletes(name) && !client.session.borrow().transaction.is_open() {
         let can_spill = event_loop.front.env.process().can_spill();

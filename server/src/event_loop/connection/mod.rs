@@ -37,10 +37,7 @@ use reader::RequestReader;
 use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
 use crate::client::{Client, READ_BYTES};
-use crate::commands::unwrap_once;
 use crate::errors;
-use crate::event_loop::dispatch::is_exec;
-use crate::event_loop::shard::redirects;
 use crate::resp::{Decoded, Decoder, RequestLimits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
 
@@ -321,7 +318,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                             event_loop.machine().prefetch(likely_keys(rest).map(|key| (db, key)));
                         }
                         let input_bytes = is_large.then(|| kept_bytes(client, reader, consumed));
-                        run_unless_held(&mut event_loop, client, argv, input_bytes)
+                        event_loop.dispatch(client, argv, input_bytes)
                     });
                     if !ran {
                         break true; // the command will be decoded again
@@ -465,56 +462,6 @@ fn release_large(client: &Client, reader: &mut RequestReader, request_bytes: usi
     }
 }
 
-/// Runs a command unless it has to wait. Returns true if the command ran. If `input_bytes` is
-/// given, the input charge is first lowered to that value, so that the command can use the memory
-/// that was reserved for its copy.
-#[inline]
-fn run_unless_held(
-    event_loop: &mut EventLoop,
-    client: &Rc<Client>,
-    argv: &[&[u8]],
-    input_bytes: Option<usize>,
-) -> bool {
-    let real = argv.first().and_then(|name| event_loop.real_name(client, name));
-    let renamed = real.as_ref().map(|real| [&[&**real], &argv[1..]].concat());
-    let mut argv = renamed.as_deref().unwrap_or(argv);
-    let (id, inner_real, inner_renamed);
-    let mut once = None;
-    if let Some((once_id, inner)) = unwrap_once(argv) {
-        inner_real = event_loop.real_name(client, inner[0]);
-        inner_renamed = inner_real.as_ref().map(|real| [&[&**real], &inner[1..]].concat());
-        let inner = inner_renamed.as_deref().unwrap_or(inner);
-        // A queued command cannot have an id of its own. ONCE then stays in place, and is rejected.
-        if !client.session.borrow().transaction.is_open() || is_exec(inner) {
-            id = once_id;
-            (argv, once) = (inner, Some(&id));
-        }
-    }
-    let is_paused = event_loop.is_command_paused(client, argv)
-        || redirects::holds(event_loop, client, argv, once);
-    if is_paused {
-        client.block_state.pause();
-    } else {
-        client.block_state.resume();
-    }
-    // A write would take the waiting search into the log, where it would block the node.
-    let follows_search = client.replies.borrow().is_searching() && !reads_key(argv);
-    if is_paused || follows_search || client.must_wait_for_replies(argv) {
-        client.replies.borrow_mut().stall();
-        return false;
-    }
-    if event_loop.park_if_full(client, argv, once.is_some())
-        || client.wait_to_queue(argv, input_bytes)
-    {
-        return false;
-    }
-    if let Some(bytes) = input_bytes {
-        client.account.release_input(bytes);
-    }
-    event_loop.run_command(client, argv, once);
-    true
-}
-
 /// Whether a command looks up its key as soon as it arrives. A write looks up its key only when it
 /// is applied.
 fn reads_key(argv: &[&[u8]]) -> bool {
@@ -590,7 +537,8 @@ mod tests {
     fn connect(event_loop: &Shared) -> (Connection<DuplexStream>, DuplexStream) {
         let client = SocketAddr::from(([127, 0, 0, 1], 1)).into();
         let endpoints = Endpoints { client, local: None, is_sentinel_port: false, is_tls: false };
-        let client = event_loop.borrow_mut().admit(endpoints).expect("the client is admitted");
+        let client =
+            event_loop.borrow_mut().accept_client(endpoints).expect("the client is admitted");
         let (stream, peer) = duplex(1 << 20);
         (Connection::new(Rc::clone(event_loop), stream, client), peer)
     }

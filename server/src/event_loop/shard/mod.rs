@@ -9,6 +9,7 @@
 
 mod moves;
 pub(super) mod redirects;
+pub(super) mod routing;
 pub(super) mod search;
 
 use std::cell::Cell;
@@ -19,29 +20,22 @@ use bytes::Bytes;
 use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal, SHARD_CLIENT};
 use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes, StartConfig};
 use steadfast_core::shard::steps::MoveFailure;
-use steadfast_core::shard::{
-    CONFIGURATION_SHARD, Layout, NO_SLOTS, Rejection, UNCONFIRMED_VERSION,
-};
-use steadfast_core::spec::{Flags, flags};
+use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, Rejection, UNCONFIRMED_VERSION};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use self::redirects::{Redirects, check_slot};
-use super::dispatch::{CallState, send_reply};
+use super::request::{CallState, send_reply};
 use super::{EventLoop, SharedEventLoop};
-use crate::client::packed::PackedCommands;
-use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo, SearchTarget};
-use crate::commands::{ResolvedCommand, find};
+use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo};
 use crate::frontend::Frontend;
 use crate::info::topology;
 use crate::lifecycle::FatalError;
@@ -68,10 +62,6 @@ const FORWARDED_MAX: usize = 4;
 /// How often the members' addresses and health are checked for changes.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
-const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
-    "ERR with shards, users, settings, queue rules and indexes cannot be changed in a transaction or with \
-     ONCE; the command was not applied. Send it on its own, and repeat it if the outcome is unknown",
-);
 const CHANGE_TOO_LARGE: ReplyError = ReplyError::from_static(
     "ERR with shards, a change to users, settings, queue rules or indexes may have at most 1 MiB; it \
      was not applied. Split it into several commands",
@@ -84,17 +74,6 @@ const NOT_LOGGED: ReplyError =
     ReplyError::from_static("TRYAGAIN the shard cannot log the command now; it was not applied");
 const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
     "UNKNOWN the configuration shard did not answer; the command may have been applied. Repeat it",
-);
-const SHARD_REMOVED: ReplyError = ReplyError::from_static(
-    "CLUSTERDOWN this shard has been removed; the command was not applied. Connect to another shard",
-);
-const SHARD_FORGOTTEN: ReplyError = ReplyError::from_static(
-    "ERR this recovered shard is not the only one, because another has connected to it; nothing was \
-     changed. Repeat `steadfast shard add`, or stop the other shard for good and restart this node",
-);
-const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
-    "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
-     if the request has no key; nothing was changed",
 );
 
 /// Work that involves other shards.
@@ -149,130 +128,8 @@ pub(super) struct Sharding {
     /// The leader, the term, the digest of the slot map and the version in the last status.
     announced: (u64, u64, u64, u64),
     next_status_at: Duration,
-    redirects: Redirects,
     /// The number of the last batch that this shard is known to have frozen.
     last_batch: u64,
-}
-
-// ---- routing ----
-
-/// The commands that a removed shard refuses. A client that flushes or scans it has an old map, and
-/// may miss another shard.
-const NEEDS_DEPLOYMENT: Flags =
-    flags!(CHANGES_DEFINITIONS | ALL_SHARDS | ALL_SLOTS | PUBLISHES | SUBSCRIBES);
-
-/// Checks that this shard may run or queue a command.
-#[inline]
-pub(super) fn admit(
-    node: &EventLoop,
-    call: &CallState<'_>,
-    found: ResolvedCommand,
-    argv: &[&[u8]],
-) -> Result<(), ReplyError> {
-    if node.machine().shard().is_none() {
-        return Ok(());
-    }
-    if let ResolvedCommand::Core(spec) = found
-        && !spec.flags.intersects(NEEDS_DEPLOYMENT)
-        && !redirects::has_retrying_clients(node)
-        && node.machine().serves_only_key(&spec.keys, argv)
-    {
-        return Ok(());
-    }
-    admit_other_command(node, call, found, argv)
-}
-
-#[inline(never)]
-fn admit_other_command(
-    node: &EventLoop,
-    call: &CallState<'_>,
-    found: ResolvedCommand,
-    argv: &[&[u8]],
-) -> Result<(), ReplyError> {
-    if found.flags().intersects(NEEDS_DEPLOYMENT) {
-        let is_removed = node.machine().shard().is_some_and(Layout::is_removed);
-        if is_removed && found.slot(argv).ok().flatten().is_none() {
-            return Err(SHARD_REMOVED);
-        }
-        if found.flags().contains(Flags::CHANGES_DEFINITIONS) {
-            let is_allowed = !call.in_multi && !node.is_recorded(call, found, argv);
-            return if is_allowed { Ok(()) } else { Err(DEFINITION_NOT_ALLOWED) };
-        }
-        if found.flags().contains(Flags::ALL_SHARDS) && !call.in_multi && node.sharding.is_some() {
-            return if has_joined(node) { Ok(()) } else { Err(NO_SLOTS) };
-        }
-    }
-    if found.flags().contains(Flags::LISTS_SHARDS) && topology::has_forgotten_shard(node.view()) {
-        return Err(SHARD_FORGOTTEN);
-    }
-    match (found.slot(argv)?, call.once) {
-        (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read(found) => Ok(()),
-        (Some(slot), _)
-            if redirects::ignores_move(found)
-                && node.machine().shard().is_some_and(|it| it.frozen_slots().contains(&slot)) =>
-        {
-            Ok(())
-        }
-        (Some(slot), _) => check_slot(node, call.client_id, slot),
-        // The slot of a transaction is known only in `admit_exec`.
-        (None, Some(once)) if !call.in_multi && node.is_recorded(call, found, argv) => {
-            check_slot(node, call.client_id, slot_of(once.session))
-        }
-        (None, _) => node.machine().shard().map_or(Ok(()), |it| it.check_all_slots(found.flags())),
-    }
-}
-
-const fn is_read(found: ResolvedCommand) -> bool {
-    matches!(found, ResolvedCommand::Core(spec) if !spec.handler.is_write())
-}
-
-/// Redirects a `ONCE` transaction that has no key and watches none to the shard of its session.
-pub(super) fn admit_exec(
-    node: &EventLoop,
-    call: &CallState<'_>,
-    calls: &PackedCommands,
-) -> Result<(), ReplyError> {
-    let has_key = |argv: Vec<&[u8]>| find(&argv).and_then(|it| it.slot(&argv)) != Ok(None);
-    match call.once.filter(|_| node.machine().shard().is_some()) {
-        Some(once) if !calls.commands().any(has_key) => {
-            check_slot(node, call.client_id, slot_of(once.session))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Checks that a `ONCE` without a command has reached the shard that would have run the request.
-/// Any other shard would report a request that has run as cancelled.
-pub(super) fn admit_settle(
-    node: &EventLoop,
-    call: &CallState<'_>,
-    key: Option<&[u8]>,
-) -> Result<(), ReplyError> {
-    if node.machine().shard().is_none() || is_injected(Canary::OnceSettledAnywhere) {
-        return Ok(());
-    }
-    check_slot(node, call.client_id, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
-}
-
-// ---- changes to the definitions ----
-
-/// Returns whether changes to the definitions go to the configuration shard.
-pub(super) fn shares_definitions(node: &EventLoop) -> bool {
-    has_joined(node) && node.sharding.is_some() && !is_injected(Canary::DefinitionsChangedLocally)
-}
-
-/// Returns how a node with `--shard` searches. Its group may not be a shard yet.
-pub(super) fn search_target(node: &EventLoop) -> SearchTarget {
-    if has_joined(node) && node.sharding.is_some() {
-        SearchTarget::AllShards
-    } else {
-        SearchTarget::Cluster
-    }
-}
-
-/// Returns whether this shard has joined a deployment.
-fn has_joined(node: &EventLoop) -> bool {
-    node.machine().shard().is_some_and(|layout| !layout.shards().is_empty())
 }
 
 /// Sends a client's command to the configuration shard. `exec` runs on this node once all shards
@@ -280,7 +137,7 @@ fn has_joined(node: &EventLoop) -> bool {
 pub(super) fn forward(
     node: &mut EventLoop,
     client: &Rc<Client>,
-    call: &CallState<'_>,
+    call: &CallState,
     logged: &[impl AsRef<[u8]>],
     exec: Option<Box<ExecPlan>>,
 ) {
@@ -315,7 +172,12 @@ fn submit(node: &EventLoop, bytes: usize, job: Job) {
 /// status to the links. Most calls change nothing.
 #[inline(never)]
 pub(super) fn update(node: &mut EventLoop, now: Duration) {
-    redirects::release(node, now);
+    let refused = node.replica.take_refused();
+    let (redirects, view) = node.split_redirects();
+    for error in redirects.release(view, refused, now) {
+        node.front.stats.activity.commands.record_error(&error);
+    }
+    node.run_ready_reads();
     if let Some(config) = node.startup.take_shared_changes() {
         submit(node, prost::Message::encoded_len(&config), Job::Startup(config));
     }
@@ -359,15 +221,9 @@ pub(super) fn update(node: &mut EventLoop, now: Duration) {
 /// Makes the node part of a shard, and starts the tasks that this needs.
 pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links: Links) {
     let (links, (jobs, pending)) = (Rc::new(links), mpsc::unbounded_channel());
-    let (announced, next_status_at, redirects, charged): (_, _, _, Charged) = Default::default();
-    event_loop.borrow_mut().sharding = Some(Sharding {
-        jobs,
-        charged: charged.clone(),
-        announced,
-        next_status_at,
-        redirects,
-        last_batch: 0,
-    });
+    let (announced, next_status_at, charged): (_, _, Charged) = Default::default();
+    event_loop.borrow_mut().sharding =
+        Some(Sharding { jobs, charged: charged.clone(), announced, next_status_at, last_batch: 0 });
     event_loop.borrow_mut().front.links = Some(Rc::clone(&links));
     let node = ShardNode {
         event_loop: Rc::clone(event_loop),

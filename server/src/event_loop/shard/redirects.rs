@@ -15,17 +15,15 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::OnceId;
 use steadfast_core::shard::{Layout, NO_SLOTS, Rejection};
 use steadfast_core::spec::Flags;
 use steadfast_core::txn::Handler;
 
-use crate::client::packed::PackedCommands;
+use crate::client::transaction::QueuedCalls;
 use crate::client::{Client, ReadRoute, ReplyTo, SearchTarget, WaitingRead};
-use crate::commands::{LocalHandler, ResolvedCommand, find, parse_once_query};
-use crate::event_loop::EventLoop;
-use crate::event_loop::dispatch::is_exec;
-use crate::info::topology;
+use crate::commands::{LocalHandler, ResolvedCommand, parse_once_query};
+use crate::event_loop::request::Request;
+use crate::info::{NodeView, topology};
 
 /// Requests wait only this long after a batch was frozen. A shard that has lost its quorum must not
 /// delay the other commands of their connections.
@@ -38,7 +36,7 @@ const MOVE_DELAYED: ReplyError = ReplyError::from_static(
 
 /// The connections that a move affects, by client id.
 #[derive(Default)]
-pub(super) struct Redirects {
+pub(in crate::event_loop) struct Redirects {
     /// The number of the frozen batch, and the time until which requests wait for it.
     until: Option<(u64, Duration)>,
     waiting: BTreeMap<u64, WaitingClient>,
@@ -63,29 +61,192 @@ struct RetryingClient {
 }
 
 impl Redirects {
+    /// Returns whether a request must stay in the input until the batch has ended. Its connection is
+    /// then resumed.
+    #[inline]
+    pub(in crate::event_loop) fn holds(
+        &mut self,
+        node: NodeView<'_>,
+        client: &Rc<Client>,
+        request: &Request<'_>,
+    ) -> bool {
+        let is_held = self.may_wait(node) && needs_frozen_slot(node, client, request);
+        if is_held {
+            self.waiting_client(client);
+        }
+        is_held
+    }
+
+    /// Checks that a new command of a client may use `slot`.
+    ///
+    /// # Errors
+    /// The slot is not served, or the command must follow the retry of an earlier one.
+    #[inline]
+    pub(super) fn check_slot(
+        &self,
+        node: NodeView<'_>,
+        client: u64,
+        slot: u16,
+    ) -> Result<(), ReplyError> {
+        let Some(layout) = layout(node) else { return Ok(()) };
+        let follows_retry =
+            self.retrying(client, slot).is_some_and(|it| it.client.block_state.is_redirecting());
+        match layout.check_slot(Some(slot)) {
+            Ok(()) if !follows_retry => Ok(()),
+            Err(Rejection::Error(error)) => Err(error),
+            _ => Err(redirect(node, client, slot)),
+        }
+    }
+
+    /// Returns whether [`Self::check_slot`] may redirect a command although its slot is served.
+    #[inline]
+    pub(super) fn has_retrying_clients(&self) -> bool {
+        !self.retrying.is_empty()
+    }
+
+    /// Checks the read with this ticket, which has reached its read index. Returns false if it must wait
+    /// until the batch has ended.
+    ///
+    /// # Errors
+    /// This shard does not serve the slot of the read.
+    #[inline(never)]
+    pub(in crate::event_loop) fn check_read(
+        &mut self,
+        node: NodeView<'_>,
+        (client, ticket): (&Rc<Client>, u64),
+        read: &WaitingRead,
+        argv: &[&[u8]],
+    ) -> Result<bool, ReplyError> {
+        let Some(layout) = layout(node) else { return Ok(true) };
+        let found = ResolvedCommand::of(read.route);
+        let slot = match read.route {
+            _ if is_injected(Canary::WaitingReadIgnoresMove) => return Ok(true),
+            _ if is_injected(Canary::SlotOwnerUncheckedByReads) => return Ok(true),
+            ReadRoute::Command(..) | ReadRoute::Script(_) | ReadRoute::Watch => found.slot(argv)?,
+            ReadRoute::Search(_, SearchTarget::AllShards) | ReadRoute::Publish(_) => {
+                return Ok(true);
+            }
+            ReadRoute::Search(..) => None,
+            // A backup would claim slots that this shard may have given away.
+            ReadRoute::Dump => return layout.check_not_repairing().map(|()| true),
+        };
+        let Err(rejection) =
+            layout.check_slot(slot).and_then(|()| Ok(layout.check_all_slots(found.flags())?))
+        else {
+            let is_early = |slot: &u16| {
+                self.retrying(client.id, *slot).is_some_and(|it| ticket < it.next_ticket)
+            };
+            return slot
+                .filter(is_early)
+                .map_or(Ok(true), |slot| Err(redirect(node, client.id, slot)));
+        };
+        let is_frozen = slot.is_none_or(|slot| layout.frozen_slots().contains(&slot));
+        if is_frozen && self.may_wait(node) {
+            self.waiting_client(client);
+            return Ok(false);
+        }
+        if is_frozen && matches!(read.route, ReadRoute::Watch) {
+            client.session.borrow_mut().transaction.fail_watch(); // the slot may stay here
+        }
+        Err(match rejection {
+            Rejection::Error(error) => error,
+            Rejection::NotServed(slot) => redirect(node, client.id, slot),
+        })
+    }
+
+    /// Collects the writes that the state machine has `refused`, each with its slot, and lets the
+    /// connections continue that need not wait any longer. Marks those clients as ready, and returns the
+    /// errors that they got.
+    pub(in crate::event_loop) fn release(
+        &mut self,
+        node: NodeView<'_>,
+        refused: Vec<(ReplyTo, u16)>,
+        now: Duration,
+    ) -> Vec<ReplyError> {
+        let (frozen, may_wait, mut errors) = (frozen_batch(node), self.may_wait(node), Vec::new());
+        let slots = layout(node).filter(|_| may_wait).map_or(0..0, Layout::frozen_slots);
+        let is_same_batch = self.until.map(|(number, _)| number) == frozen;
+        if !is_same_batch {
+            self.until = frozen.map(|number| (number, now + WAIT_MAX));
+        }
+        self.retrying.retain(|_, it| {
+            let is_before = |ticket| ticket < it.next_ticket;
+            let has_read = it.client.replies.borrow().first_outstanding().is_some_and(is_before);
+            !it.client.is_closed() && (it.client.block_state.is_redirecting() || has_read)
+        });
+        for (to, slot) in refused {
+            to.client.replies.borrow_mut().stall();
+            self.waiting_client(&to.client).refused.push((to.ticket, slot));
+        }
+        for (id, mut it) in std::mem::take(&mut self.waiting) {
+            let is_frozen = it.refused.iter().all(|(_, slot)| slots.contains(slot));
+            if is_frozen && may_wait && (is_same_batch || !it.refused.is_empty()) {
+                it.is_settled = it.client.replies.borrow().pending_count() == it.refused.len();
+                self.waiting.insert(id, it);
+            } else {
+                self.resume(node, it, &mut errors);
+            }
+        }
+        errors
+    }
+
+    /// Answers the refused writes of a connection, and lets it continue.
+    fn resume(&mut self, node: NodeView<'_>, waiting: WaitingClient, errors: &mut Vec<ReplyError>) {
+        let WaitingClient { client, refused, is_settled } = waiting;
+        let is_served = |slot: &u16| layout(node).is_some_and(|layout| layout.serves(*slot));
+        let slots: Vec<u16> = refused.iter().map(|(_, slot)| *slot).filter(is_served).collect();
+        let next_ticket = client.replies.borrow().next_ticket();
+        let has_later =
+            refused.first().is_some_and(|(first, _)| next_ticket - first > refused.len() as u64);
+        // A later write may have been logged after the abort. No reply may then claim an order.
+        let is_out_of_order = !slots.is_empty() && has_later && !is_settled;
+        for (ticket, slot) in refused {
+            let (to, error) = (ReplyTo::new(&client, ticket), redirect(node, client.id, slot));
+            errors.push(error.clone());
+            if is_out_of_order {
+                to.close_without_reply();
+            } else {
+                to.send(&node.front.clients, &Reply::Error(error));
+            }
+        }
+        if !slots.is_empty() {
+            client.block_state.begin_redirects();
+            let retrying = RetryingClient { client: Rc::clone(&client), slots, next_ticket };
+            self.retrying.insert(client.id, retrying);
+        }
+        node.front.clients.mark_ready(&client);
+        client.replies.borrow_mut().resume();
+    }
+
     fn waiting_client(&mut self, client: &Rc<Client>) -> &mut WaitingClient {
         let new =
             || WaitingClient { client: Rc::clone(client), refused: Vec::new(), is_settled: false };
         self.waiting.entry(client.id).or_insert_with(new)
     }
+
+    /// Returns whether a batch is frozen, and requests still wait for it.
+    #[inline]
+    fn may_wait(&self, node: NodeView<'_>) -> bool {
+        frozen_batch(node).filter(|_| node.front.links.is_some()).is_some_and(|number| {
+            self.until.is_none_or(|(it, until)| it != number || node.front.env.now() < until)
+        })
+    }
+
+    #[inline]
+    fn retrying(&self, client: u64, slot: u16) -> Option<&RetryingClient> {
+        self.retrying.get(&client).filter(|it| it.slots.contains(&slot))
+    }
 }
 
-fn redirects(node: &mut EventLoop) -> &mut Redirects {
-    &mut node.sharding.as_mut().expect("only a shard has moves").redirects
+#[inline]
+fn layout(node: NodeView<'_>) -> Option<&Layout> {
+    node.replica.machine().shard()
 }
 
 /// Returns the number of the batch whose slots are frozen.
 #[inline]
-fn frozen_batch(node: &EventLoop) -> Option<u64> {
-    let layout = node.machine().shard().filter(|layout| !layout.frozen_slots().is_empty());
-    Some(layout?.outgoing()?.number)
-}
-
-fn may_wait(node: &EventLoop) -> bool {
-    let Some((sharding, number)) = node.sharding.as_ref().zip(frozen_batch(node)) else {
-        return false;
-    };
-    sharding.redirects.until.is_none_or(|(it, until)| it != number || node.front.env.now() < until)
+fn frozen_batch(node: NodeView<'_>) -> Option<u64> {
+    Some(layout(node).filter(|layout| !layout.frozen_slots().is_empty())?.outgoing()?.number)
 }
 
 /// Returns whether an injected bug lets a write ignore that its slot is frozen.
@@ -94,38 +255,18 @@ pub(super) fn ignores_move(found: ResolvedCommand) -> bool {
         && matches!(found, ResolvedCommand::Core(spec) if matches!(spec.handler, Handler::WriteUnlessNoOp { .. }))
 }
 
-/// Returns whether a command must stay in the input until the batch has ended. Its connection is then
-/// resumed.
-#[inline]
-pub(in crate::event_loop) fn holds(
-    node: &mut EventLoop,
-    client: &Rc<Client>,
-    argv: &[&[u8]],
-    once: Option<&OnceId<'_>>,
-) -> bool {
-    frozen_batch(node).is_some() && needs_frozen_slot(node, client, argv, once) && {
-        await_batch(node, client);
-        true
-    }
-}
-
 #[cold]
-fn needs_frozen_slot(
-    node: &EventLoop,
-    client: &Client,
-    argv: &[&[u8]],
-    once: Option<&OnceId<'_>>,
-) -> bool {
+fn needs_frozen_slot(node: NodeView<'_>, client: &Client, request: &Request<'_>) -> bool {
     let (frozen, session) =
-        (node.machine().shard().map_or(0..0, Layout::frozen_slots), client.session.borrow());
-    if argv.is_empty() || !may_wait(node) || node.access().is_unauthenticated(&session) {
+        (layout(node).map_or(0..0, Layout::frozen_slots), client.session.borrow());
+    if node.access().is_unauthenticated(&session) {
         return false;
     }
-    let queued = session.transaction.calls().filter(|_| is_exec(argv));
-    let commands = queued.into_iter().flat_map(PackedCommands::commands).chain([argv.to_vec()]);
+    let queued = session.transaction.calls().filter(|_| request.is_exec());
+    let queued = queued.into_iter().flat_map(QueuedCalls::iter);
+    let commands = queued.map(|(spec, argv)| (ResolvedCommand::queued(spec, &argv), argv));
     let mut slot = None;
-    for argv in commands {
-        let Ok(found) = find(&argv) else { continue };
+    for (found, argv) in commands.chain([(request.command, request.argv.to_vec())]) {
         if found.flags().contains(Flags::ALL_SLOTS) || ignores_move(found) {
             return !ignores_move(found);
         }
@@ -136,162 +277,28 @@ fn needs_frozen_slot(
             _ => found.slot(&argv).ok()?,
         });
     }
-    slot.or_else(|| once.map(|id| slot_of(id.session))).is_some_and(|slot| frozen.contains(&slot))
-}
-
-/// Makes a connection continue when the batch has ended.
-pub(in crate::event_loop) fn await_batch(node: &mut EventLoop, client: &Rc<Client>) {
-    redirects(node).waiting_client(client);
-}
-
-/// Checks that a new command of a client may use `slot`.
-///
-/// # Errors
-/// The slot is not served, or the command must follow the retry of an earlier one.
-#[inline]
-pub(super) fn check_slot(node: &EventLoop, client: u64, slot: u16) -> Result<(), ReplyError> {
-    let Some(layout) = node.machine().shard() else { return Ok(()) };
-    match layout.check_slot(Some(slot)) {
-        Ok(())
-            if !retrying(node, client, slot)
-                .is_some_and(|it| it.client.block_state.is_redirecting()) =>
-        {
-            Ok(())
-        }
-        Err(Rejection::Error(error)) => Err(error),
-        _ => Err(redirect(node, client, slot)),
-    }
-}
-
-/// Returns whether [`check_slot`] may redirect a command although its slot is served.
-#[inline]
-pub(super) fn has_retrying_clients(node: &EventLoop) -> bool {
-    node.sharding.as_ref().is_some_and(|sharding| !sharding.redirects.retrying.is_empty())
-}
-
-#[inline]
-fn retrying(node: &EventLoop, client: u64, slot: u16) -> Option<&RetryingClient> {
-    node.sharding.as_ref()?.redirects.retrying.get(&client).filter(|it| it.slots.contains(&slot))
+    let slot = slot.or_else(|| request.once.map(|id| slot_of(id.session)));
+    slot.is_some_and(|slot| frozen.contains(&slot))
 }
 
 /// Returns the error for a request whose slot this shard has not served. It names the owner, which is
 /// this shard if the move was aborted.
 #[cold]
-fn redirect(node: &EventLoop, client: u64, slot: u16) -> ReplyError {
-    let Some(layout) = node.machine().shard() else { return NO_SLOTS };
+fn redirect(node: NodeView<'_>, client: u64, slot: u16) -> ReplyError {
+    let Some(layout) = layout(node) else { return NO_SLOTS };
     let session = node.front.clients.get(client).map(|client| client.session.borrow());
     let owner = match layout.owner_of(slot) {
         _ if layout.frozen_slots().contains(&slot) => return MOVE_DELAYED,
         owner if owner == layout.local_index() => {
-            session.map(|session| topology::local_shard(node.view(), &session))
+            session.map(|session| topology::local_shard(node, &session))
         }
         owner => {
             let uses_tls = session.is_some_and(|session| session.endpoints.is_tls);
-            owner.map(|owner| topology::other_shard(node.view(), owner, uses_tls))
+            owner.map(|owner| topology::other_shard(node, owner, uses_tls))
         }
     };
     let Some(leader) = owner.as_ref().and_then(|owner| owner.nodes.first()) else {
         return NO_SLOTS;
     };
     ReplyError::new(format!("MOVED {slot} {}:{}", leader.host, leader.port))
-}
-
-/// Checks the read with this ticket, which has reached its read index. Returns false if it must wait,
-/// in which case [`await_batch`] must follow.
-///
-/// # Errors
-/// This shard does not serve the slot of the read.
-#[inline(never)]
-pub(in crate::event_loop) fn check_read(
-    node: &EventLoop,
-    (client, ticket): (&Client, u64),
-    read: &WaitingRead,
-    argv: &[&[u8]],
-) -> Result<bool, ReplyError> {
-    let Some(layout) = node.machine().shard() else { return Ok(true) };
-    let found = ResolvedCommand::of(read.route);
-    let slot = match read.route {
-        _ if is_injected(Canary::WaitingReadIgnoresMove) => return Ok(true),
-        _ if is_injected(Canary::SlotOwnerUncheckedByReads) => return Ok(true),
-        ReadRoute::Command(..) | ReadRoute::Script(_) | ReadRoute::Watch => found.slot(argv)?,
-        ReadRoute::Search(_, SearchTarget::AllShards) | ReadRoute::Publish(_) => return Ok(true),
-        ReadRoute::Search(..) => None,
-        // A backup would claim slots that this shard may have given away.
-        ReadRoute::Dump => return layout.check_not_repairing().map(|()| true),
-    };
-    let Err(rejection) =
-        layout.check_slot(slot).and_then(|()| Ok(layout.check_all_slots(found.flags())?))
-    else {
-        let is_early =
-            |slot: &u16| retrying(node, client.id, *slot).is_some_and(|it| ticket < it.next_ticket);
-        return slot.filter(is_early).map_or(Ok(true), |slot| Err(redirect(node, client.id, slot)));
-    };
-    let is_frozen = slot.is_none_or(|slot| layout.frozen_slots().contains(&slot));
-    if is_frozen && may_wait(node) {
-        return Ok(false);
-    }
-    if is_frozen && matches!(read.route, ReadRoute::Watch) {
-        client.session.borrow_mut().transaction.fail_watch(); // the slot may stay here
-    }
-    Err(match rejection {
-        Rejection::Error(error) => error,
-        Rejection::NotServed(slot) => redirect(node, client.id, slot),
-    })
-}
-
-/// Collects the refused writes, and lets the connections continue that need not wait any longer.
-pub(super) fn release(node: &mut EventLoop, now: Duration) {
-    let (refused, frozen, may_wait) =
-        (node.replica.take_refused(), frozen_batch(node), may_wait(node));
-    let slots = node.machine().shard().filter(|_| may_wait).map_or(0..0, Layout::frozen_slots);
-    let redirects = redirects(node);
-    let is_same_batch = redirects.until.map(|(number, _)| number) == frozen;
-    if !is_same_batch {
-        redirects.until = frozen.map(|number| (number, now + WAIT_MAX));
-    }
-    redirects.retrying.retain(|_, it| {
-        let is_before = |ticket| ticket < it.next_ticket;
-        let has_read = it.client.replies.borrow().first_outstanding().is_some_and(is_before);
-        !it.client.is_closed() && (it.client.block_state.is_redirecting() || has_read)
-    });
-    for (to, slot) in refused {
-        to.client.replies.borrow_mut().stall();
-        redirects.waiting_client(&to.client).refused.push((to.ticket, slot));
-    }
-    for (id, mut it) in std::mem::take(&mut redirects.waiting) {
-        let is_frozen = it.refused.iter().all(|(_, slot)| slots.contains(slot));
-        if is_frozen && may_wait && (is_same_batch || !it.refused.is_empty()) {
-            it.is_settled = it.client.replies.borrow().pending_count() == it.refused.len();
-            self::redirects(node).waiting.insert(id, it);
-        } else {
-            resume(node, it);
-        }
-    }
-}
-
-/// Answers the refused writes of a connection, and lets it continue.
-fn resume(node: &mut EventLoop, WaitingClient { client, refused, is_settled }: WaitingClient) {
-    let is_served = |slot: &u16| node.machine().shard().is_some_and(|layout| layout.serves(*slot));
-    let slots: Vec<u16> = refused.iter().map(|(_, slot)| *slot).filter(is_served).collect();
-    let next_ticket = client.replies.borrow().next_ticket();
-    let has_later =
-        refused.first().is_some_and(|(first, _)| next_ticket - first > refused.len() as u64);
-    // A later write may have been logged after the abort. No reply may then claim an order.
-    let is_out_of_order = !slots.is_empty() && has_later && !is_settled;
-    for (ticket, slot) in refused {
-        let (to, error) = (ReplyTo::new(&client, ticket), redirect(node, client.id, slot));
-        node.front.stats.activity.commands.record_error(&error);
-        if is_out_of_order {
-            to.close_without_reply();
-        } else {
-            to.send(&node.front.clients, &Reply::Error(error));
-        }
-    }
-    if !slots.is_empty() {
-        let retrying = RetryingClient { client: Rc::clone(&client), slots, next_ticket };
-        client.block_state.begin_redirects();
-        redirects(node).retrying.insert(client.id, retrying);
-    }
-    node.run_reads(&client);
-    client.replies.borrow_mut().resume();
 }
