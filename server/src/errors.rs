@@ -270,15 +270,13 @@ pub(crate) fn subscriber_mode(name: &str) -> ReplyError {
     ))
 }
 
+/// AUTH with only a password, if the `default` user has none. The text matches Redis's.
+pub(crate) const NO_PASSWORD_CONFIGURED: ReplyError = ReplyError::from_static(
+    "ERR AUTH <password> called without any password configured for the default user. Are you sure \
+     your configuration is correct?",
+);
 /// The client has not authenticated.
 pub(crate) const NO_AUTH: ReplyError = ReplyError::from_static("NOAUTH Authentication required.");
-
-/// A RAFT command on a node that is not serving. `reason` describes what the node is waiting for.
-pub(crate) fn loading_because(reason: &str) -> ReplyError {
-    ReplyError::new(format!(
-        "LOADING {reason}; nothing was applied. Try again later, or on another node"
-    ))
-}
 
 /// A large request does not fit on the disk.
 pub(crate) const NO_DISK_SPACE: ReplyError = ReplyError::from_static(
@@ -299,7 +297,6 @@ mod tests {
     #[test]
     fn errors_state_outcome_and_advice() {
         let definite = [
-            ("LOADING ", loading_because("it waits for node 2")),
             ("TRYAGAIN ", DISK_FULL),
             ("TRYAGAIN ", NO_DISK_SPACE),
             ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),

@@ -93,6 +93,16 @@ codes! {
     WrongType = b"WRONGTYPE";
 }
 
+/// The start of the reply to an EXEC that was itself rejected. Redis defines this text.
+const EXEC_ABORT_PREFIX: &[u8] = b"EXECABORT Transaction discarded because of: ";
+
+impl Code {
+    /// Like [`Self::of`], but for a rejected EXEC, returns the code of the error that rejected it.
+    pub fn of_cause(text: &[u8]) -> Option<Self> {
+        Self::of(text.strip_prefix(EXEC_ABORT_PREFIX).unwrap_or(text))
+    }
+}
+
 macro_rules! texts {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)*) => {
         impl ReplyError { $($(#[$doc])* pub const $name: Self = Self::from_static($text);)* }
@@ -118,6 +128,8 @@ texts! {
     NO_SUCH_KEY = "ERR no such key";
     /// FT.INFO, FT.ALTER or FT.DROPINDEX names a missing index. Libraries compare the whole text.
     UNKNOWN_INDEX = "Unknown index name";
+    /// FT.CREATE names an existing index. Libraries compare the whole text.
+    INDEX_EXISTS = "Index already exists";
     /// A write was not applied because of `min-replicas-to-write`.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
     /// EVALSHA was called with an unknown script. redis-py's fallback depends on the error code.
@@ -144,7 +156,7 @@ impl ReplyError {
 
     /// Returns the reply to an EXEC whose whole transaction was rejected with this error.
     pub(crate) fn to_exec_abort(&self) -> Self {
-        Self::new([b"EXECABORT Transaction discarded because of: ", self.text()].concat())
+        Self::new([EXEC_ABORT_PREFIX, self.text()].concat())
     }
 
     /// Returns the full text, including the error code.
@@ -170,5 +182,12 @@ mod tests {
         assert_eq!(Code::of(b"BUSYKEY Target key name already exists."), Some(Code::BusyKey));
         assert_eq!(Code::of(b"BUSYBODY here"), None);
         assert_eq!(Code::of(b""), None);
+    }
+
+    #[test]
+    fn rejected_exec_keeps_code_of_cause() {
+        let aborted = ReplyError::OUT_OF_MEMORY.to_exec_abort();
+        assert_eq!(aborted.code(), Some(Code::ExecAbort));
+        assert_eq!(Code::of_cause(aborted.text()), Some(Code::OutOfMemory));
     }
 }

@@ -10,6 +10,7 @@ use steadfast_base::stamp::WallOffset;
 
 use super::MemberInfo;
 use crate::histogram::LatencyHistogram;
+use crate::membership::bootstrap::Exclusion;
 use crate::ports::Clock;
 use crate::secret::HOW_TO_PROVIDE;
 use crate::types::{LogTimeReading, Progress, Role, StateHealth};
@@ -67,6 +68,7 @@ pub struct Status {
     /// Peers that have rejected this node's cluster secret since their link was last up.
     rejecting: Mutex<BTreeSet<u64>>,
     wait_reason: Mutex<String>,
+    exclusion: Mutex<Option<Exclusion>>,
     /// The summary of this node, until the driver sends it.
     summary: Mutex<Option<String>>,
     peer_summaries: Mutex<BTreeMap<u64, String>>,
@@ -457,6 +459,16 @@ impl Status {
     /// Returns a human-readable reason why this node cannot serve yet, or an empty string.
     pub fn wait_reason(&self) -> String {
         self.secret_problem().unwrap_or_else(|| lock(&self.wait_reason).clone())
+    }
+
+    /// Returns the exclusion that [`Self::wait_reason`] describes, if it describes one.
+    pub fn exclusion(&self) -> Option<Exclusion> {
+        let exclusion = *lock(&self.exclusion);
+        exclusion.filter(|_| self.secret_problem().is_none())
+    }
+
+    pub(crate) fn set_exclusion(&self, exclusion: Option<Exclusion>) {
+        *lock(&self.exclusion) = exclusion;
     }
 
     /// Sets the reason why this node cannot serve yet. Returns whether it changed.

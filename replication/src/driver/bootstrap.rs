@@ -7,7 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::{Driver, PEER_REPORT_TTL, members, open};
 use crate::api::{DriverRequest, FatalError, Status};
-use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrapper};
+use crate::membership::bootstrap::{BootstrapDecision, BootstrapRecord, Bootstrapper, WaitReason};
 use crate::membership::voters::VoterSet;
 use crate::membership::{MemberList, Membership};
 use crate::secret::ClusterSecret;
@@ -38,12 +38,14 @@ impl Driver {
                 continue;
             }
             match bootstrapper.decision() {
-                BootstrapDecision::Wait(text) => {
+                BootstrapDecision::Wait(WaitReason { text, exclusion }) => {
+                    status.set_exclusion(exclusion);
                     if status.set_wait_reason(&text) && log_limit.admit(&text) {
                         tracing::info!("{text}");
                     }
                 }
                 BootstrapDecision::Form(record, peer_list) => {
+                    status.set_exclusion(None);
                     self.enter_cluster(links, &record, &peer_list).await?;
                     return Ok(true);
                 }

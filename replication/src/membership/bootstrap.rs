@@ -27,10 +27,6 @@ use super::{LearnerGoal, Member, MemberList};
 use crate::codec::Uint128;
 use crate::secret::HOW_TO_PROVIDE;
 
-/// Part of the status message of a node that has lost its disk. `steadfast cluster status` looks
-/// for this text.
-pub const LOST_DISK_MESSAGE: &str = "this disk is empty or was replaced";
-
 /// The initial members of a cluster: a map from node id to storage id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BootstrapRecord {
@@ -150,11 +146,35 @@ pub enum ExclusionReason {
     Removed = 3,
 }
 
+/// A peer's report that its cluster does not accept this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Exclusion {
+    /// The id of the peer.
+    pub peer: u64,
+    /// Why the cluster does not accept this node.
+    pub reason: ExclusionReason,
+}
+
+/// Why a forming node keeps waiting.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct WaitReason {
+    /// The explanation for the operator.
+    pub text: String,
+    /// Set if the node waits because a cluster does not accept it. Tools act on this.
+    pub exclusion: Option<Exclusion>,
+}
+
+impl From<String> for WaitReason {
+    fn from(text: String) -> Self {
+        Self { text, exclusion: None }
+    }
+}
+
 /// The next step for a forming node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BootstrapDecision {
-    /// Keep waiting. Contains a human-readable explanation.
-    Wait(String),
+    /// Keep waiting.
+    Wait(WaitReason),
     /// Persist and sync the bootstrap record and the member list from a peer, then start Raft. An
     /// empty member list means that this node is forming the cluster itself.
     Form(BootstrapRecord, MemberList),
@@ -316,22 +336,21 @@ impl Bootstrapper {
                 peer,
                 (PeerStatus::Excluded { reason: ExclusionReason::Unknown, voters, .. }, _),
             )) => {
-                let text = self.exclusion_message(*peer, ExclusionReason::Unknown);
-                return BootstrapDecision::Wait(format!(
-                    "{text}. That cluster's voters are {voters:?}"
-                ));
+                let reason = self.excluded_by(*peer, ExclusionReason::Unknown);
+                let text = format!("{}. That cluster's voters are {voters:?}", reason.text);
+                return BootstrapDecision::Wait(WaitReason { text, ..reason });
             }
             Some((peer, (PeerStatus::Excluded { reason, .. }, _))) => {
-                return BootstrapDecision::Wait(self.exclusion_message(*peer, *reason));
+                return BootstrapDecision::Wait(self.excluded_by(*peer, *reason));
             }
             _ => {}
         }
         if let Some(text) = self.list_mismatch() {
-            return BootstrapDecision::Wait(text.to_owned());
+            return BootstrapDecision::Wait(text.to_owned().into());
         }
         if self.is_joining {
             return BootstrapDecision::Wait(
-                self.secret_problem().unwrap_or_else(|| self.not_added_message()),
+                self.secret_problem().unwrap_or_else(|| self.not_added_message().into()),
             );
         }
         self.form_with_all()
@@ -356,22 +375,23 @@ impl Bootstrapper {
             let listens = "this node has an empty disk, so it listens briefly for an existing \
                  cluster before it forms a new one";
             return BootstrapDecision::Wait(
-                self.secret_problem().unwrap_or_else(|| listens.to_owned()),
+                self.secret_problem().unwrap_or_else(|| listens.to_owned().into()),
             );
         }
         let is_missing = |id: &&u64| !members.contains_key(id) && !self.claims.contains_key(id);
         let missing: Vec<String> =
             self.members.iter().filter(is_missing).map(u64::to_string).collect();
         BootstrapDecision::Wait(match self.secret_problem() {
-            Some(text) => text,
+            Some(reason) => reason,
             None if missing.is_empty() => {
-                "the nodes are sharing a generated cluster secret".to_owned()
+                "the nodes are sharing a generated cluster secret".to_owned().into()
             }
             None => format!(
                 "this node has an empty disk and waits for node {} to form a cluster: every \
                  initial member must be reachable for the first start",
                 missing.join(" and ")
-            ),
+            )
+            .into(),
         })
     }
 
@@ -383,8 +403,8 @@ impl Bootstrapper {
         })
     }
 
-    /// Returns the error message if a peer does not share a secret with this node.
-    fn secret_problem(&self) -> Option<String> {
+    /// Returns a reason to wait if a peer does not share a secret with this node.
+    fn secret_problem(&self) -> Option<WaitReason> {
         let weight = |claim: &PeerClaim| match claim {
             PeerClaim::InCluster { lists_this_node } => 2 + u8::from(*lists_this_node),
             PeerClaim::OtherSecret => 1,
@@ -395,19 +415,19 @@ impl Bootstrapper {
             // A node stores the secret before it is added to the cluster, so a disk without a
             // secret cannot be the member's original disk.
             PeerClaim::InCluster { lists_this_node: true } if !self.has_secret => {
-                Some(self.exclusion_message(peer, ExclusionReason::Replaced))
+                Some(self.excluded_by(peer, ExclusionReason::Replaced))
             }
             PeerClaim::InCluster { lists_this_node: false } if !self.is_joining => {
-                Some(self.exclusion_message(peer, ExclusionReason::Unknown))
+                Some(self.excluded_by(peer, ExclusionReason::Unknown))
             }
             PeerClaim::InCluster { .. } => Some(format!(
                 "node {peer} belongs to a cluster whose secret this node does not have: {HOW_TO_PROVIDE}"
-            )),
+            ).into()),
             PeerClaim::OtherSecret => Some(format!(
                 "node {peer} and this node do not have the same cluster secret. No cluster has \
                  been formed: start all nodes with the same --cluster-secret-file or \
                  STEADFAST_CLUSTER_SECRET, or start them all with empty directories and no secret"
-            )),
+            ).into()),
             PeerClaim::AwaitsSecret | PeerClaim::OffersSecret(_) | PeerClaim::OtherList(_) => None,
         }
     }
@@ -487,15 +507,15 @@ impl Bootstrapper {
                  start all nodes with the same --cluster",
                 record.voters(),
                 self.members
-            )),
+            ).into()),
             Some(_) => {
-                BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Replaced))
+                BootstrapDecision::Wait(self.excluded_by(peer, ExclusionReason::Replaced))
             }
             None if member_list.is_removed(self.node_id) => {
-                BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Removed))
+                BootstrapDecision::Wait(self.excluded_by(peer, ExclusionReason::Removed))
             }
-            None if self.is_joining => BootstrapDecision::Wait(self.not_added_message()),
-            None => BootstrapDecision::Wait(self.exclusion_message(peer, ExclusionReason::Unknown)),
+            None if self.is_joining => BootstrapDecision::Wait(self.not_added_message().into()),
+            None => BootstrapDecision::Wait(self.excluded_by(peer, ExclusionReason::Unknown)),
         }
     }
 
@@ -513,14 +533,14 @@ impl Bootstrapper {
         }
     }
 
-    fn exclusion_message(&self, peer: u64, reason: ExclusionReason) -> String {
+    fn excluded_by(&self, peer: u64, reason: ExclusionReason) -> WaitReason {
         let node_id = self.node_id;
-        match reason {
+        let text = match reason {
             ExclusionReason::Replaced => {
                 coverage::reached(Mark::WipedNodeRejected);
                 format!(
                     "node {peer} belongs to a cluster that lists this node {node_id} with another \
-                     disk: {LOST_DISK_MESSAGE}. {}",
+                     disk: this disk is empty or was replaced. {}",
                     self.lost_disk_advice()
                 )
             }
@@ -532,7 +552,8 @@ impl Bootstrapper {
                 self.members
             ),
             ExclusionReason::Removed => removed_message(node_id),
-        }
+        };
+        WaitReason { text, exclusion: Some(Exclusion { peer, reason }) }
     }
 }
 
@@ -559,7 +580,7 @@ mod tests {
     fn joining_node_waits_to_be_added() {
         let mut four = Bootstrapper::new(4, 44, vec![4], true);
         assert!(
-            matches!(four.decision(), BootstrapDecision::Wait(text) if text.contains("cluster add 4"))
+            matches!(four.decision(), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("cluster add 4"))
         );
         assert!(matches!(
             four.record_status(9, PeerStatus::Forming(99)),
@@ -572,7 +593,7 @@ mod tests {
         };
         let first_list = initial_list(&record);
         assert!(
-            matches!(four.record_status(1, reported(&first_list)), BootstrapDecision::Wait(text) if text.contains("add 4"))
+            matches!(four.record_status(1, reported(&first_list)), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("add 4"))
         );
         let member_info =
             |storage_id| crate::membership::MemberEntry { storage_id, ..Default::default() };
@@ -583,12 +604,14 @@ mod tests {
         );
         let other = first_list.with_change(5, vec![(4, member_info(45))], &[1, 2, 3, 4]);
         assert!(
-            matches!(four.record_status(1, reported(&other)), BootstrapDecision::Wait(text) if text.contains("another disk"))
+            matches!(four.record_status(1, reported(&other)), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("another disk"))
         );
         let without_four = added.with_change(9, Vec::new(), &[1, 2, 3]);
         assert!(
-            matches!(four.record_status(1, reported(&without_four)), BootstrapDecision::Wait(text) if text.contains("was removed"))
+            matches!(four.record_status(1, reported(&without_four)), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("was removed"))
         );
+        let BootstrapDecision::Wait(reason) = four.decision() else { panic!("node 4 has joined") };
+        assert_eq!(reason.exclusion, Some(Exclusion { peer: 1, reason: ExclusionReason::Removed }));
     }
 
     /// All initial members are empty, and node 4, which was added later, still knows them.
@@ -609,7 +632,7 @@ mod tests {
             for _ in 0..9 {
                 one.end_period();
                 assert!(
-                    matches!(report(&mut one), BootstrapDecision::Wait(text) if text.contains("another disk"))
+                    matches!(report(&mut one), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("another disk"))
                 );
             }
         }
@@ -631,7 +654,7 @@ mod tests {
     fn forming_requires_all_initial_members() {
         let (mut one, mut two) = (forming(1), forming(2));
         assert!(
-            matches!(one.record_status(2, PeerStatus::Forming(22)), BootstrapDecision::Wait(text) if text.contains('3'))
+            matches!(one.record_status(2, PeerStatus::Forming(22)), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains('3'))
         );
         let BootstrapDecision::Form(record, _) = one.record_status(3, PeerStatus::Forming(33))
         else {
@@ -652,7 +675,7 @@ mod tests {
         one.end_period();
         one.end_period();
         assert!(
-            matches!(one.record_status(2, PeerStatus::Forming(999)), BootstrapDecision::Wait(text) if text.contains('3'))
+            matches!(one.record_status(2, PeerStatus::Forming(999)), BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains('3'))
         );
         one.end_period();
         assert!(
@@ -670,7 +693,7 @@ mod tests {
             two.record_status(first, formed(&record(22)));
             let decision = two.record_status(second, formed(&record(999)));
             assert!(
-                matches!(decision, BootstrapDecision::Wait(text) if text.contains("disk")),
+                matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("disk")),
                 "{first}"
             );
         }
@@ -685,10 +708,12 @@ mod tests {
             panic!("both nodes have the same list")
         };
         let decision = forming(2).record_status(1, formed(&record));
-        assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains("[1, 2]")));
+        assert!(
+            matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("[1, 2]"))
+        );
         let decision = forming(3).record_status(1, formed(&record));
         assert!(
-            matches!(decision, BootstrapDecision::Wait(text) if text.contains("does not know node 3"))
+            matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("does not know node 3"))
         );
     }
 
@@ -716,7 +741,7 @@ mod tests {
         let record = BootstrapRecord { members: BTreeMap::from([(1, 11), (2, 22), (3, 33)]) };
         let mut two = Bootstrapper::new(2, 999, vec![1, 2, 3], false);
         two.set_has_secret();
-        let says = |decision, part| matches!(decision, BootstrapDecision::Wait(text) if text.contains(part));
+        let says = |decision, part| matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains(part));
         assert!(says(two.record_status(1, formed(&record)), "rejoins as soon as"));
         assert!(says(two.record_status(3, PeerStatus::Forming(998)), "{2, 3} are empty"));
     }
@@ -735,7 +760,9 @@ mod tests {
             BootstrapDecision::Wait(_)
         ));
         let decision = wiped.record_status(1, formed(&record));
-        assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains("disk")));
+        assert!(
+            matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains("disk"))
+        );
         for (reason, expected) in [
             (ExclusionReason::Replaced, "another disk"),
             (ExclusionReason::Unknown, "does not know node 2"),
@@ -747,7 +774,9 @@ mod tests {
                 PeerStatus::Excluded { reason, voters: Vec::new(), addresses: Vec::new() },
             );
             let decision = wiped.record_status(3, PeerStatus::Forming(33));
-            assert!(matches!(decision, BootstrapDecision::Wait(text) if text.contains(expected)));
+            assert!(
+                matches!(decision, BootstrapDecision::Wait(WaitReason { text, .. }) if text.contains(expected))
+            );
         }
     }
 }

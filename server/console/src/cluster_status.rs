@@ -114,7 +114,7 @@ impl ClusterStatus {
             match report(request, target, period).await {
                 Ok(report) => reports.push(report),
                 Err(Failure::Unreachable(_) | Failure::Timeout) if target.is_some() => {}
-                Err(Failure::Reply(text)) if target.is_some() && text.starts_with("LOADING") => {}
+                Err(failure) if target.is_some() && failure.is_loading() => {}
                 Err(failure) => return Err(failure),
             }
         }

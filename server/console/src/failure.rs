@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 
 use crate::ports::ConnectError;
+use crate::text::error_code;
 
 /// The result of a step that builds a page.
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
@@ -46,15 +47,30 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Returns the error code, if the node has replied with an error.
+    pub(crate) fn code(&self) -> Option<&str> {
+        if let Self::Reply(text) = self { Some(error_code(text)) } else { None }
+    }
+
+    /// Whether the node is not serving yet.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.code() == Some("LOADING")
+    }
+
+    /// Whether a command is renamed or disabled.
+    pub(crate) fn is_unknown_command(&self) -> bool {
+        matches!(self, Self::Reply(text) if text.starts_with("ERR unknown command"))
+    }
+
     /// Whether the user's ACL rules forbid a command.
     pub(crate) fn is_denied(&self) -> bool {
-        matches!(self, Self::Reply(text) if text.starts_with("NOPERM"))
+        self.code() == Some("NOPERM")
     }
 
     /// If another shard owns the command's key, returns the address of one of its nodes.
     pub(crate) fn moved_to(&self) -> Option<&str> {
         let Self::Reply(text) = self else { return None };
-        Some(text.strip_prefix("MOVED ")?.split_once(' ')?.1)
+        text.split(' ').nth(2).filter(|_| error_code(text) == "MOVED")
     }
 
     /// Whether a command that failed in this way may still have been applied.
@@ -66,10 +82,8 @@ impl Failure {
         match self {
             Self::Reply(_) if self.is_denied() => "No permission",
             Self::Reply(_) if self.moved_to().is_some() => "The key belongs to another shard",
-            Self::Reply(text) if text.starts_with("LOADING") => "The node is not ready",
-            Self::Reply(text) if text.starts_with("ERR unknown command") => {
-                "A command is renamed or disabled"
-            }
+            Self::Reply(_) if self.is_loading() => "The node is not ready",
+            Self::Reply(_) if self.is_unknown_command() => "A command is renamed or disabled",
             Self::Reply(_) | Self::InTransaction(_) => "The node returned an error",
             Self::Refused(_) => "Access refused",
             Self::Unreachable(_) | Self::Timeout => "The node is unavailable",
@@ -87,11 +101,7 @@ impl Failure {
             Self::Rejected(_) => StatusCode::CONFLICT,
             _ if self.is_denied() => StatusCode::FORBIDDEN,
             _ if self.moved_to().is_some() => StatusCode::NOT_FOUND,
-            Self::Reply(text)
-                if ["ERR", "WRONGTYPE", "FENCED", "CROSSSLOT"]
-                    .iter()
-                    .any(|code| text.starts_with(code)) =>
-            {
+            _ if matches!(self.code(), Some("ERR" | "WRONGTYPE" | "FENCED" | "CROSSSLOT")) => {
                 StatusCode::BAD_REQUEST
             }
             _ => StatusCode::SERVICE_UNAVAILABLE,

@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::failure::{Failure, Result};
 use crate::info::Info;
 use crate::key_groups::{Grouping, ScanQuery, ScanResult, Scans};
-use crate::ports::{Browser, ConnectError, Connected, Connector, NodeState, Supervisor};
+use crate::ports::{Browser, Connected, Connector, NodeState, Supervisor};
 use crate::resp::Connection;
 use crate::sessions::{Credentials, Session, Sessions};
+use crate::text::error_code;
 
 /// The most connections that the console has open at once, for all browsers together.
 const CONNECTIONS_MAX: usize = 16;
@@ -130,7 +131,7 @@ impl NodeAccess {
         }
         let mut reply = connection.call(&[b"CLIENT", b"SETNAME", b"steadfast-console"]).await;
         // The error for a renamed command does not tell whether the node requires a password.
-        if matches!(&reply, Err(Failure::Reply(text)) if text.starts_with("ERR unknown command")) {
+        if reply.as_ref().is_err_and(Failure::is_unknown_command) {
             reply = connection.call(&[b"PING"]).await;
         }
         match reply.map_err(classify_login_failure) {
@@ -147,10 +148,8 @@ impl NodeAccess {
 fn classify_login_failure(failure: Failure) -> Failure {
     const AUTH_RENAMED: &str = "ERR unknown command 'AUTH'";
     match failure {
-        Failure::Reply(text) if text.starts_with("NOAUTH") || text.starts_with("WRONGPASS") => {
-            Failure::Credentials
-        }
-        Failure::Reply(text) if text.starts_with("DENIED") => ConnectError::from_reply(text).into(),
+        _ if matches!(failure.code(), Some("NOAUTH" | "WRONGPASS")) => Failure::Credentials,
+        Failure::Reply(text) if error_code(&text) == "DENIED" => Failure::Refused(text),
         Failure::Reply(text) if text.starts_with("ERR max number") => Failure::Unreachable(text),
         // The rest of this error repeats the password.
         Failure::Reply(text) if text.starts_with(AUTH_RENAMED) => {

@@ -9,6 +9,8 @@ use serde::Deserialize;
 use serde::de::value::StrDeserializer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::text::error_code;
+
 /// The HTTP connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Browser {
@@ -46,7 +48,7 @@ pub enum ConnectError {
 impl ConnectError {
     /// Classifies the error reply with which a node has rejected a connection.
     pub fn from_reply(text: String) -> Self {
-        if text.starts_with("DENIED") { Self::Refused(text) } else { Self::Unreachable(text) }
+        if error_code(&text) == "DENIED" { Self::Refused(text) } else { Self::Unreachable(text) }
     }
 }
 

@@ -191,6 +191,11 @@ pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
     format!("{path}?{}", query.finish())
 }
 
+/// Returns the first word of an error reply. The console reacts to this code, not to the message.
+pub(crate) fn error_code(text: &str) -> &str {
+    text.split(' ').next().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ use steadfast_core::spec::{
 use super::LocalHandler::{self, Logged, Plain};
 use super::help::help;
 use super::replies::map;
-use super::{Context, LocalOutcome, command, entry, find};
+use super::{Context, LocalOutcome, command, entry, find, is_known};
 use crate::client::session::Session;
 use crate::config::{Config, users};
 use crate::redis_format::acl_line;
@@ -188,7 +188,7 @@ fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
         std::iter::once(real).chain(args.iter().skip(1).copied()).collect();
     let found = match find(&resolved_argv) {
         Ok(found) => found,
-        Err(error) if error.text().starts_with(b"ERR wrong number") => return Err(error),
+        Err(error) if is_known(&resolved_argv) => return Err(error),
         Err(_) => {
             return Err(ReplyError::new([b"ERR Command '", called_name, b"' not found"].concat()));
         }

@@ -19,7 +19,7 @@ use super::help::help;
 use super::key_specs::{flag_names, key_specs};
 use super::once::once_query_key;
 use super::replies::map;
-use super::{Context, LocalOutcome, find, unwrap_once};
+use super::{Context, LocalOutcome, find, is_known, unwrap_once};
 use crate::client::session::Session;
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
@@ -403,7 +403,7 @@ fn find_keys(args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>, ReplyError> {
             Ok(keys.with_flags(args).unwrap_or_default())
         }
         Ok(keys) => keys.with_flags(args),
-        Err(error) if error.text().starts_with(b"ERR wrong number") => {
+        Err(_) if is_known(args) => {
             Err(ReplyError::from_static("ERR Invalid number of arguments specified for command"))
         }
         Err(_) => Err(ReplyError::from_static("ERR Invalid command specified")),

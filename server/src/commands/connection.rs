@@ -13,6 +13,7 @@ use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, parse_client_type};
 use super::{Closing, Context, LocalOutcome};
 use crate::client::session::{Consistency, Session};
+use crate::errors::NO_PASSWORD_CONFIGURED;
 use crate::frontend::Access;
 use crate::info::topology;
 use crate::resp::Protocol;
@@ -192,10 +193,7 @@ fn auth(session: &mut Session, access: Access<'_>, argv: &[&[u8]]) -> LocalOutco
     let needs_no_password =
         access.state.users().default_user().needs_no_password() && access.lifecycle.is_serving();
     let outcome = match argv {
-        [_, _password] if needs_no_password => Err(ReplyError::from_static(
-            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-             configuration is correct?",
-        )),
+        [_, _password] if needs_no_password => Err(NO_PASSWORD_CONFIGURED),
         [_, password] => access.log_in(session, DEFAULT, password),
         [_, user, password] => access.log_in(session, user, password),
         _ => Err(ReplyError::SYNTAX),

@@ -332,6 +332,19 @@ pub(crate) fn known_handler(argv: &[&[u8]]) -> Option<LocalHandler> {
     TABLE.identify(unwrap_once(argv).map_or(argv, |(_, inner)| inner)).map(|spec| spec.handler)
 }
 
+/// Returns whether `argv` names a command or a subcommand, or is only the name of a container. If
+/// [`find`] rejects such a command, it has the wrong number of arguments.
+pub(crate) fn is_known(argv: &[&[u8]]) -> bool {
+    let Some(name) = argv.first() else { return false };
+    if !TABLE.is_container(name) && !commands::TABLE.is_container(name) {
+        return known_name(argv).is_some();
+    }
+    argv.get(1).is_none_or(|subcommand| {
+        TABLE.get_subcommand(name, subcommand).is_some()
+            || commands::TABLE.get_subcommand(name, subcommand).is_some()
+    })
+}
+
 /// Returns the canonical name of the command in `argv`, even if its arguments are invalid.
 pub(crate) fn known_name(argv: &[&[u8]]) -> Option<&'static str> {
     let core = commands::TABLE.identify(argv).map(|spec| spec.name);
@@ -342,6 +355,17 @@ pub(crate) fn known_name(argv: &[&[u8]]) -> Option<&'static str> {
 mod tests {
     use super::*;
     use steadfast_core::spec::local_commands;
+
+    #[test]
+    fn only_known_commands_get_arity_errors() {
+        let lines = "GET,NOPE,CLIENT,CLIENT NOPE,CLIENT ID 1,COMMAND NOPE,OBJECT,OBJECT NOPE,\
+            OBJECT FREQ,SCRIPT LOAD,SCRIPT KILL 1,CLIENT|ID";
+        for line in lines.split(',') {
+            let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let Err(error) = find(&argv) else { panic!("{line} is accepted") };
+            assert_eq!(is_known(&argv), error.text().starts_with(b"ERR wrong number"), "{line}");
+        }
+    }
 
     #[test]
     fn names_are_upper_case_sorted_and_unique() {

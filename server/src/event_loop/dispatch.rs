@@ -170,8 +170,7 @@ impl EventLoop {
         }
         // A node that is not serving cannot check the password that INFO may need.
         let is_asked_for_reason = !call.served && flags.contains(Flags::WHILE_DIVERGED);
-        let problem = is_asked_for_reason.then(|| health::readiness_problem(self.view()))?;
-        problem.map(|it| errors::loading_because(&it.message))
+        is_asked_for_reason.then(|| health::loading_error(self.view()))?
     }
 }
 

@@ -17,6 +17,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use steadfast_replication::api::Status;
+use steadfast_replication::membership::bootstrap::{Exclusion, ExclusionReason};
 use steadfast_replication::ports::{Clock, LISTENER_CONNECTIONS_MAX};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -168,9 +169,21 @@ async fn health(State(node): State<Arc<Monitoring>>) -> Result<Response, NotRead
     Ok(text_response(StatusCode::OK, "ok"))
 }
 
-async fn readiness(State(node): State<Arc<Monitoring>>) -> Result<Response, NotReady> {
-    node.check_ready().await?;
-    Ok(text_response(StatusCode::OK, "ok"))
+async fn readiness(State(node): State<Arc<Monitoring>>) -> Response {
+    let Err(problem) = node.check_ready().await else { return text_response(StatusCode::OK, "ok") };
+    let exclusion = node.node_status.get().and_then(|(_, status)| status.exclusion());
+    (exclusion.map(exclusion_header), problem).into_response()
+}
+
+/// Returns the header that tells a script why a cluster does not accept this node, and which peer
+/// has said so. The Helm chart's `run-node.sh` reads it.
+fn exclusion_header(Exclusion { peer, reason }: Exclusion) -> [(&'static str, String); 1] {
+    let reason = match reason {
+        ExclusionReason::Replaced => "replaced",
+        ExclusionReason::Unknown => "unknown",
+        ExclusionReason::Removed => "removed",
+    };
+    [("steadfast-exclusion", format!("{reason} {peer}"))]
 }
 
 async fn not_found() -> Response {

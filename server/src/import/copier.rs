@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::request_bytes_min;
@@ -23,16 +24,13 @@ use super::report::{ImportStats, describe_key, display_key};
 use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
-use crate::commands::find;
+use crate::commands::{find, is_known};
+use crate::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
 use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often to ask whether another load has ended. Its tool may have been killed a moment ago.
 const BEGIN_ATTEMPTS_MAX: u32 = 250;
-/// Part of the error that AUTH returns on a node without a password.
-const NO_PASSWORD: &str = "without any password configured";
-/// Part of the error that WAITAOF returns on a node without persistence.
-const NO_PERSISTENCE: &str = "appendonly is disabled";
 /// The setting that is applied last, because it can make the target refuse all writes.
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 /// Storing a part of a value needs at most this many copies of it.
@@ -167,13 +165,11 @@ impl Copier {
     /// The connection fails, or the node requires a login.
     pub async fn wait_until_serving(&mut self) -> Result<(), ImportError> {
         while let Reply::Error(error) = self.query(&[b"PING"]).await? {
-            if error.text().starts_with(b"NOAUTH") {
-                return Err(ImportError::NoPassword);
+            match error.code() {
+                Some(Code::NoAuth) => return Err(ImportError::NoPassword),
+                Some(Code::Loading) => sleep(RETRY_DELAY).await,
+                _ => break,
             }
-            if !error.text().starts_with(b"LOADING") {
-                break;
-            }
-            sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -190,12 +186,8 @@ impl Copier {
                 user => self.query_ok(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await,
             };
             match result {
-                Err(ImportError::Refused { error, .. }) if error.starts_with("LOADING") => {
-                    sleep(RETRY_DELAY).await;
-                }
-                Err(ImportError::Refused { error, .. }) if error.contains(NO_PASSWORD) => {
-                    return Ok(());
-                }
+                Err(error) if error.code() == Some(Code::Loading) => sleep(RETRY_DELAY).await,
+                Err(error) if error.is_reply(&NO_PASSWORD_CONFIGURED) => return Ok(()),
                 result => return result.map(drop),
             }
         }
@@ -310,8 +302,7 @@ impl Copier {
         let begin: [&[u8]; 3] = [b"LOAD", b"BEGIN", b"POSTPONE"];
         let (begin, mut attempts) = (&begin[..2 + usize::from(self.options.has_commands)], 0);
         while let Err(error) = self.query_ok(begin).await {
-            let is_temporary = matches!(&error, ImportError::Refused { error, .. } if error.starts_with("TRYAGAIN"));
-            if !is_temporary || attempts == BEGIN_ATTEMPTS_MAX {
+            if error.code() != Some(Code::TryAgain) || attempts == BEGIN_ATTEMPTS_MAX {
                 return Err(error);
             }
             // In the other phases, the target is restoring expiry times.
@@ -366,7 +357,7 @@ impl Copier {
     /// Returns whether the load has ended. Another tool may have begun its own since.
     async fn has_lost_load(&mut self) -> Result<bool, ImportError> {
         match self.query_ok(&[b"LOAD", b"NOTE", b""]).await {
-            Err(ImportError::Refused { error, .. }) if error.starts_with("NOLOAD") => Ok(true),
+            Err(error) if error.code() == Some(Code::NoLoad) => Ok(true),
             result => result.map(|_| false),
         }
     }
@@ -551,9 +542,8 @@ impl Copier {
             RdbItem::Definition(line) => match Definition::parse(&line) {
                 Some(Definition::Feed(db, command)) => self.add_feed(db, command),
                 _ if self.options.skips_definitions => {}
-                Some(Definition::Index(command) | Definition::IndexAlias(command)) => {
-                    self.create_index(&command).await?;
-                }
+                Some(Definition::Index(command)) => self.create_index(&command, false).await?,
+                Some(Definition::IndexAlias(command)) => self.create_index(&command, true).await?,
                 Some(Definition::QueueRule(db, command)) => self.send_in(db, &command).await?,
                 None => {
                     self.stats
@@ -662,8 +652,8 @@ impl Copier {
         let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let example = argv.iter().take(2).map(|arg| display_key(arg)).collect::<Vec<_>>().join(" ");
         if let Err(error) = find(&argv) {
-            let text = String::from_utf8_lossy(error.text()).into_owned();
-            let detail = if text.contains("unknown") { String::new() } else { format!(": {text}") };
+            let text = String::from_utf8_lossy(error.text());
+            let detail = if is_known(&argv) { format!(": {text}") } else { String::new() };
             self.stats.record_omitted(format!("{command_name} commands{detail}"), &example);
             return Ok(());
         }
@@ -684,18 +674,25 @@ impl Copier {
         self.send_in(self.db, &args).await
     }
 
-    /// Creates a search index. It precedes the keys, so that the target counts its memory as they
-    /// arrive. An index that the target already has is kept.
-    async fn create_index(&mut self, command: &[Vec<u8>]) -> Result<(), ImportError> {
+    /// Creates a search index or an alias. An index precedes the keys, so that the target counts its
+    /// memory as they arrive. An index that the target already has is kept.
+    async fn create_index(
+        &mut self,
+        command: &[Vec<u8>],
+        is_alias: bool,
+    ) -> Result<(), ImportError> {
         self.select(0).await?;
         let name = command[1].escape_ascii().to_string();
         match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
-            Err(ImportError::Refused { error, .. }) if error.contains("Index already exists") => {
+            Err(error) if error.is_reply(&ReplyError::INDEX_EXISTS) => {
                 let text =
                     format!("the definition of the index `{name}`, because that name is in use");
                 self.stats.skipped.insert(text);
             }
-            Err(ImportError::Refused { error, .. }) if error.to_lowercase().contains("alias ") => {
+            // The alias conflicts with a name or a limit of the target, or its index was omitted.
+            Err(ImportError::Refused { error, .. })
+                if is_alias && matches!(Code::of(error.as_bytes()), None | Some(Code::Generic)) =>
+            {
                 self.stats.skipped.insert(format!("the alias `{name}`: {error}"));
             }
             Err(error) if error.is_out_of_memory() => {
@@ -731,7 +728,7 @@ impl Copier {
                 sleep(RETRY_DELAY).await;
             }
             match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
-                Err(ImportError::Refused { error, .. }) if error.contains(NO_PERSISTENCE) => {
+                Err(error) if error.is_reply(&NO_LOCAL_DISK) => {
                     self.stats.is_in_memory_only = true;
                 }
                 synced => drop(synced?),

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use thiserror::Error;
 
 use super::report::format_bytes;
@@ -89,9 +89,22 @@ impl ImportError {
     /// Returns whether the target had too little memory for a key or a command.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         match self {
-            Self::Refused { error, .. } => error.split(' ').any(|word| word == "OOM"),
+            Self::Refused { error, .. } => {
+                Code::of_cause(error.as_bytes()) == Some(Code::OutOfMemory)
+            }
             _ => matches!(self, Self::Full(_)),
         }
+    }
+
+    /// Returns the code of the error with which the target has rejected a command.
+    pub(super) fn code(&self) -> Option<Code> {
+        let Self::Refused { error, .. } = self else { return None };
+        Code::of(error.as_bytes())
+    }
+
+    /// Returns whether the target has rejected a command with exactly this error.
+    pub(super) fn is_reply(&self, reply: &ReplyError) -> bool {
+        matches!(self, Self::Refused { error, .. } if ReplyError::new(error.as_str()) == *reply)
     }
 
     pub(super) fn refused(command: String, error: &ReplyError) -> Self {

@@ -1,5 +1,6 @@
 //! Packs keys into `LOAD KEYS` and `LOAD PART` commands, and counts what the target replies.
 
+use steadfast_core::base::error::Code;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::rdb::ValuePart;
 use steadfast_core::state::load::{LoadMode, LoadOutcome, PartKind, RecordBatch};
@@ -132,7 +133,7 @@ impl OutcomeCounter {
         };
         let outcomes = match reply {
             Reply::Bulk(outcomes) if outcomes.len() == command.keys => &outcomes[..],
-            Reply::Error(error) if error.text().starts_with(b"OOM") => {
+            Reply::Error(error) if error.code() == Some(Code::OutOfMemory) => {
                 &vec![LoadOutcome::NoRoom as u8; command.keys]
             }
             Reply::Error(error) => {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -21,22 +21,19 @@ const OUTPUT_BYTES: usize = 64 << 10;
 const INPUT_BYTES: usize = 16 << 10;
 /// Errors that abort the import. After any of them, the command either was not applied or has an
 /// unknown outcome, so later commands could produce wrong data.
-const FATAL_ERRORS: [&str; 15] = [
-    "BUSY",
-    "CLUSTERDOWN",
-    "LOADING",
-    "MASTERDOWN",
-    "MISCONF",
-    "MOVED",
-    "NOAUTH",
-    "NOLOAD",
-    "NOPERM",
-    "NOREPLICAS",
-    "OOM",
-    "READONLY",
-    "TRYAGAIN",
-    "UNKNOWN",
-    "WRONGPASS",
+const FATAL_ERRORS: [Code; 12] = [
+    Code::Busy,
+    Code::ClusterDown,
+    Code::Loading,
+    Code::Moved,
+    Code::NoAuth,
+    Code::NoLoad,
+    Code::NoPermission,
+    Code::NoReplicas,
+    Code::OutOfMemory,
+    Code::TryAgain,
+    Code::Unknown,
+    Code::WrongPassword,
 ];
 
 /// Commands whose first argument is a subcommand.
@@ -259,11 +256,11 @@ pub(super) fn handle_error(
     error: &ReplyError,
     stats: &mut ImportStats,
 ) -> Result<(), ImportError> {
-    let text = String::from_utf8_lossy(error.text());
-    if FATAL_ERRORS.iter().any(|code| text.split(' ').next() == Some(code)) {
+    if error.code().is_some_and(|code| FATAL_ERRORS.contains(&code)) {
         return Err(ImportError::refused(format!("`{name}`"), error));
     }
     // The error for a disabled command repeats its arguments, which may be password hashes.
+    let text = String::from_utf8_lossy(error.text());
     let text = text.split(", with args").next().unwrap_or_default();
     let command = name.split_once(' ').map_or(name, |(command, _)| command);
     stats.record_omitted(format!("{command}, refused with `{text}`"), name);

@@ -6,9 +6,11 @@
 use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::state::load::LoadPhase;
+use steadfast_replication::membership::bootstrap::ExclusionReason;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
-use steadfast_status::{NO_QUORUM, NodeStatus, Problem, Severity};
+use steadfast_status::{LoadingCause, LoadingReason, NO_QUORUM, NodeStatus, Problem, Severity};
 
 use super::{NodeView, SectionContext, SectionFields, topology};
 use crate::shard::LinkProblems;
@@ -72,6 +74,17 @@ pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
     })
 }
 
+/// Returns the `LOADING` error that states why the node is not ready, unless it is ready.
+pub(crate) fn loading_error(node: NodeView<'_>) -> Option<ReplyError> {
+    let Problem { name, message, .. } = readiness_problem(node)?;
+    let cause = match node.status().exclusion().map(|exclusion| exclusion.reason) {
+        Some(ExclusionReason::Replaced) => LoadingCause::LostDisk,
+        _ if name == NO_QUORUM => LoadingCause::NoQuorum,
+        _ => LoadingCause::Other,
+    };
+    Some(ReplyError::new(LoadingReason { cause, message }.to_error()))
+}
+
 /// Describes the snapshot that this node is receiving, unless it has another reason to be behind.
 fn snapshot_transfer(node: NodeView<'_>) -> Option<Problem> {
     let (percent, progress) = (node.status().incoming_snapshot_percent(), node.status().progress());
@@ -90,7 +103,11 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
     let (status, waited) = (node.status(), node.replica.time_without_progress());
     let (progress, has_started) = (status.progress(), node.front.lifecycle.has_started());
     let (name, message) = match progress.unavailability {
-        Some(Unavailability::NoQuorum) => ("no-quorum", NO_QUORUM),
+        Some(Unavailability::NoQuorum) => (
+            NO_QUORUM,
+            "this node has no contact with a leader or a majority of the voters. Start the nodes \
+             that are down, or repair the network",
+        ),
         Some(Unavailability::NoLeader) => (
             "no-leader",
             "a majority of the voters is reachable, but has not elected a leader. Check their \

@@ -16,7 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steadfast_replication::api;
+use steadfast_replication::api::{self, FencedError};
+use steadfast_replication::driver::OpenError;
 use steadfast_replication::node::NodeError;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::check_directory_format;
@@ -124,8 +125,23 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
         Err(error) => {
             notify_parent(&error.to_string());
             logging::print_exit_error(&format!("steadfast: {error}\n"));
-            ExitCode::FAILURE
+            if was_removed(&*error) { ExitCode::from(EXIT_REMOVED) } else { ExitCode::FAILURE }
         }
+    }
+}
+
+/// The exit code of a node that its cluster has removed. The Helm chart's `run-node.sh` reads it.
+const EXIT_REMOVED: u8 = 3;
+
+/// Returns whether the node has stopped, or cannot start, because its cluster has removed it.
+fn was_removed(error: &(dyn Error + 'static)) -> bool {
+    match error.downcast_ref() {
+        Some(RunError::Open(OpenError::Fenced(FencedError::Removed(_)))) => true,
+        Some(RunError::Fatal(fatal)) => matches!(
+            fatal.downcast_ref(),
+            Some(FatalError::Replication(api::FatalError::Fenced(FencedError::Removed(_))))
+        ),
+        _ => false,
     }
 }
 

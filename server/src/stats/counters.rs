@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 
 /// The minimum interval between warnings about HTTP requests on the client port. A web page can
 /// repeat such requests indefinitely.
@@ -70,8 +70,7 @@ impl Counters {
 
     /// Counts a rejected command if its error is transient.
     pub(crate) fn record_rejection(&mut self, error: &ReplyError) {
-        let has_code = |code: &&str| error.text().starts_with(code.as_bytes());
-        let is_temporary = ["TRYAGAIN ", "LOADING "].iter().any(has_code);
+        let is_temporary = matches!(error.code(), Some(Code::TryAgain | Code::Loading));
         self.add(Counter::Refused, u64::from(is_temporary));
     }
 

@@ -1,5 +1,6 @@
 //! Derives the health of a Raft group from what its members report.
 
+use crate::NO_QUORUM;
 use crate::node::{NodeStatus, Problem, Role, StatusReply};
 
 /// The health of a cluster. The values are exit codes that follow the monitoring plugin convention.
@@ -218,7 +219,7 @@ pub fn assess(probes: &[Probe]) -> Assessment {
     let all = statuses(&nodes).flat_map(|status| &status.problems);
     let implied: Vec<_> = all
         .filter(|it| {
-            is_critical && leader.is_none() && ["no-quorum", "electing"].contains(&&*it.name)
+            is_critical && leader.is_none() && [NO_QUORUM, "electing"].contains(&&*it.name)
         })
         .collect();
     let of_nodes =

@@ -15,12 +15,14 @@
 //! ```
 
 mod assessment;
+mod loading;
 mod node;
 mod shards;
 
 pub use assessment::{
     AssessedNode, Assessment, Condition, Contact, Health, Probe, assess, list_once,
 };
+pub use loading::{LoadingCause, LoadingReason};
 pub use node::{
     ListedMember, NO_QUORUM, NodeStatus, PeerTrust, Problem, Role, Severity, StatusReply, Usage,
 };

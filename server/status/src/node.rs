@@ -2,10 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The message of the problem `no-quorum`. A node that cannot check passwords yet reports it in its
-/// `LOADING` error.
-pub const NO_QUORUM: &str = "this node has no contact with a leader or a majority of the voters. Start \
-     the nodes that are down, or repair the network";
+/// The name of the problem of a node that has no contact with a leader or a majority.
+pub const NO_QUORUM: &str = "no-quorum";
 
 /// What one node knows about itself and the other members of its Raft group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -17,7 +17,6 @@ use crate::txn::{Txn, View};
 const INDEXES_MAX: usize = 1024;
 const TOTAL_PREFIXES_MAX: usize = 2048;
 
-const INDEX_EXISTS: ReplyError = ReplyError::from_static("Index already exists");
 /// The other shards copy the definitions that result from a command, not the command itself.
 const DELETES_ON_SHARDS: ReplyError = ReplyError::from_static(
     "ERR with shards, FT.DROPINDEX cannot delete the keys; nothing was changed. Delete the keys that \
@@ -40,7 +39,7 @@ pub(super) fn create(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'stat
     let (definition, view) = (args.rest(), tx.view());
     let schema = Schema::parse(definition, &view.meter())?;
     if find_index(&view, definition[0]).is_ok() {
-        return Err(INDEX_EXISTS);
+        return Err(ReplyError::INDEX_EXISTS);
     }
     check_readable(&view, args, &schema)?;
     if view.indexes().names().len() >= INDEXES_MAX

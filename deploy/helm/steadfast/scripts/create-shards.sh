@@ -20,14 +20,14 @@ create() {
       fi
     done
   done
-  # If the deployment has fewer shards, `create` changes nothing. `add` accepts the shards that have already joined.
-  if created=$(administer create "$@"); then
-    echo "$created"
-  elif echo "$created" | grep -qF 'steadfast shard add'; then
+  # If the deployment has fewer shards, `create` changes nothing and exits with 3. `add` accepts the shards that have already joined.
+  status=0
+  created=$(administer create "$@") || status=$?
+  if [ $status = 3 ]; then
     administer add "$@"
   else
     echo "$created"
-    return 1
+    return $status
   fi
 }
 

@@ -7,6 +7,8 @@
 set -eu
 ordinal=${HOSTNAME##*-}
 errors=/tmp/node-errors
+# Exists if a peer has reported that the current id was removed.
+removed_id=/tmp/removed-id
 
 now() { cut -d . -f 1 /proc/uptime; }
 
@@ -39,28 +41,30 @@ empty_volume() {
   rm /data/removed
 }
 
-# Prints what the node is waiting for. wget does not print the body of an error response.
-waiting_for() {
-  { printf 'GET /readyz HTTP/1.0\r\n\r\n' && sleep 1; } | nc -w 5 127.0.0.1 9121 2>/dev/null | tail -n 1
+# Prints why the cluster does not accept the node, and the id of the peer that says so. wget does not print an error response.
+exclusion() {
+  { printf 'GET /readyz HTTP/1.0\r\n\r\n' && sleep 1; } | nc -w 5 127.0.0.1 9121 2>/dev/null |
+    grep -o '^steadfast-exclusion: [a-z]* [0-9]*' | cut -d ' ' -f 2-
 }
 
 # Returns when the node is a member, or fails if it cannot become one with this id.
 join_cluster() {
   until has_joined; do
-    reason=$(waiting_for)
+    reason=$(exclusion)
     case $reason in
-      "node $id was removed"*)
+      "removed "*)
+        touch $removed_id
         echo "node $id was removed earlier, so this pod tries its next id" >&2
         return 1
         ;;
-      "node "*" belongs to a cluster that does not know node $id,"*)
+      "unknown "*)
         is_among "${REQUESTED_REPLICAS:-$REPLICAS}" || return 1
         seconds_left=$((join_deadline - $(now)))
         if [ $seconds_left -le 0 ]; then
           echo "node $id was not added to the cluster within $JOIN_SECONDS seconds. It tries again when its container restarts." >&2
           return 1
         fi
-        peer=$(host $((($(echo "$reason" | cut -d ' ' -f 2) - 1) % 10)))
+        peer=$(host $(((${reason#* } - 1) % 10)))
         # shellcheck disable=SC2086
         timeout $seconds_left steadfast cluster -h "$peer" $TLS_OPTIONS add "$id=$(host "$ordinal"):7000" 2>&1 && continue
         # The leader contacts one new node at a time, and a request from another pod supersedes this one.
@@ -80,6 +84,7 @@ if [ -s /data/node-id ]; then id=$(cat /data/node-id); fi
 
 while true; do
   : >$errors
+  rm -f $removed_id
   steadfast container "$@" --node-id="$id" --cluster="$(members)" 2>>$errors &
   server=$!
   trap 'status=0; kill $server && wait $server || status=$?; cat $errors >&2; exit $status' TERM
@@ -88,7 +93,8 @@ while true; do
   wait $server || status=$?
   if [ $status = 0 ] && ! has_joined; then status=1; fi # join_cluster has given up
   cat $errors >&2
-  grep -q "^\(steadfast: \)\?node $id was removed" $errors || exit $status
+  # The server exits with 3 if it was a member when it was removed.
+  [ $status = 3 ] || [ -e $removed_id ] || exit $status
   if has_joined; then
     # Only a new container sees the current REQUESTED_REPLICAS, which decides whether the pod joins again.
     touch /data/removed

@@ -67,7 +67,7 @@ fn create_changes_nothing_until_its_checks_pass_and_waits_for_the_links() {
     assert_eq!(query(&mut b.client(), "SET foo 1"), "OK");
     let json = check(Some(a), "shard status --json", 0, r#""slots":[[8192,16383]]"#);
     assert!(json.contains(r#""keys":0"#) && json.contains(r#""keys":1"#), "{json}");
-    check(None, &create(&[("b", b), ("a", a)]), 1, "another layout: a 0-8191, b 8192-16383");
+    check(None, &create(&[("b", b), ("a", a)]), 3, "another layout: a 0-8191, b 8192-16383");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn recovery_from_before_a_move_never_gives_a_slot_two_owners() {
     let c = start_shard(&shards, "c", "c1");
     drop(c.client());
     let add_new = format!("shard add c=127.0.0.1:{}", c.port);
-    check(None, &create(&[("a", &a), ("b", &b)]), 1, "may have forgotten other shards");
+    check(None, &create(&[("a", &a), ("b", &b)]), 3, "may have forgotten other shards");
     for (line, code) in [("shard status", 2), ("shard rebalance", 1), (&add_new, 1)] {
         check(Some(&a), line, code, "may have forgotten other shards");
     }

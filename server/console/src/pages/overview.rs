@@ -129,7 +129,7 @@ async fn update_may_control(request: &PageRequest) -> bool {
         let may_control = match reply {
             Ok(reply) => reply.bytes() == b"OK",
             Err(failure) if failure.is_denied() || matches!(failure, Failure::Credentials) => false,
-            Err(Failure::Reply(text)) if text.starts_with("LOADING") => continue,
+            Err(failure) if failure.is_loading() => continue,
             Err(_) => {
                 has_failed = true;
                 continue;

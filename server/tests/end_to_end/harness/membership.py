@@ -52,7 +52,7 @@ class Member(Node):
     def assert_exits_as_removed(self):
         """Waits until the process exits by itself, and asserts that it reports its removal as the reason."""
         wait_until(f"removed node {self.id} exits", lambda: self.process.poll() is not None, timeout=20)
-        assert self.process.returncode > 0
+        assert self.process.returncode == 3
         assert "was removed from its cluster" in self.log().splitlines()[-1]
 
 

@@ -7,10 +7,12 @@
 use std::io;
 use std::time::Duration;
 
-use steadfast_replication::membership::bootstrap::LOST_DISK_MESSAGE;
+use steadfast_core::base::error::Code;
 use steadfast_server::config::{address, parse_address};
 use steadfast_server::resp::Frame;
-use steadfast_status::{Contact, ListedMember, Probe, Role, StatusReply};
+use steadfast_status::{
+    Contact, ListedMember, LoadingCause, LoadingReason, NO_QUORUM, Probe, Role, StatusReply,
+};
 
 use super::error::ClusterError;
 use crate::client::args::{NodeArgs, password};
@@ -67,9 +69,9 @@ fn others(seed: &StatusReply) -> impl Iterator<Item = &ListedMember> {
 }
 
 fn failed_contact(error: &io::Error) -> Contact {
-    match parse_loading_error(&error.to_string()) {
-        Some(reason) if reason.contains(LOST_DISK_MESSAGE) => Contact::Empty(reason.to_owned()),
-        Some(reason) => Contact::Loading(reason.to_owned()),
+    match loading_reason(error) {
+        Some(LoadingReason { cause: LoadingCause::LostDisk, message }) => Contact::Empty(message),
+        Some(reason) => Contact::Loading(reason.message),
         None if error.kind() == NO_REPORT => Contact::Failed(error.to_string()),
         None => Contact::Unreachable(error.to_string()),
     }
@@ -85,9 +87,11 @@ pub(super) fn leader(args: &NodeArgs) -> Result<Leader, ClusterError> {
     if seed.node.role == Role::Leader {
         return Ok(Leader { id: seed.node.id, report: seed, connection });
     }
-    if let Some(reason) = seed.node.not_serving().filter(|_| seed.members.is_empty()) {
-        let address = address(&args.host, args.port);
-        return Err(ClusterError::Loading { address, reason: reason.to_owned() });
+    if let Some(message) = seed.node.not_serving().filter(|_| seed.members.is_empty()) {
+        let has_no_quorum = seed.node.problems.iter().any(|problem| problem.name == NO_QUORUM);
+        let cause = if has_no_quorum { LoadingCause::NoQuorum } else { LoadingCause::Other };
+        let reason = LoadingReason { cause, message: message.to_owned() };
+        return Err(ClusterError::Loading { address: address(&args.host, args.port), reason });
     }
     let mut members: Vec<_> = others(&seed).collect();
     members.sort_by_key(|member| Some(member.id) != seed.node.leader);
@@ -131,8 +135,8 @@ fn connect_to_seed(args: &NodeArgs) -> Result<(Connection, StatusReply), Cluster
 
 fn seed_error(args: &NodeArgs, source: io::Error) -> ClusterError {
     let address = address(&args.host, args.port);
-    match parse_loading_error(&source.to_string()) {
-        Some(reason) => ClusterError::Loading { address, reason: reason.to_owned() },
+    match loading_reason(&source) {
+        Some(reason) => ClusterError::Loading { address, reason },
         None => ClusterError::NoNodeList { address, source },
     }
 }
@@ -159,17 +163,17 @@ fn fetch_report(connection: &mut Connection) -> io::Result<StatusReply> {
 
 /// If `error` is `LOADING`, replaces it with the node's reply to `RAFT NODES`, which has the reason.
 fn with_loading_reason(connection: &mut Connection, error: io::Error) -> io::Error {
-    if parse_loading_error(&error.to_string()).is_none() {
+    if loading_reason(&error).is_none() {
         return error;
     }
     let detailed = query_text(connection, &["RAFT", "NODES"]).err();
-    let detailed = detailed.filter(|it| parse_loading_error(&it.to_string()).is_some());
+    let detailed = detailed.filter(|it| loading_reason(it).is_some());
     io::Error::new(error.kind(), detailed.unwrap_or(error))
 }
 
 /// Extracts the reason from a `LOADING` error. Returns `None` for other errors.
-fn parse_loading_error(error: &str) -> Option<&str> {
-    error.strip_prefix("LOADING ")?.split("; nothing was applied").next()
+fn loading_reason(error: &io::Error) -> Option<LoadingReason> {
+    LoadingReason::from_error(&error.to_string())
 }
 
 /// Sends a command and returns its text reply.
@@ -196,7 +200,7 @@ pub(crate) fn connect(args: &NodeArgs, host: &str, port: u16) -> io::Result<Conn
             .map_err(|error| io::Error::new(NO_REPORT, io_error_message(&error)))?;
         if let Frame::Error(text) = reply {
             let error = String::from_utf8_lossy(&text).into_owned();
-            let can_continue = if parse_loading_error(&error).is_some() {
+            let can_continue = if Code::of(&text) == Some(Code::Loading) {
                 // A member that is still starting up cannot check passwords. It does serve INFO if
                 // no password is required.
                 query_text(&mut connection, &["INFO", "raft"]).is_ok()

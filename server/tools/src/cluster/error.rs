@@ -5,13 +5,14 @@ use std::io;
 use steadfast_replication::storage::StoreError;
 use steadfast_server::config::ValueError;
 use steadfast_server::os::DirectoryError;
+use steadfast_status::LoadingReason;
 use thiserror::Error;
 
 /// An error from inspecting or changing the cluster.
 #[derive(Debug, Error)]
 pub(super) enum ClusterError {
-    #[error("{address} is not serving yet: {reason}. Try another node.")]
-    Loading { address: String, reason: String },
+    #[error("{address} is not serving yet: {}. Try another node.", .reason.message)]
+    Loading { address: String, reason: LoadingReason },
     #[error("cannot get the node list from {address}: {source}")]
     NoNodeList { address: String, source: io::Error },
     #[error("the cluster has no leader.")]

@@ -4,6 +4,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use steadfast_core::base::error::Code;
 use steadfast_replication::membership::{ChangeError, Member};
 use steadfast_server::config::{address, parse_cluster};
 use steadfast_server::resp::Frame;
@@ -167,7 +168,9 @@ fn change_membership(
                 _ => match request_change(&mut leader, command) {
                     Ok(ticket) => pending = Some((leader.id, ticket)),
                     // A node that has just started can become the leader before it serves clients.
-                    Err(ClusterError::Rejected(text)) if text.starts_with("LOADING") => {
+                    Err(ClusterError::Rejected(text))
+                        if Code::of(text.as_bytes()) == Some(Code::Loading) =>
+                    {
                         last_error = Some(ClusterError::Rejected(text));
                     }
                     Err(error) => return Err(error),

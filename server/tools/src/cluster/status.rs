@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use steadfast_server::history::format_time;
-use steadfast_status::{AssessedNode, Assessment, Contact, Health, NO_QUORUM, Probe, assess};
+use steadfast_status::{AssessedNode, Assessment, Contact, Health, LoadingCause, Probe, assess};
 
 use super::discovery;
 use super::error::ClusterError;
@@ -16,8 +16,7 @@ pub(crate) fn assess_group(seed: &NodeArgs) -> Assessment {
     let probes = match discovery::probe_all(seed) {
         Ok(probes) => probes,
         Err(error) => {
-            let has_no_quorum =
-                matches!(&error, ClusterError::Loading { reason, .. } if reason == NO_QUORUM);
+            let has_no_quorum = matches!(&error, ClusterError::Loading { reason, .. } if reason.cause == LoadingCause::NoQuorum);
             let health = if has_no_quorum { Health::Critical } else { Health::Unknown };
             return Assessment::without_nodes(health, error.to_string());
         }

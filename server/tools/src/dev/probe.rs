@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use steadfast_console::Info;
+use steadfast_core::base::error::Code;
 use steadfast_server::resp::Frame;
 
 use crate::client::tls::TlsArgs;
@@ -23,7 +24,7 @@ pub(super) fn connect(address: SocketAddr) -> io::Result<Connection> {
 /// for a password, which a user has set in an earlier run, also counts.
 pub(super) fn is_serving(address: SocketAddr) -> bool {
     match connect(address).and_then(|mut node| node.call(&["DBSIZE"])) {
-        Ok(Frame::Error(text)) => text.starts_with(b"NOAUTH"),
+        Ok(Frame::Error(text)) => Code::of(&text) == Some(Code::NoAuth),
         reply => reply.is_ok(),
     }
 }
@@ -31,7 +32,7 @@ pub(super) fn is_serving(address: SocketAddr) -> bool {
 /// Returns whether the node asks for a password.
 pub(super) fn needs_password(address: SocketAddr) -> bool {
     let reply = connect(address).and_then(|mut node| node.call(&["PING"]));
-    matches!(reply, Ok(Frame::Error(text)) if text.starts_with(b"NOAUTH"))
+    matches!(reply, Ok(Frame::Error(text)) if Code::of(&text) == Some(Code::NoAuth))
 }
 
 /// Returns whether the node reports that it is the leader.

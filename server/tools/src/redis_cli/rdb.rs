@@ -8,6 +8,7 @@ use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
 use steadfast_console::Info;
+use steadfast_core::base::error::Code;
 use steadfast_core::rdb::FOOTER_BYTES;
 use steadfast_server::private_files::{create_private_file, rename_durably};
 use steadfast_server::redis_format::{RdbCompatibility, RdbWriter};
@@ -151,7 +152,9 @@ impl Download {
 }
 
 fn with_advice(error: &str) -> CliError {
-    let advice = if error.contains("NOAUTH") || error.contains("WRONGPASS") {
+    // As in redis-cli, an introduction precedes the error of SYNC.
+    let code = error.split(' ').find_map(|word| Code::of(word.as_bytes()));
+    let advice = if matches!(code, Some(Code::NoAuth | Code::WrongPassword)) {
         "Pass the node's password with -a or in REDIS_PASSWORD, and its user with --user"
     } else {
         "The node must be serving, and the user must be allowed to run REPLCONF and SYNC"

@@ -6,6 +6,7 @@ use std::io::{self, BufRead};
 use std::thread::sleep;
 use std::time::Duration;
 
+use steadfast_core::base::error::Code;
 use steadfast_server::resp::Frame;
 
 use super::CliError;
@@ -155,7 +156,7 @@ impl Session {
         let message = format!("SELECT {db} failed: {}", String::from_utf8_lossy(&text));
         // NOAUTH is not fatal. An unauthenticated client cannot change anything, and its next
         // command may be AUTH.
-        if self.interrupts.is_none() && !text.starts_with(b"NOAUTH") {
+        if self.interrupts.is_none() && Code::of(&text) != Some(Code::NoAuth) {
             return Err(CliError::failed(message));
         }
         print_error(&message);

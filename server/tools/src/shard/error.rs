@@ -2,6 +2,7 @@
 
 use std::io;
 
+use steadfast_core::base::error::Code;
 use steadfast_core::shard::{SHARDS_MAX, SLOT_BYTES_MAX, SlotSet};
 use steadfast_server::import::report::format_bytes;
 use thiserror::Error;
@@ -21,13 +22,21 @@ impl NodeError {
     }
 
     pub(super) fn is_loading(&self) -> bool {
-        self.reason.starts_with("LOADING ")
+        Code::of(self.reason.as_bytes()) == Some(Code::Loading)
     }
 
     /// Returns whether the node has replied with an error that another attempt would also get.
     pub(super) fn is_rejection(&self) -> bool {
-        let code = self.reason.split(' ').next().unwrap_or_default();
-        ["ERR", "OOM", "NOAUTH", "NOPERM", "WRONGPASS"].contains(&code)
+        matches!(
+            Code::of(self.reason.as_bytes()),
+            Some(
+                Code::Generic
+                    | Code::OutOfMemory
+                    | Code::NoAuth
+                    | Code::NoPermission
+                    | Code::WrongPassword
+            )
+        )
     }
 }
 
@@ -143,9 +152,9 @@ pub(crate) enum ShardError {
     #[error(
         "shard {name}: {state}. The other slots have stayed. Fix that, and run the same command \
          again{}",
-        if *.suggests_eviction { ". --evict allows eviction" } else { "" }
+        if *.may_evict { "" } else { ". If the target lacks memory, --evict allows eviction" }
     )]
-    MoveFailed { name: String, state: String, suggests_eviction: bool },
+    MoveFailed { name: String, state: String, may_evict: bool },
     #[error(
         "the move from shard {name} to shard {target} has made no progress for {seconds} s, and was \
          stopped. {}Check with `steadfast shard status` that shard {target} has a leader and links, \

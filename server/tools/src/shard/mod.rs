@@ -102,6 +102,10 @@ enum ShardAction {
     },
 }
 
+/// The exit code of `create` if the shards already have another layout. The Helm chart's
+/// `create-shards.sh` then runs `add`.
+const EXIT_OTHER_LAYOUT: u8 = 3;
+
 /// Runs `steadfast shard` and returns its exit code.
 pub(crate) fn run(args: &ShardArgs) -> ExitCode {
     let result = match &args.action {
@@ -126,7 +130,13 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
         }
         Err(error) => {
             print_notice(format_args!("steadfast: {error}."));
-            ExitCode::FAILURE
+            match (&args.action, error) {
+                (
+                    ShardAction::Create { .. },
+                    ShardError::OtherLayout { .. } | ShardError::MayLackShards(_),
+                ) => ExitCode::from(EXIT_OTHER_LAYOUT),
+                _ => ExitCode::FAILURE,
+            }
         }
     }
 }

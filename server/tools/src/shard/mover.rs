@@ -121,7 +121,7 @@ impl Mover {
                 Err(ShardError::MoveFailed {
                     name: source.name().to_owned(),
                     state: state.to_string(),
-                    suggests_eviction: !may_evict && state.plan.error.contains("eviction"),
+                    may_evict,
                 })
             }
             _ => Ok(()),

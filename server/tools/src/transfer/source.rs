@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use steadfast_console::Info;
+use steadfast_core::base::error::Code;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::feed::FeedError;
 use steadfast_server::redis_format::ReadError;
@@ -66,7 +67,7 @@ impl SourceError {
 
     /// Returns whether the ACL rules of the source deny the command to this user.
     pub(super) fn is_denied(&self) -> bool {
-        matches!(self, Self::Refused { reply, .. } if reply.starts_with("NOPERM"))
+        matches!(self, Self::Refused { reply, .. } if Code::of(reply.as_bytes()) == Some(Code::NoPermission))
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
+use steadfast_core::base::error::Code;
 use steadfast_server::os::random_seed;
 use steadfast_server::resp::Frame;
 
@@ -14,7 +15,7 @@ use crate::dev::probe::connect;
 /// The pause before a write is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The codes of the errors after which a write is repeated (docs/errors.md).
-const TEMPORARY_ERRORS: [&str; 4] = ["BUSY ", "LOADING ", "TRYAGAIN ", "UNKNOWN "];
+const TEMPORARY_ERRORS: [Code; 4] = [Code::Busy, Code::Loading, Code::TryAgain, Code::Unknown];
 
 /// A `ONCE` session with a connection to one node at a time. All of its writes must have the same
 /// key, because each shard has its own table of sessions.
@@ -76,14 +77,13 @@ impl Session {
     /// Returns the group to which a `MOVED` error points. Every node of that group serves the key.
     fn redirected_group(&self, reply: &Frame) -> Option<usize> {
         let Frame::Error(text) = reply else { return None };
-        let (_slot, address) =
-            str::from_utf8(text).ok()?.strip_prefix("MOVED ")?.split_once(' ')?;
-        let address = address.parse().ok()?;
+        Code::of(text).filter(|code| *code == Code::Moved)?;
+        let address = str::from_utf8(text).ok()?.split(' ').nth(2)?.parse().ok()?;
         self.groups.iter().position(|nodes| nodes.contains(&address))
     }
 }
 
 fn is_temporary_error(reply: &Frame) -> bool {
     let Frame::Error(text) = reply else { return false };
-    TEMPORARY_ERRORS.iter().any(|code| text.starts_with(code.as_bytes()))
+    Code::of(text).is_some_and(|code| TEMPORARY_ERRORS.contains(&code))
 }
