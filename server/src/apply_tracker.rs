@@ -119,13 +119,6 @@ impl ApplyRecord {
         u64::from_le(self.0[REQUEST].swap(number.to_le(), Ordering::AcqRel)) > NUMBER_MASK
     }
 
-    /// Returns the request in which the last two processes have ended, according to a stored record.
-    pub(crate) fn repeated_death(stored: &[u8]) -> Option<RequestPosition> {
-        let record = Self::default();
-        record.set_bytes(0, stored.get(..8 * WORDS)?);
-        record.request_at(INDEX).filter(|last| record.request_at(DIED_IN) == Some(*last))
-    }
-
     /// Returns the entry that is being applied, if there is one.
     pub(crate) fn position(&self) -> Option<ApplyPosition> {
         let words = (0..WORDS).map(|word| self.get(word));

@@ -47,6 +47,16 @@ impl CallKind {
     }
 }
 
+/// Returns whether a request is FLUSHALL or FLUSHDB, or a transaction with one of them.
+pub fn has_flush_command(request: &Request<'_>) -> bool {
+    let is_flush =
+        |call: &Call<'_>| matches!(CallKind::of(call, &mut Vec::new()), CallKind::Flush(_));
+    match &request.body {
+        RequestBody::Transaction(transaction) => transaction.calls().any(|call| is_flush(&call)),
+        body => matches!(body, RequestBody::Command(call) if is_flush(call)),
+    }
+}
+
 /// The entries that may have flushed a database.
 #[derive(Default)]
 pub(super) struct FlushCandidates {

@@ -26,6 +26,7 @@ pub use point::{Point, Position, format_time};
 pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource, Step};
 
 use flush::FlushCandidates;
+pub use flush::has_flush_command;
 use replay::Stream;
 
 /// Returns the ID of the cluster of a data directory or an archive, or `None` until it has formed.

@@ -11,7 +11,6 @@ use std::{fs, ptr};
 
 use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, mmap_anonymous, msync};
 use steadfast_core::base::xxh3::xxh3_64;
-use steadfast_core::entry::cancel::RequestPosition;
 
 use super::platform;
 use crate::apply_tracker::{ApplyRecord, RecordFile};
@@ -83,11 +82,6 @@ pub fn open_apply_record(dir: Option<&Path>) -> (MappedRecord, Option<u64>) {
         }
     }
     (MappedRecord { record: Box::leak(Box::default()) }, None)
-}
-
-/// Returns the request in which the stopped node of `dir` has died twice in a row, if there is one.
-pub fn read_repeated_death(dir: &Path) -> Option<RequestPosition> {
-    ApplyRecord::repeated_death(&fs::read(dir.join(FILE_NAME)).ok()?)
 }
 
 fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {

@@ -43,7 +43,7 @@ mod unix_socket;
 mod watchdog;
 
 pub use allocator::set_up_allocator;
-pub use apply_record::{MappedRecord, open_apply_record, read_repeated_death};
+pub use apply_record::{MappedRecord, open_apply_record};
 pub use clients::ClientNet;
 pub use clock::SystemClock;
 pub use disk::{FileDisk, LOCK_FILE};

@@ -299,10 +299,8 @@ fn inspect_prints_log_and_snapshot() {
     assert!(lengths.contains("\"SET\" \"(3 bytes)\" \"(5 bytes)\""), "{lengths}");
     let json = inspect(&["log", "--json"]);
     assert!(json.contains(r#""description":"command","args":["SET","key","later"]}"#), "{json}");
-    let (snapshot, keys) = (inspect(&["snapshot"]), inspect(&["snapshot", "--keys"]));
+    let snapshot = inspect(&["snapshot"]);
     assert!(snapshot.contains("db=0 keys=1\ndb=3 keys=1\n"), "{snapshot}");
-    let expected = "db=0 expires_at=4102444800000 string \"ends\"\ndb=3 list \"list\"\n";
-    assert!(keys.contains(expected), "{keys}");
 }
 
 #[test]

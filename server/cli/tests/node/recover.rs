@@ -14,7 +14,6 @@ use steadfast_replication::membership::bootstrap::BootstrapRecord;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
-use steadfast_server::apply_tracker::ApplyRecord;
 
 use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast, wait_for};
 use crate::three_nodes::Cluster;
@@ -69,16 +68,6 @@ pub(crate) fn locate(dir: &Path, marker: &str) -> (u64, u64) {
     let line: serde_json::Value = serde_json::from_str(line).expect("the line is JSON");
     let number = |name: &str| line[name].as_u64().expect("the line describes a request");
     (number("entry"), number("request"))
-}
-
-/// Leaves the record of a node that has died twice in this request.
-pub(crate) fn record_two_deaths(dir: &Path, (index, request): (u64, u64)) {
-    let mut record = [0; size_of::<ApplyRecord>() / 8];
-    for word in [0, record.len() - 9] {
-        record[word..word + 2].copy_from_slice(&[index, request]);
-    }
-    let bytes = record.map(u64::to_le_bytes);
-    fs::write(dir.join("apply-position"), bytes.as_flattened()).expect("the directory is writable");
 }
 
 pub(crate) fn write(client: &mut Client, lines: &[&str]) {
@@ -310,16 +299,15 @@ fn wrong_arguments_are_refused() {
 }
 
 #[test]
-fn a_request_that_replays_normally_is_not_skipped() {
+fn a_flush_is_not_skipped() {
     let dir = TempDir::new();
     let mut node = Node::start(dir.path(), &SMALL_SEGMENTS);
     write(&mut node.client(), &["SET a 1", "FLUSHALL", "SET b 1"]);
     node.kill();
     let (index, request) = locate(dir.path(), "FLUSHALL");
-    record_two_deaths(dir.path(), (index + 1, request));
     for skip in [index.to_string(), format!("{index}:{request}")] {
         Recovery::run(&[&dir], &["--skip", &skip, ACCEPT])
-            .assert_reports("FLUSHALL (user default) replays normally")
+            .assert_reports("it names a flush")
             .fails_with(&format!("restore --to before-flush:{index}"));
     }
 }
@@ -334,9 +322,8 @@ fn directory_with_endless_request() -> TempDir {
 #[test]
 fn an_endless_request_is_skipped_with_a_warning() {
     let dir = directory_with_endless_request();
-    Recovery::run(&[&dir], &["--skip", "2:2", ACCEPT]).fails_with("replays normally");
     let recovery = Recovery::run(&[&dir], &["--skip", "2:3", ACCEPT])
-        .assert_reports("cannot get past 2:3: it exceeds 5 seconds")
+        .assert_reports("Skipped: request 2:3 EVAL")
         .assert_reports("later conditional writes");
     assert_eq!(recovery.query_recovered("MGET a b"), "[1 2]");
 }
@@ -367,7 +354,6 @@ fn a_skipped_write_does_not_shift_later_fencing_tokens() {
     let token = query(&mut client, "FENCE lock mine");
     write(&mut client, &[&format!("FENCED lock {token} SET guarded 1"), "SAVE"]);
     node.kill();
-    record_two_deaths(dir.path(), locate(dir.path(), "unwanted"));
     let skip = locate(dir.path(), "unwanted").0.to_string();
     Recovery::run(&[&dir], &["--skip", &skip]).fails_with(ACCEPT);
     let recovery = Recovery::run(&[&dir], &["--skip", &skip, ACCEPT]);
@@ -433,10 +419,11 @@ fn only_the_named_request_is_skipped() {
     ]);
     assert_eq!(locate(dir.path(), "poison"), (3, 2));
     assert_eq!(locate(dir.path(), "\"d\""), (3, 3));
-    record_two_deaths(dir.path(), (3, 2));
-    Recovery::run(&[&dir], &["--skip", "4:1", "--skip", "3:2", ACCEPT])
-        .fails_with("--skip 4:1 is refused");
-    for (skips, list) in [(&["--skip", "3:2"][..], "[a c d e f]"), (&["--skip", "3"], "[a e f]")] {
+    for (skips, list) in [
+        (&["--skip", "3:2"][..], "[a c d e f]"),
+        (&["--skip", "3"], "[a e f]"),
+        (&["--skip", "4:1", "--skip", "3:2"], "[a c d f]"),
+    ] {
         let recovery = Recovery::run(&[&dir], &[skips, &[ACCEPT]].concat());
         let recovery = recovery
             .assert_reports("Skipped: request 3:2 SETBIT \"poison\"")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
-use crate::recover::{SMALL_SEGMENTS, corrupt, locate, record_two_deaths, write};
+use crate::recover::{SMALL_SEGMENTS, corrupt, locate, write};
 use crate::three_nodes::Cluster;
 
 const RUNBOOK: &str = include_str!("../../../../docs/disaster-recovery.md");
@@ -104,7 +104,6 @@ fn single_node_disasters(operator: &mut Operator) {
     write(&mut node.client(), &["RPUSH list a", "RPUSH list mistake", "RPUSH list b"]);
     node.kill();
     let (index, request) = locate(&data, "mistake");
-    record_two_deaths(&data, (index, request));
 
     let skip = [("1042:2", format!("{index}:{request}")), ("1042", index.to_string())];
     operator.follow("A request cannot be applied", &skip);

@@ -5,10 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use steadfast_server::os::read_repeated_death;
+use steadfast_server::apply_tracker::ApplyRecord;
 
 use crate::harness::{Node, TempDir, query, wait_for_log};
-use crate::recover::record_two_deaths;
 use crate::three_nodes::Cluster;
 
 /// Waits for a line of the log file that contains `text`, and returns that line.
@@ -23,6 +22,16 @@ fn kill_when_stuck_again(node: &mut Node, log: &Path) {
     node.restart();
     wait_for_log_line(log, "still applying log entry ");
     node.kill();
+}
+
+/// Leaves the record of a node that has died twice in this request.
+fn record_two_deaths(dir: &Path, (index, request): (u64, u64)) {
+    let mut record = [0; size_of::<ApplyRecord>() / 8];
+    for word in [0, record.len() - 9] {
+        record[word..word + 2].copy_from_slice(&[index, request]);
+    }
+    let bytes = record.map(u64::to_le_bytes);
+    fs::write(dir.join("apply-position"), bytes.as_flattened()).expect("the directory is writable");
 }
 
 /// While the entry runs, the node logs it with its command and user, and SIGTERM still stops the
@@ -64,9 +73,6 @@ fn an_endless_request_is_named_and_cancelled_after_two_restarts() {
     kill_when_stuck_again(&mut node, &log);
     let warning = wait_for_log_line(&log, "the previous process ended");
     assert!(warning.contains(&position) && warning.contains(&command), "{warning}");
-
-    let death = read_repeated_death(&data).expect("the node has died twice");
-    assert_eq!((&*death.index.to_string(), death.number), (index, 3));
 
     node.restart();
     assert!(wait_for_log_line(&log, "cancelled 2 request(s)").contains(&position));

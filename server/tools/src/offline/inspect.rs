@@ -47,9 +47,6 @@ pub(crate) enum InspectTarget {
         /// The data directory.
         #[arg(value_parser = local_text())]
         dir: String,
-        /// Print each key with its type and expiry time.
-        #[arg(long)]
-        keys: bool,
         /// Print each line as JSON.
         #[arg(long)]
         json: bool,
@@ -90,14 +87,10 @@ struct OutputLine {
     db: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<i64>,
-    /// The key's expiry time in milliseconds since the Unix epoch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<i64>,
-    /// The kind of log operation, or the type of a key.
+    /// The kind of log operation.
     #[serde(skip_serializing_if = "String::is_empty")]
     description: String,
-    /// A command and its arguments, or a key. Bytes other than printable ASCII are escaped as
-    /// `\x..`.
+    /// A command and its arguments. Bytes other than printable ASCII are escaped as `\x..`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     args: Vec<String>,
 }
@@ -118,7 +111,6 @@ impl OutputLine {
             ("client", self.client.map(|number| number.to_string())),
             ("db", self.db.map(|number| number.to_string())),
             ("keys", self.keys.map(|number| number.to_string())),
-            ("expires_at", self.expires_at.map(|number| number.to_string())),
         ];
         let fields =
             numbers.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
@@ -151,7 +143,7 @@ pub(crate) fn run(target: &InspectTarget) -> ExitCode {
         InspectTarget::Log { dir, from, to, no_values, .. } => {
             print_log(dir, *from, *to, *no_values, &mut print)
         }
-        InspectTarget::Snapshot { dir, keys, .. } => print_snapshot(dir, *keys, &mut print),
+        InspectTarget::Snapshot { dir, .. } => print_snapshot(dir, &mut print),
     })
 }
 
@@ -310,12 +302,8 @@ fn escape(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
 
-/// Prints a summary of the newest snapshot, then one line per database or per key.
-fn print_snapshot(
-    dir: &str,
-    keys: bool,
-    print: &mut impl FnMut(&OutputLine),
-) -> Result<(), Box<dyn Error>> {
+/// Prints a summary of the newest snapshot, then one line per database.
+fn print_snapshot(dir: &str, print: &mut impl FnMut(&OutputLine)) -> Result<(), Box<dyn Error>> {
     let recovered = dry_run_recovery(&FileDisk::existing(dir)?)?;
     let (meta, chunks) = recovered.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
     let machine = StateMachine::restore(&mut chunks.iter().map(|chunk| &chunk[..]));
@@ -328,34 +316,10 @@ fn print_snapshot(
         ..OutputLine::new(description)
     });
     for db in machine.databases_in_use() {
-        // Read at time 0, so that expired keys in the snapshot are listed too.
-        let query = |argv: &[&[u8]]| match machine.read(db, argv, UnixMillis(0), 0) {
-            ReadOutcome::Reply(reply) => reply,
-            ReadOutcome::AwaitStamp(_) => Reply::Nil,
-        };
-        let db_line = OutputLine { db: Some(db), ..OutputLine::default() };
-        match query(&[b"DBSIZE"]) {
-            Reply::Int(count) if count > 0 && !keys => {
-                print(&OutputLine { keys: Some(count), ..db_line });
-                continue;
-            }
-            Reply::Int(count) if count > 0 => {}
-            _ => continue,
-        }
-        let Reply::Array(names) = query(&[b"KEYS", b"*"]) else { continue };
-        for name in &names {
-            let Reply::Bulk(name) = name else { continue };
-            let Reply::Status(kind) = query(&[b"TYPE", name]) else { continue };
-            let expires_at = match query(&[b"PEXPIRETIME", name]) {
-                Reply::Int(time_ms) if time_ms >= 0 => Some(time_ms),
-                _ => None,
-            };
-            print(&OutputLine {
-                expires_at,
-                description: escape(&kind),
-                args: vec![escape(name)],
-                ..db_line.clone()
-            });
+        // Read at time 0, so that expired keys in the snapshot are counted too.
+        let count = machine.read(db, &[b"DBSIZE"], UnixMillis(0), 0);
+        if let ReadOutcome::Reply(Reply::Int(count @ 1..)) = count {
+            print(&OutputLine { db: Some(db), keys: Some(count), ..OutputLine::default() });
         }
     }
     Ok(())

@@ -14,10 +14,9 @@ use std::time::Duration;
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{Sink, StateMachine};
-use steadfast_core::state::State;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
-use steadfast_server::history::{HistoryError, Replay, ReplayContext};
+use steadfast_server::history::{HistoryError, Replay, ReplayContext, has_flush_command};
 use steadfast_server::os::{DirectoryError, FileDisk};
 use steadfast_server::start::MARKER_FILE;
 
@@ -25,7 +24,7 @@ use crate::offline::logged_requests::summary;
 use crate::offline::steps::StepDisplay;
 
 /// A request that runs longer than this is reported, and the operator may skip it.
-pub(super) const SLOW_REQUEST: Duration = Duration::from_secs(5);
+const SLOW_REQUEST: Duration = Duration::from_secs(5);
 
 /// An error from reading or replaying a data directory.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +66,13 @@ pub(crate) enum ReplayError {
         .skip.index - 1
     )]
     MoveStep { skip: Skip },
+    #[error(
+        "--skip {skip} is refused, because it names a flush. Skipping it could silently change the \
+         results of later requests. To undo the flush, start the nodes and run `steadfast restore \
+         --to before-flush:{} --missing-only` (docs/guides/undo.md).",
+        .skip.index
+    )]
+    Flush { skip: Skip },
 }
 
 impl From<HistoryError> for ReplayError {
@@ -101,16 +107,6 @@ impl Skip {
 
 fn is_move_step(request: &Request<'_>) -> bool {
     matches!(Control::of(&request.body), Some(Control::Move(_)))
-}
-
-/// Observes some requests of a replay.
-pub(super) trait RequestObserver {
-    /// Returns the requests to observe. They run even if they are among the skips.
-    fn target(&self) -> Skip;
-    /// Called before each observed request, with the bytes that the node's limits leave for it.
-    fn started(&self, request: &Request<'_>, bytes_max: Option<u64>);
-    /// Called after each request, observed or not.
-    fn finished(&self);
 }
 
 impl FromStr for Skip {
@@ -173,19 +169,7 @@ pub(crate) fn replay(
     to: u64,
     skips: &BTreeSet<Skip>,
 ) -> Result<ReplayResult, ReplayError> {
-    replay_observed(log, to, skips, None)
-}
-
-/// Like [`replay`], but reports the requests that `observer` selects.
-pub(super) fn replay_observed(
-    log: &Salvage,
-    to: u64,
-    skips: &BTreeSet<Skip>,
-    observer: Option<&dyn RequestObserver>,
-) -> Result<ReplayResult, ReplayError> {
-    let first =
-        skips.first().copied().into_iter().chain(observer.map(RequestObserver::target)).min();
-    let latest_start = first.map_or(to, |skip| skip.index - 1);
+    let latest_start = skips.first().map_or(to, |skip| skip.index - 1);
     let is_usable =
         |range: &RangeInclusive<u64>| *range.start() <= latest_start && to <= *range.end();
     let bases = log.ranges().filter(is_usable).map(|range| *range.start());
@@ -204,30 +188,25 @@ pub(super) fn replay_observed(
             available: ranges.collect(),
         });
     };
-    with_watchdog(|current| run_with_skips(replay, to, skips, observer, current))
+    with_watchdog(|current| run_with_skips(replay, to, skips, current))
 }
 
 fn run_with_skips(
     mut replay: Replay<'_>,
     to: u64,
     skips: &BTreeSet<Skip>,
-    observer: Option<&dyn RequestObserver>,
     current: &CurrentRequest,
 ) -> Result<ReplayResult, ReplayError> {
     let mut sink = SkippingSink {
         current,
-        observer,
-        bytes_max: None,
         pending: Vec::new(),
         used: BTreeSet::new(),
         lines: Vec::new(),
-        refused: None,
+        refusal: None,
     };
     let (mut rejected_before_skip, mut digest_error) = (None, None);
     replay.expect_end(to);
     for index in replay.index() + 1..=to {
-        let state = replay.machine();
-        sink.bytes_max = state.total_bytes_max().map(|it| it.saturating_sub(state.stored_bytes()));
         current.index.store(index, Ordering::Relaxed);
         current.request.store(0, Ordering::Relaxed);
         sink.pending.clear();
@@ -241,8 +220,8 @@ fn run_with_skips(
             Err(HistoryError::Digest(error)) => digest_error = Some(error),
             applied => applied?,
         }
-        if let Some(skip) = sink.refused {
-            return Err(ReplayError::MoveStep { skip });
+        if let Some(refusal) = sink.refusal {
+            return Err(refusal);
         }
         if let Some(unused) = sink.pending.iter().find(|skip| !sink.used.contains(skip)) {
             return Err(ReplayError::UnusedSkip { skip: *unused });
@@ -294,45 +273,29 @@ fn with_watchdog<T>(work: impl FnOnce(&CurrentRequest) -> T) -> T {
 /// Counts the requests of an entry and skips the selected ones.
 struct SkippingSink<'a> {
     current: &'a CurrentRequest,
-    observer: Option<&'a dyn RequestObserver>,
-    /// The bytes that the node's limits leave for a request of the current entry.
-    bytes_max: Option<u64>,
     /// The skips that apply to the current entry.
     pending: Vec<Skip>,
     /// The skips that have matched a request.
     used: BTreeSet<Skip>,
     lines: Vec<String>,
-    /// A skip that has matched a step of a move.
-    refused: Option<Skip>,
+    /// Set if a skip has matched a request that must not be skipped.
+    refusal: Option<ReplayError>,
 }
 
 impl Sink for SkippingSink<'_> {
     fn should_skip(&mut self, request: &Request<'_>) -> bool {
         let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
         let index = self.current.index.load(Ordering::Relaxed);
-        let target = self.observer.map(RequestObserver::target);
-        let mut skips = self.pending.iter().copied().chain(target);
-        if is_move_step(request)
-            && let Some(skip) = skips.find(|skip| skip.matches(index, number, request))
-        {
-            self.refused = Some(skip);
-            return true;
-        }
-        if let Some(observer) =
-            self.observer.filter(|it| it.target().matches(index, number, request))
-        {
-            observer.started(request, self.bytes_max);
-            return false;
-        }
         let mut matching =
             self.pending.iter().filter(|skip| skip.matches(index, number, request)).peekable();
-        let Some(skip) = matching.peek() else { return false };
+        let Some(&&skip) = matching.peek() else { return false };
+        if is_move_step(request) {
+            self.refusal = Some(ReplayError::MoveStep { skip });
+        } else if has_flush_command(request) {
+            self.refusal = Some(ReplayError::Flush { skip });
+        }
         self.lines.push(format!("{}:{number} {}", skip.index, summary(request)));
         self.used.extend(matching);
         true
-    }
-
-    fn request_finished(&mut self, _state: &State) {
-        self.observer.inspect(|observer| observer.finished());
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitStatus;
 
 use steadfast_replication::storage::StoreError;
 use steadfast_server::history::HistoryError;
@@ -44,20 +43,6 @@ pub(super) enum RecoverError {
     AfterEnd { to: u64, end: u64 },
     #[error("--skip {skip} is after the last entry to recover, {to}.")]
     SkipAfterEnd { skip: Skip, to: u64 },
-    #[error(
-        "--skip {skip} is refused, because {request} replays normally. A skip can silently change \
-         the results of later requests, so it is only for a request that a node cannot get past. To \
-         undo a mistake, start the nodes and run `steadfast restore --to before-flush:{index} \
-         --missing-only` for a flush, or else `steadfast restore --to {before} --match PATTERN` \
-         (docs/guides/undo.md).",
-        index = .skip.index,
-        before = .skip.index - 1
-    )]
-    NeedlessSkip { skip: Skip, request: String },
-    #[error(
-        "the replay that tests --skip {skip} failed outside of that request ({status}). Check the node's log for another request to skip, or use --to."
-    )]
-    TrialFailed { skip: Skip, status: ExitStatus },
     #[error("the cluster had no state yet at entry {0}.")]
     NoState(u64),
     #[error(transparent)]

@@ -9,7 +9,6 @@ mod inputs;
 mod omitted;
 mod output;
 mod shard;
-mod trial;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -50,15 +49,12 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "INDEX")]
     pub(crate) to: Option<u64>,
     /// Skip request N of this log entry, or all of the entry's client requests if N is omitted.
-    /// Only for a request that a node cannot get past. May be repeated.
+    /// Use it only for a request that a node cannot get past. A flush is refused. May be repeated.
     #[arg(long = "skip", value_name = "INDEX[:N]")]
     pub(crate) skips: Vec<Skip>,
     /// Write the new directory even if it may lack acknowledged writes.
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// Only test whether this request can be applied. The tool runs itself with this flag.
-    #[arg(long, hide = true)]
-    try_request: Option<Skip>,
 }
 
 impl RecoverArgs {
@@ -71,9 +67,6 @@ impl RecoverArgs {
 
 /// Runs the tool. The report goes to standard output, and errors go to standard error.
 pub(crate) fn run(args: &RecoverArgs) -> ExitCode {
-    if let Some(target) = args.try_request {
-        return exit_code(trial::run(&args.dirs[0], &args.skips.iter().copied().collect(), target));
-    }
     let outcome = "Nothing was recovered, and the input was not changed.";
     let outputs = ShardOutputs::default();
     let interrupted_outputs = outputs.clone();
@@ -194,9 +187,6 @@ fn read_dirs(args: &RecoverArgs, inputs: &InputDirs<'_>) -> Result<RecoveredStat
         return Err(RecoverError::SkipAfterEnd { skip: *skip, to });
     }
     println!("Recovering from {}, up to entry {to}.", source.dir.display());
-    for skip in &skips {
-        println!("A node cannot get past {skip}: {}.", trial::check(args, source.dir, *skip)?);
-    }
 
     let mut risks = inputs.risks();
     let requests_cut_off = omitted::print(&source.log, to, inputs.highest_index())?;
