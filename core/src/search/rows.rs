@@ -102,9 +102,8 @@ impl<'r> RowReader<'r> {
 #[derive(Debug, Default)]
 pub(crate) struct ResultRows(Tree);
 
-/// The nodes of a tree add a fifth to its entries.
 const fn stored_bytes(row: &[u8]) -> usize {
-    size_of_entry(row.len()) * 6 / 5
+    Tree::estimated_bytes(size_of_entry(row.len()))
 }
 
 fn reply_bytes(row: &[u8]) -> usize {

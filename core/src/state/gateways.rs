@@ -124,13 +124,8 @@ impl Gateway {
 
     /// Encodes the drop reason, the reachability and the other flags as bits, for the digest.
     pub(crate) fn flags(&self) -> u8 {
-        let dropped = match self.dropped {
-            None => 0,
-            Some(DropReason::Expired) => 1,
-            Some(DropReason::TooLarge) => 0b100,
-        };
-        dropped
-            | u8::from(self.unreachable_since.is_some()) << 1
+        self.dropped.map_or(0, |reason| reason as u8)
+            | u8::from(self.unreachable_since.is_some()) << 2
             | u8::from(self.is_too_small) << 3
             | u8::from(self.is_deleting) << 4
             | u8::from(self.can_spill) << 5

@@ -14,6 +14,8 @@ use super::packed::{put_length, split_length};
 use crate::base::xxh3::{xxh3_64, xxh3_128};
 
 const HASH_BYTES: usize = 4;
+/// The size of the hash and the length that precede a short member.
+pub(super) const KEY_PREFIX_BYTES: usize = HASH_BYTES + 1;
 /// The length up to which a copy of a member needs no memory budget.
 const COPIED_BYTES_MAX: usize = 256 << 10;
 

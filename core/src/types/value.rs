@@ -10,6 +10,7 @@ use core::num::NonZeroU8;
 
 use super::collection::{Collection, Encoding, Layout};
 use super::json::Json;
+use super::sorted::KEY_PREFIX_BYTES;
 use super::{
     FreeQueue, Hash, HashRef, HashRepr, IntSet, IntSetRef, List, Packed, Set, SetRef, SortedTree,
     Stream, Tree, TtlHash, Zset, ZsetRef,
@@ -33,8 +34,6 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 32;
 /// Estimated bytes per tree entry for its length prefix and its share of the nodes.
 const ENTRY_OVERHEAD_BYTES: usize = 4;
-/// Estimated bytes for the hash and the length that precede an entry in an index.
-const KEY_PREFIX_BYTES: usize = 5;
 /// Estimated bytes for the handle and allocation of a value that is not stored inline.
 const EXTERNAL_OVERHEAD_BYTES: usize = 48;
 /// Estimated bytes for the roots and counters of a tree-based collection.

@@ -91,7 +91,7 @@ pub use dir::meta::read_meta;
 pub use dir::origin::{Origin, origin};
 pub use error::{StoreError, salvage_command};
 pub use format::meta::{FenceReason, NodeMeta, RejoinState};
-pub use format::names::ArchiveFile;
+pub use format::names::{ArchiveFile, snapshot_of};
 pub use history::archive::{Archive, ArchiveError, ArchiveReport, archive_snapshot};
 pub use history::files::remove_history;
 pub use history::reader::{HistoryReader, HistorySnapshot};

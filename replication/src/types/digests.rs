@@ -1,5 +1,6 @@
 //! Compares a replay of the log with the digests that the node recorded when it first applied it.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -89,11 +90,12 @@ impl LogDigests {
         flushed: u128,
         state: impl Fn() -> u128,
     ) -> Result<bool, DigestError> {
-        if self.snapshot.get(&index).is_some_and(|digest| *digest != state()) {
+        let state = LazyCell::new(state);
+        if self.snapshot.get(&index).is_some_and(|digest| *digest != *state) {
             return Err(DigestError::Mismatch(index));
         }
         let flush = self.flush.get(&index).map(|recorded| (recorded, flushed));
-        let state = self.state.get(&index).map(|recorded| (recorded, state()));
+        let state = self.state.get(&index).map(|recorded| (recorded, *state));
         for (recorded, digest) in flush.into_iter().chain(state) {
             if recorded.version != DIGEST_VERSION {
                 return Err(DigestError::OtherVersion(index));

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use steadfast_replication::storage::snapshot_of;
+
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::plan::PlanHeader;
@@ -26,8 +28,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 96;
 /// Returns the size of the log between a node's last two snapshots. The node keeps these entries in
 /// case the last snapshot is damaged. If a snapshot has failed in between, no setting limits them.
 pub fn bytes_between_snapshots(files: &[(String, u64)], log: &BTreeMap<u64, LogRecord>) -> u64 {
-    let index = |name: &str| u64::from_str_radix(name.strip_prefix("snapshot-")?, 16).ok();
-    let mut indexes: Vec<u64> = files.iter().filter_map(|(name, _)| index(name)).collect();
+    let mut indexes: Vec<u64> = files.iter().filter_map(|(name, _)| snapshot_of(name)).collect();
     indexes.sort_unstable();
     let Some(last) = indexes.pop() else { return 0 };
     let entries = log.range(indexes.pop().unwrap_or(0)..=last);
@@ -85,8 +86,8 @@ mod tests {
             ..LogRecord::default()
         };
         let log = (1..100).map(|index| (index, record.clone())).collect();
-        let files = ["snapshot-20.own.part", "snapshot-a", "snapshot-2", "snapshot-6"];
-        let files = files.map(|name| (name.to_owned(), 1));
+        let files = [(32, ".own.part"), (10, ""), (2, ""), (6, "")];
+        let files = files.map(|(index, suffix)| (format!("snapshot-{index:016x}{suffix}"), 1));
         let bytes = [1, 2, 4].map(|count| bytes_between_snapshots(&files[..count], &log));
         assert_eq!(bytes, [0, 1000, 500]);
     }

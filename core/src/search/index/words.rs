@@ -76,11 +76,10 @@ fn split_entry(entry: &[u8]) -> (Cow<'_, [u8]>, WordId) {
 }
 
 impl Word<'_> {
-    /// Returns the estimated memory of the word without its postings, in bytes. The nodes of a tree
-    /// add a fifth to its entries.
+    /// Returns the estimated memory of the word without its postings, in bytes.
     pub(super) fn used_bytes(&self) -> usize {
         let stem = if self.stem.is_empty() { 0 } else { STEM_BYTES + self.stem.len() };
-        (WORD_BYTES + 2 * self.text.len() + self.own_stem().len() + stem) * 6 / 5
+        Tree::estimated_bytes(WORD_BYTES + 2 * self.text.len() + self.own_stem().len() + stem)
     }
 
     fn entries(&self, id: WordId) -> Vec<Vec<u8>> {

@@ -238,6 +238,11 @@ fn child_for_key(children: &[Child], key: &[u8], prefix: u64) -> (usize, usize) 
 }
 
 impl Tree {
+    /// Returns the estimated memory of entries of this size, to which the nodes add a fifth.
+    pub(crate) const fn estimated_bytes(entry_bytes: usize) -> usize {
+        entry_bytes * 6 / 5
+    }
+
     /// Estimates the size of a leaf, within a factor of two.
     #[inline]
     pub(crate) fn typical_leaf_bytes(&self) -> usize {

@@ -30,7 +30,7 @@ pub(crate) fn snapshot_name(index: u64) -> String {
 }
 
 /// Parses the index from a snapshot's file name.
-pub(crate) fn snapshot_of(name: &str) -> Option<u64> {
+pub fn snapshot_of(name: &str) -> Option<u64> {
     let index = u64::from_str_radix(name.strip_prefix("snapshot-")?, 16).ok()?;
     (snapshot_name(index) == name).then_some(index)
 }
