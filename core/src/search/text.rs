@@ -59,10 +59,12 @@ impl StopWords {
         let words = core::iter::from_fn(move || {
             end += text[end..].iter().position(|byte| !is_separator(*byte))?;
             let start = end;
-            end += word_length(&text[start..]);
+            let is_plain = |byte: &&u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+            end += text[start..].iter().take_while(is_plain).count();
+            let rest = word_length(&text[end..]);
+            end += rest;
             let word = &text[start..end];
-            let is_plain = word.iter().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
-            Some((start..end, shorten(if is_plain { word.into() } else { normalize(word) })))
+            Some((start..end, shorten(if rest == 0 { word.into() } else { normalize(word) })))
         });
         words.filter(|(_, word)| !self.contains(word))
     }

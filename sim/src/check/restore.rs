@@ -32,10 +32,11 @@ pub fn check_backup(
     compare("backup", &expected, &all(restored).collect())
 }
 
-/// Checks the state after an undo, given the states before the flush and before the undo.
-/// `left_out` is the number of keys that the undo has reported as not fitting.
+/// Checks the state after an undo, given the states before the flush, after its entry, and before
+/// the undo. `left_out` is the number of keys that the undo has reported as not fitting.
 pub fn check_undo(
     before_flush: &StateMachine,
+    after_flush: &StateMachine,
     before_undo: &StateMachine,
     after_undo: &StateMachine,
     left_out: u64,
@@ -51,7 +52,7 @@ pub fn check_undo(
     let missing: Vec<_> = missing.map(|key| readable(key)).collect();
     // The entry with the flush can begin with evictions, which `before_flush` does not include.
     let evicted_at_flush =
-        before_undo.statistics().evicted_keys - before_flush.statistics().evicted_keys;
+        after_flush.statistics().evicted_keys - before_flush.statistics().evicted_keys;
     if missing.len() as u64 > left_out + evicted + evicted_at_flush {
         let names = missing.join(", ");
         let text = format!("the undo has reported {left_out} keys, but these are missing: {names}");

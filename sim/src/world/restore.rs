@@ -153,10 +153,15 @@ impl Operator {
             (past.machine.last_stamp().wall_ms(), self.clock.wall_ms()),
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-        let undone_flush = Some(past.position.index + 1);
+        let flush = past.position.index + 1;
+        let after_flush = replay(&self.recorder.observations[0].borrow().log, |_, machine| {
+            machine.applied_index() >= flush
+        });
+        let undone_flush = Some(flush);
         let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
         let left_out = load(&past.machine, Box::new(selection), options).await?;
-        Ok(restore::check_undo(&before_flush, &before_undo, &self.state().await, left_out))
+        let after_undo = self.state().await;
+        Ok(restore::check_undo(&before_flush, &after_flush, &before_undo, &after_undo, left_out))
     }
 
     /// Returns the state of the node after a pause.

@@ -45,7 +45,7 @@ fn insert_values(
     let values: Vec<_> = texts.iter().map(|it| Node::parse(it, meter)).collect::<Result<_>>()?;
     let bytes = values.iter().map(Node::used_bytes).sum();
     let lengths = edit_matches(tx, target, (event, ARRAY), &|node, meter| {
-        let Node::Array(elements) = node else { return Ok(None) };
+        let Node::Array(elements) = node else { unreachable!("the type was checked") };
         let position = index.map_or(elements.len() as i64, |index| from_start(index, elements));
         let position = usize::try_from(position).ok().filter(|it| *it <= elements.len());
         let position = position.ok_or(OUT_OF_BOUNDS)?;
@@ -81,9 +81,9 @@ pub(super) fn pop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>
     let index = optional_int(&mut args, -1)?;
     args.end()?;
     let popped = edit_matches(tx, target, ("json.arrpop", ARRAY), &|node, meter| {
-        let Node::Array(elements) = node else { return Ok(None) };
+        let Node::Array(elements) = node else { unreachable!("the type was checked") };
         if elements.is_empty() {
-            return Ok(Some(Edited { result: Reply::Nil, has_changed: false }));
+            return Ok(Edited { result: Reply::Nil, has_changed: false });
         }
         let position = from_start(index, elements).clamp(0, elements.len() as i64 - 1);
         Edited::changed(Reply::bulk_owned(elements.remove(position as usize).print(meter)?))
@@ -94,7 +94,7 @@ pub(super) fn pop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>
 pub(super) fn trim(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (target, start, stop) = ((args.bytes()?, args.bytes()?), args.int()?, args.int()?);
     let lengths = edit_matches(tx, target, ("json.arrtrim", ARRAY), &|node, _| {
-        let Node::Array(elements) = node else { return Ok(None) };
+        let Node::Array(elements) = node else { unreachable!("the type was checked") };
         let (start, stop) = (from_start(start, elements).max(0), from_start(stop, elements).max(0));
         elements.truncate(stop as usize + 1);
         elements.drain(..elements.len().min(start as usize));

@@ -49,7 +49,7 @@ impl Operation {
             return Err(NOT_A_NUMBER);
         };
         let results = edit_matches(tx, target, (self.event, NUMBER), &|node, _| {
-            let Node::Number(number) = node else { return Ok(None) };
+            let Node::Number(number) = node else { unreachable!("the type was checked") };
             *number = self.apply(number, &operand)?;
             Edited::changed(number.clone())
         })?;
@@ -87,7 +87,7 @@ pub(super) fn append(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'stat
         return Err(NOT_A_STRING);
     };
     let lengths = edit_matches(tx, target, ("json.strappend", STRING), &|node, meter| {
-        let Node::String(text) = node else { return Ok(None) };
+        let Node::String(text) = node else { unreachable!("the type was checked") };
         meter.allocate(suffix.len())?;
         text.push_str(&suffix);
         Edited::changed(text.len() as i64)
@@ -98,7 +98,7 @@ pub(super) fn append(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'stat
 pub(super) fn toggle(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let target = (args.bytes()?, args.bytes()?);
     let values = edit_matches(tx, target, ("json.toggle", BOOLEAN), &|node, _| {
-        let Node::Bool(value) = node else { return Ok(None) };
+        let Node::Bool(value) = node else { unreachable!("the type was checked") };
         *value = !*value;
         Edited::changed(*value)
     })?;

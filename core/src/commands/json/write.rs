@@ -38,13 +38,13 @@ pub(super) struct Edited<T> {
 }
 
 impl<T> Edited<T> {
-    pub(super) const fn changed(result: T) -> Result<Option<Self>> {
-        Ok(Some(Self { result, has_changed: true }))
+    pub(super) const fn changed(result: T) -> Result<Self> {
+        Ok(Self { result, has_changed: true })
     }
 }
 
-/// Changes one match, or returns `None` if the node has the wrong type.
-pub(super) type Edit<'e, T> = &'e dyn Fn(&mut Node, &Meter<'_>) -> Result<Option<Edited<T>>>;
+/// Changes one match, which has the [`Expected`] type.
+pub(super) type Edit<'e, T> = &'e dyn Fn(&mut Node, &Meter<'_>) -> Result<Edited<T>>;
 
 /// The results of a write, in the order of the matches.
 pub(super) struct Results<T> {
@@ -86,8 +86,8 @@ pub(super) fn edit_matches<T>(
         let node = root.at_mut(&location);
         meter.spend(VISIT * (1 + location.len()) + WORK_PER_ELEMENT * node.len())?;
         let edited = edit(node, meter)?;
-        has_changed |= edited.as_ref().is_some_and(|it| it.has_changed);
-        each[number] = edited.map(|it| it.result);
+        has_changed |= edited.has_changed;
+        each[number] = Some(edited.result);
     }
     if path.is_legacy() && each.iter().all(Option::is_none) {
         return Err(no_match(path_text, expected));
