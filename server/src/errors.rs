@@ -243,10 +243,10 @@ pub(crate) const NO_MEMORY_FOR_REPLY: ReplyError = ReplyError::from_static(
      less data at a time, or give the node more memory",
 );
 
-/// EXEC after a WATCH was rejected.
-pub(crate) const EXEC_AFTER_FAILED_WATCH: ReplyError = ReplyError::from_static(
-    "EXECABORT Transaction discarded because a preceding WATCH failed; nothing was applied. Try \
-     again, starting with WATCH",
+/// The watched keys exceed the maximum request size.
+pub(crate) const WATCH_TOO_LARGE: ReplyError = ReplyError::from_static(
+    "ERR the watched keys are larger than --max-request; nothing was applied, and the connection is \
+     closed. Watch fewer keys",
 );
 
 /// The recorded reply of a ONCE transaction is shorter than the repeated transaction.
@@ -299,7 +299,7 @@ mod tests {
         let definite = [
             ("TRYAGAIN ", DISK_FULL),
             ("TRYAGAIN ", NO_DISK_SPACE),
-            ("EXECABORT ", EXEC_AFTER_FAILED_WATCH),
+            ("ERR ", WATCH_TOO_LARGE),
             ("ERR ", TRANSACTION_TOO_LARGE),
             ("OOM ", NO_MEMORY_FOR_REQUEST),
         ];

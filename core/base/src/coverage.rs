@@ -185,7 +185,7 @@ marks! {
     ExpiredAtDeadline Common "expired-at-deadline" "A key expired at the exact millisecond of its deadline.";
     ExecAborted Common "exec-aborted" "EXEC was aborted because a watched key had changed.";
     NoScript Common "no-script" "EVALSHA named a script that is not in the cache.";
-    WatchRejected Designed "watch-rejected" "EXEC was rejected because an earlier WATCH had been rejected.";
+    WatchRejected Designed "watch-rejected" "A connection was closed because its WATCH was rejected.";
     OnceRepeated Designed "once-repeated" "A repeated ONCE request got its recorded reply.";
     OnceTakenOver Designed "once-taken-over" "A repeated ONCE request took over the waiter of an earlier attempt.";
     OnceCancelled Designed "once-cancelled" "ONCE without a command cancelled a request that had not run.";

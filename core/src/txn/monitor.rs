@@ -4,6 +4,7 @@
 use super::Handler;
 use crate::base::error::Result;
 use crate::base::reply::Reply;
+use crate::entry::WatchedKey;
 use crate::script::ScriptEngine;
 use crate::spec::{CommandSpec, Flags, Keys, Table};
 use crate::state::State;
@@ -55,6 +56,14 @@ impl<'a> RunningScript<'a> {
     /// `EVAL` or `SCRIPT LOAD`.
     pub fn is_function(&self) -> bool {
         self.unfenced().is_some_and(|(spec, _)| spec.flags.contains(Flags::RUNS_LIBRARY))
+    }
+
+    /// Serves WATCH: returns a precondition that fails if the running request or a later one changes
+    /// the key.
+    pub fn watch(&self, db: usize, key: &[u8]) -> WatchedKey {
+        let present = self.state.keyspace.live(db, key, self.state.stamp.time.0).is_some();
+        let revision = self.state.committed_revision();
+        WatchedKey { db: db as u16, present, revision, key: key.to_vec() }
     }
 
     /// The reply to `FUNCTION STATS`, for a function that has run for `duration_ms`.

@@ -351,9 +351,7 @@ impl ReplyTo {
     /// caller must then run or reject that read.
     pub(crate) fn fill(&self, reply: &Reply<'_>) -> bool {
         let mut replies = self.client.replies.borrow_mut();
-        if replies.fill(self.ticket, reply) {
-            self.client.session.borrow_mut().transaction.fail_watch();
-        }
+        replies.fill(self.ticket, reply);
         replies.wake();
         replies.has_read_at_head()
     }

@@ -29,7 +29,6 @@ pub(crate) struct Transaction {
     /// Maps `(database, key)` to `(existed, revision)` at the time of the WATCH.
     watched: BTreeMap<(u16, Vec<u8>), (bool, u64)>,
     watched_bytes: usize,
-    has_watch_failed: bool,
 }
 
 /// What a transaction records about a command besides its arguments.
@@ -157,9 +156,14 @@ impl Transaction {
         }
     }
 
-    /// Records that a WATCH has failed, so that the next EXEC is rejected.
-    pub(crate) const fn fail_watch(&mut self) {
-        self.has_watch_failed = true;
+    /// Checks that the keys of a WATCH command would keep the EXEC request within `bytes_max`.
+    pub(crate) fn check_watch(&self, argv: &[&[u8]], bytes_max: usize) -> Result<(), ReplyError> {
+        let key_bytes: usize = argv.iter().map(|key| key.len()).sum();
+        if self.watched_bytes + key_bytes > bytes_max {
+            Err(errors::WATCH_TOO_LARGE)
+        } else {
+            Ok(())
+        }
     }
 
     /// Implements UNWATCH.
@@ -230,15 +234,12 @@ impl Transaction {
     /// Ends the transaction for EXEC.
     ///
     /// # Errors
-    /// Returns the reply to EXEC if there was no MULTI, or if a WATCH or a queued command failed.
+    /// Returns the reply to EXEC if there was no MULTI, or if a queued command failed.
     pub(crate) fn take(&mut self) -> Result<Exec, ReplyError> {
         let queue = self.queue.take().ok_or(errors::EXEC_WITHOUT_MULTI)?;
-        let Self { watched, has_watch_failed, .. } = std::mem::take(self);
+        let Self { watched, .. } = std::mem::take(self);
         if queue.has_failed {
             return Err(errors::EXEC_ABORTED);
-        }
-        if has_watch_failed {
-            return Err(errors::EXEC_AFTER_FAILED_WATCH);
         }
         let watched = watched
             .into_iter()
@@ -256,8 +257,6 @@ mod tests {
     fn rewatched_key_keeps_first_revision() {
         let key = |db, revision| WatchedKey { db, present: true, revision, key: b"k".to_vec() };
         let mut transaction = Transaction::default();
-        transaction.fail_watch();
-        transaction.unwatch();
         transaction.watch(vec![key(0, 1), key(1, 2)]);
         transaction.watch(vec![key(0, 3), key(1, 4)]);
         assert_eq!(transaction.watched_bytes(), 2 * (1 + ARG_OVERHEAD_BYTES));

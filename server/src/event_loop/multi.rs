@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use steadfast_core::acl::{AclContext, AclRequest, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry;
@@ -95,24 +94,23 @@ impl EventLoop {
         if call.in_multi {
             return send_reply(client, call, &Reply::Error(errors::WATCH_IN_MULTI));
         }
-        let key_bytes: usize = argv.iter().map(|key| key.len()).sum();
-        let mut session = client.session.borrow_mut();
-        let error = if session.transaction.watched_bytes() + key_bytes > self.config().max_request {
-            errors::TRANSACTION_TOO_LARGE
-        } else if client.account.set_session(session.memory_bytes(argv)) {
-            drop(session);
-            self.enqueue_read(client, call.settings, ReadRoute::Watch, argv);
-            // A following EXEC needs the precondition, so later commands wait until it is recorded.
-            let mut replies = client.replies.borrow_mut();
-            if !replies.is_empty() && !is_injected(Canary::WatchNotAwaited) {
-                replies.stall();
-            }
-            return;
-        } else {
-            errors::NO_MEMORY_FOR_REQUEST
-        };
-        session.transaction.fail_watch();
-        send_reply(client, call, &Reply::Error(error));
+        let session = client.session.borrow();
+        let checked =
+            session.transaction.check_watch(argv, self.config().max_request).and_then(|()| {
+                let fits = client.account.set_session(session.memory_bytes(argv));
+                fits.then_some(()).ok_or(errors::NO_MEMORY_FOR_REQUEST)
+            });
+        drop(session);
+        if let Err(error) = checked {
+            client.replies.borrow_mut().close_if_watch_is_lost(&error);
+            return send_reply(client, call, &Reply::Error(error));
+        }
+        self.enqueue_read(client, call.settings, ReadRoute::Watch, argv);
+        // A following EXEC needs the precondition, so later commands wait until it is recorded.
+        let mut replies = client.replies.borrow_mut();
+        if !replies.is_empty() && !is_injected(Canary::WatchNotAwaited) {
+            replies.stall();
+        }
     }
 
     /// Handles EXEC by proposing one request with the watched revisions as preconditions.
@@ -121,9 +119,6 @@ impl EventLoop {
         client.session.borrow_mut().record_exec_name(request.argv);
         let taken = client.session.borrow_mut().transaction.take();
         let taken = taken.map_err(|error| {
-            if error == errors::EXEC_AFTER_FAILED_WATCH {
-                coverage::reached(Mark::WatchRejected);
-            }
             // A queued command may have lost its permission since an earlier attempt was applied.
             let once = request.once.filter(|_| error.code() == Some(Code::ExecAbort));
             once.and_then(|id| self.machine().erased_once_reply(call.user.as_deref(), *id))

@@ -1,6 +1,6 @@
 //! Rejects a command that has not run, and keeps the rest of its transaction from running without it.
 
-use steadfast_core::base::error::{Code, ReplyError};
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 
 use crate::client::Client;
@@ -21,11 +21,7 @@ pub(super) fn fail_transaction(
         Some(LocalHandler::Multi) if !is_served => {
             client.replies.borrow_mut().close_after_replies()
         }
-        Some(LocalHandler::Watch)
-            if matches!(error.code(), Some(Code::TryAgain | Code::Busy | Code::OutOfMemory)) =>
-        {
-            session.transaction.fail_watch();
-        }
+        Some(LocalHandler::Watch) => client.replies.borrow_mut().close_if_watch_is_lost(&error),
         _ => {}
     }
     let error = if let Some(LocalHandler::Exec) = handler {

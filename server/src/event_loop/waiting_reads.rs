@@ -133,7 +133,8 @@ impl EventLoop {
             Err(error) => {
                 let name = ResolvedCommand::of(waiting.route).name();
                 self.front.stats.activity.record_rejection(Some(name), &error);
-                return client.replies.borrow_mut().answer_read(&Reply::Error(error));
+                ReplyTo::new(client, ticket).fill(&Reply::Error(error));
+                return true;
             }
         }
         let (settings, began) = (waiting.settings, self.front.env.now());

@@ -55,13 +55,13 @@ impl Replica {
         // a possibly corrupt state must not overwrite the RDB file
         self.snapshots.cancel_file_copy();
         for client in front.clients.iter() {
-            if client.is_replicated_subscriber() || client.session.borrow().tracking.is_some() {
+            // Messages, cached values and a transaction would be based on a state that may be wrong.
+            let session = client.session.borrow();
+            if client.is_replicated_subscriber()
+                || session.tracking.is_some()
+                || session.transaction.watched_count() > 0
+            {
                 client.replies.borrow_mut().mute_and_close();
-            }
-            // The transaction would be based on values that may be wrong.
-            let mut session = client.session.borrow_mut();
-            if session.transaction.watched_count() > 0 {
-                session.transaction.fail_watch();
             }
             if client.is_dumping() {
                 client.disconnect();

@@ -87,6 +87,12 @@ impl State {
         self.pending.undo.len()
     }
 
+    /// Returns the revision before the running request. Every change that the request has made or will
+    /// make gets a higher one, even if the request is rolled back and its revisions are used again.
+    pub(crate) const fn committed_revision(&self) -> u64 {
+        self.pending.committed_revision
+    }
+
     /// Reverts all changes made since `mark`.
     pub(crate) fn roll_back(&mut self, mark: usize) {
         let work = self.work().mark();

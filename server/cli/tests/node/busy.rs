@@ -114,7 +114,7 @@ fn a_read_only_function_is_shown_and_killed() {
     assert_killed(&mut runner);
 }
 
-/// A transaction is aborted if one of its commands or its `WATCH` was rejected with `BUSY`.
+/// A transaction is aborted if one of its commands was rejected with `BUSY`.
 #[test]
 fn busy_aborts_transactions() {
     let dir = TempDir::new();
@@ -128,13 +128,49 @@ fn busy_aborts_transactions() {
     let (mut runner, mut other) = start_endless_script(&node, &["EVAL_RO", ENDLESS, "0"]);
     check(&mut queuer, &[("INCR n", BUSY)]);
     check(&mut executor, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);
-    check(&mut watcher, &[("WATCH n", BUSY), ("MULTI", "OK")]);
+    check(&mut watcher, &[("WATCH n", "OK"), ("MULTI", "OK")]);
     check(&mut other, &[("MULTI", "OK"), ("DISCARD", "OK"), ("MULTI", "OK"), ("RESET", "RESET")]);
     check(&mut other, &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
     check(&mut queuer, &[("EXEC", "-EXECABORT ")]);
     check(&mut executor, &[("EXEC", "-ERR EXEC without MULTI")]);
-    check(&mut watcher, &[("INCR n", "QUEUED"), ("EXEC", "-EXECABORT "), ("EXISTS n", "0")]);
+    check(&mut watcher, &[("INCR n", "QUEUED"), ("EXEC", "[1]")]);
+}
+
+/// A `WATCH` during a script sees the script's changes, and those of the next request if the script is
+/// rolled back.
+#[test]
+fn watch_during_a_logged_script_guards_its_transaction() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &FLAGS);
+    let (mut runner, mut other) = (node.client(), connect(&node));
+    let mut watchers = ["changed", "untouched"].map(|key| (key, node.client()));
+    check(&mut runner, &[("MSET changed 1 untouched 1", "OK")]);
+    let script = "redis.call('SET', 'a', 1) while true do end";
+    runner.send(&["EVAL", script, "0"]).expect("send request");
+    wait_for_reply(&mut other, "PING", BUSY);
+    for (key, watcher) in &mut watchers {
+        check(watcher, &[(&format!("WATCH {key}"), "OK")]);
+    }
+    assert!(next_reply(&mut runner).starts_with(STOPPED));
+    check(&mut other, &[("SET changed 2", "OK")]);
+    for ((_, watcher), reply) in watchers.iter_mut().zip(["nil", "[1]"]) {
+        check(watcher, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
+        assert_eq!(query(watcher, "EXEC"), reply);
+    }
+}
+
+/// A pool may pass the connection on, so a rejected `WATCH` must leave nothing behind in it. The
+/// transaction that follows in the same pipeline must not run either.
+#[test]
+fn rejected_watch_closes_its_connection() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--max-request", "1mb"]);
+    let (mut client, key) = (node.client(), "k".repeat(30_000));
+    let reply =
+        (0..100).map(|n| query(&mut client, &format!("WATCH {key}{n}"))).find(|it| it != "OK");
+    assert!(reply.is_some_and(|it| it.starts_with("-ERR the watched keys are larger")));
+    client.assert_closed();
 }
 
 /// Only an authenticated client with the required permission can kill a script or stop the node. A

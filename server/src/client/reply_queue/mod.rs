@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 
@@ -161,6 +161,19 @@ impl ReplyQueue {
     /// Closes the connection once all outstanding replies are sent.
     pub(crate) fn close_after_replies(&mut self) {
         self.state.insert(QueueFlags::CLOSING);
+    }
+
+    /// Closes the connection after its replies if a WATCH was rejected with an error that Redis would not
+    /// return. The client may have sent its transaction already, which must not run without the WATCH.
+    pub(crate) fn close_if_watch_is_lost(&mut self, error: &ReplyError) {
+        let is_temporary = matches!(
+            error.code(),
+            Some(Code::TryAgain | Code::Busy | Code::Loading | Code::OutOfMemory)
+        );
+        if is_temporary || *error == errors::WATCH_TOO_LARGE {
+            coverage::reached(Mark::WatchRejected);
+            self.close_after_replies();
+        }
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -386,23 +399,27 @@ impl ReplyQueue {
     }
 
     /// Fills the slot with this ticket, unless it is already filled, and moves ready replies to the
-    /// output. Returns true if a WATCH failed, in which case the next EXEC must be rejected.
-    pub(crate) fn fill(&mut self, ticket: u64, reply: &Reply<'_>) -> bool {
+    /// output.
+    pub(crate) fn fill(&mut self, ticket: u64, reply: &Reply<'_>) {
         let offset = ticket.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         let Some((at, slot)) = offset.and_then(|offset| Some((offset, self.slots.get(offset)?)))
         else {
-            return false;
+            return;
         };
-        let (protocol, watch) = match slot {
-            ReplySlot::Ready(_) => return false,
+        let protocol = match slot {
+            ReplySlot::Ready(_) => return,
             ReplySlot::Pending { protocol, .. } => {
                 self.pending -= 1;
-                (*protocol, false)
+                *protocol
             }
             ReplySlot::Read(read) => {
                 self.reads -= 1;
                 self.read_bytes -= read.memory_bytes();
-                (read.settings.protocol, matches!(read.route, ReadRoute::Watch))
+                let protocol = read.settings.protocol;
+                if let (ReadRoute::Watch, Reply::Error(error)) = (read.route, reply) {
+                    self.close_if_watch_is_lost(error);
+                }
+                protocol
             }
         };
         self.state.remove(QueueFlags::EXECUTING);
@@ -424,7 +441,6 @@ impl ReplyQueue {
         if self.unsent() + self.held_bytes > UNSENT_BYTES_MAX {
             self.state.insert(QueueFlags::ABANDONED);
         }
-        watch && matches!(reply, Reply::Error(_))
     }
 
     /// Used only by an injected bug. Replies to the last request before it is applied.

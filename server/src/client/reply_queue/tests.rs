@@ -37,12 +37,17 @@ fn pending_slot() -> ReplySlot {
 }
 
 #[test]
-fn fill_reports_failed_watch() {
-    let mut queue = ReplyQueue::default();
-    let watch = queue.reserve(waiting(ReadRoute::Watch, b"WATCH"));
-    let other = queue.reserve(read(b"GET"));
-    let error = Reply::Error(errors::LOADING);
-    assert!(queue.fill(watch, &error) && !queue.fill(other, &error));
+fn only_a_lost_watch_closes_its_connection() {
+    for (slot, error, closes) in [
+        (waiting(ReadRoute::Watch, b"WATCH"), errors::LOADING, true),
+        (waiting(ReadRoute::Watch, b"WATCH"), ReplyError::new("MOVED 1 host:1"), false),
+        (read(b"GET"), errors::LOADING, false),
+    ] {
+        let mut queue = ReplyQueue::default();
+        let ticket = queue.reserve(slot);
+        queue.fill(ticket, &Reply::Error(error));
+        assert_eq!(queue.is_closing(), closes);
+    }
 }
 
 const NO_LIMIT: OutputLimit =
@@ -61,7 +66,7 @@ fn messages_are_ordered_by_publish_time() {
     let write = queue.reserve(pending_slot());
     queue.reply(Protocol::Resp2, &Reply::Ok);
     push_message(&mut queue, "a", NO_LIMIT, 0);
-    assert!(!queue.fill(write, &Reply::Int(1)));
+    queue.fill(write, &Reply::Int(1));
     assert_eq!(queue.output, b"*1\r\n$1\r\na\r\n:1\r\n+OK\r\n");
     queue.output.clear();
     let plan = Some(Box::new(ExecPlan::default()));

@@ -14,7 +14,7 @@ use steadfast_replication::api::Status;
 
 use super::{BusyStats, NodeParts};
 use crate::client::session::{Endpoints, Session};
-use crate::client::{Client, ReplyTo};
+use crate::client::{Client, ReadRoute, ReplyTo};
 use crate::commands::{Closing, LocalHandler, ResolvedCommand, find, known_name};
 use crate::config::Config;
 use crate::errors;
@@ -88,14 +88,28 @@ impl<'a> Responder<'a> {
         self.node.lifecycle.is_serving() && self.access.is_unauthenticated(session)
     }
 
-    /// Rejects the reads at the head of a client's reply queue, because they need the state
-    /// machine.
-    pub(crate) fn reject_waiting_reads(&mut self, client: &Rc<Client>) {
+    /// Answers the reads at the head of a client's reply queue. All but WATCH need the state machine,
+    /// and are rejected.
+    pub(crate) fn answer_waiting_reads(&mut self, client: &Rc<Client>) {
         loop {
-            let Some(ticket) = client.replies.borrow().head_read_ticket() else { return };
-            let error = self.busy();
-            self.count_error(None, &error);
-            ReplyTo::new(client, ticket).fill(&Reply::Error(error));
+            let replies = client.replies.borrow();
+            let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read().cloned())
+            else {
+                return;
+            };
+            drop(replies);
+            let reply = if let ReadRoute::Watch = read.route {
+                self.watch(
+                    &mut client.session.borrow_mut(),
+                    read.settings.db,
+                    &read.command.first(),
+                )
+            } else {
+                let error = self.busy();
+                self.count_error(None, &error);
+                Reply::Error(error)
+            };
+            ReplyTo::new(client, ticket).fill(&reply);
         }
     }
 
@@ -184,6 +198,10 @@ impl<'a> Responder<'a> {
             Some(LocalHandler::Discard) => Ok(session.transaction.discard()),
             _ if session.transaction.is_open() => return Err(self.busy()),
             Some(LocalHandler::Session(run)) => run(session, self.access, argv),
+            Some(LocalHandler::Watch) => {
+                session.transaction.check_watch(argv, self.config().max_request)?;
+                Ok(self.watch(session, session.db, argv))
+            }
             Some(LocalHandler::Shutdown(_)) if is_nosave(argv) => {
                 self.node.env.process().request_stop();
                 return Ok((Reply::Ok, Some(Closing::WithoutReply)));
@@ -197,6 +215,13 @@ impl<'a> Responder<'a> {
             _ => return Err(self.busy()),
         };
         Ok((reply.unwrap_or_else(Reply::Error), None))
+    }
+
+    /// Runs WATCH without waiting for a read index. A precondition from an older state is safe, because
+    /// it can only make EXEC fail more often.
+    fn watch(&self, session: &mut Session, db: usize, argv: &[&[u8]]) -> Reply<'a> {
+        session.transaction.watch(argv[1..].iter().map(|key| self.script.watch(db, key)).collect());
+        Reply::Ok
     }
 
     fn kill(&mut self, is_function_kill: bool) -> Result<Reply<'a>> {

@@ -160,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if responder.has_killed() || !responder.may_serve(&self.client) {
             return false;
         }
-        responder.reject_waiting_reads(&self.client);
+        responder.answer_waiting_reads(&self.client);
         let served = self.answer_input(net, responder, spare).and_then(|()| self.write_now(net));
         self.check_allowance();
         let mut replies = self.client.replies.borrow_mut();

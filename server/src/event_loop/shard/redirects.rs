@@ -145,9 +145,6 @@ impl Redirects {
             self.waiting_client(client);
             return Ok(false);
         }
-        if is_frozen && matches!(read.route, ReadRoute::Watch) {
-            client.session.borrow_mut().transaction.fail_watch(); // the slot may stay here
-        }
         Err(match rejection {
             Rejection::Error(error) => error,
             Rejection::NotServed(slot) => redirect(node, client.id, slot),
