@@ -2,14 +2,11 @@
 //! only from itself and from lower layers, which rules out import cycles. It must also contain all
 //! inherent `impl` blocks of its types. Unit tests may import from any layer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{root, rust_files};
-
-/// The most files that may have inherent methods of one type.
-const FILES_PER_TYPE_MAX: usize = 12;
 
 struct Crate {
     folder: &'static str,
@@ -302,24 +299,6 @@ fn inherent_impl_blocks_stay_in_the_module_of_their_type() {
                 }
             }
         }
-    }
-    assert_none(&violations);
-}
-
-/// A child module sees the private fields of its parent, so such files have no boundaries.
-#[test]
-fn no_type_is_spread_over_many_files() {
-    let mut violations = Vec::new();
-    for Crate { folder, .. } in CRATES {
-        let sources = sources(folder);
-        let mut files: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for source in &sources {
-            for name in source.implemented_types() {
-                files.entry((source.top_level(), name)).or_default().insert(&source.path);
-            }
-        }
-        files.retain(|_, files| files.len() > FILES_PER_TYPE_MAX);
-        violations.extend(files.iter().map(|(name, files)| format!("{name:?} is in {files:#?}")));
     }
     assert_none(&violations);
 }

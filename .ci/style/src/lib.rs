@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod layers;
+mod request_path;
 mod vocabulary;
 mod wording;
 

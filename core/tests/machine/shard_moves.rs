@@ -2,7 +2,6 @@
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{SEMANTICS_LEVEL, encode_bootstrap, encode_level, encode_register};
 use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{

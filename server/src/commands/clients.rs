@@ -9,11 +9,15 @@ use steadfast_core::spec::{
 };
 use steadfast_core::state::pubsub::SubscriptionCounts;
 
+use steadfast_core::entry::UnblockMode;
+use steadfast_core::spec::wrong_arity;
+
 use super::LocalHandler::{self, Plain};
 use super::help::help;
 use super::{Closing, Context, LocalOutcome};
 use crate::client::PauseMode;
 use crate::client::session::{ReplyMode, Session};
+use crate::frontend::Access;
 use crate::replica::wait::timeout;
 
 type Result<T> = core::result::Result<T, ReplyError>;
@@ -36,7 +40,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             keys: Keys::None,
             flags: flags!(ADMIN | STALE),
             categories: categories!(CONNECTION),
-            handler: Plain(kill),
+            handler: LocalHandler::PartlyLogged(kill, logged_kill),
             summary: "Closes the connections that match an address or a set of filters.",
             syntax: "ip:port | <<[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | \
                 [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | \
@@ -118,13 +122,15 @@ fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
     }
 }
 
-/// If `argv` is a `CLIENT KILL` that filters only by user, returns that user. Operators use this
-/// form to finish revoking a user's access, so it runs on all nodes.
-pub(crate) fn killed_user(users: &Users, argv: &[&[u8]]) -> Option<Vec<u8>> {
-    let [name, sub, filters @ ..] = argv else { return None };
-    if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"KILL") {
-        return None;
-    }
+/// Returns the command to log for a `CLIENT KILL` that filters only by user, in a cluster. Operators use
+/// this form to finish revoking a user's access, so it runs on all nodes.
+fn logged_kill(access: Access<'_>, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
+    let user =
+        killed_user(access.state.users(), &argv[2..]).filter(|_| !access.status.sole_voter())?;
+    Some(vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user])
+}
+
+fn killed_user(users: &Users, filters: &[&[u8]]) -> Option<Vec<u8>> {
     match kill_filter(users, filters).ok()? {
         KillFilter {
             user,
@@ -137,6 +143,30 @@ pub(crate) fn killed_user(users: &Users, argv: &[&[u8]]) -> Option<Vec<u8>> {
         } => user,
         _ => None,
     }
+}
+
+/// Parses CLIENT UNBLOCK into the target's client ID and the kind of reply that the target gets.
+pub(crate) fn parse_unblock(argv: &[&[u8]]) -> Result<(u64, UnblockMode)> {
+    let mode = match argv.get(3) {
+        None => UnblockMode::Timeout,
+        Some(arg) if arg.eq_ignore_ascii_case(b"TIMEOUT") => UnblockMode::Timeout,
+        Some(option) if option.eq_ignore_ascii_case(b"ERROR") => UnblockMode::Error,
+        Some(_) => {
+            let text = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
+            return Err(ReplyError::from_static(text));
+        }
+    };
+    if argv.len() > 4 {
+        return Err(wrong_arity("client|unblock"));
+    }
+    let id = argv.get(2).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
+    Ok((u64::try_from(id).unwrap_or(0), mode))
+}
+
+/// Returns the CLIENT UNBLOCK command that a transaction logs for the result of [`parse_unblock`].
+pub(crate) fn logged_unblock(target: u64, mode: UnblockMode) -> Vec<Vec<u8>> {
+    let mode = if mode == UnblockMode::Error { "ERROR" } else { "TIMEOUT" };
+    ["CLIENT", "UNBLOCK", &target.to_string(), mode].map(Vec::from).into()
 }
 
 /// The filters of CLIENT KILL. A connection is closed if it matches all of them.

@@ -40,14 +40,14 @@ use steadfast_core::spec::{
 };
 use steadfast_core::txn::Handler;
 
-pub(crate) use clients::killed_user;
+pub(crate) use clients::{logged_unblock, parse_unblock};
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
 pub(crate) use connection::{planned_select, selected_database};
 pub(crate) use context::Closing;
 pub use context::Context;
-pub(crate) use once::{ONCE, OnceQuery, parse_once_query, unwrap_once};
+pub(crate) use once::{ONCE, parse_once_query, unwrap_once};
 
 use crate::client::session::Session;
 use crate::client::{CoreSpec, ReadRoute};
@@ -75,6 +75,8 @@ pub enum LocalHandler {
     Caching(HandlerFn),
     /// CONFIG SET, whose replicated settings go through the log first.
     ConfigSet(HandlerFn),
+    /// Like `Plain`, but the second function may return a command that must be applied first.
+    PartlyLogged(HandlerFn, LoggedPartFn),
     /// MULTI
     Multi,
     /// EXEC
@@ -106,7 +108,8 @@ impl LocalHandler {
             | Self::Monitor(run)
             | Self::Shutdown(run)
             | Self::Caching(run)
-            | Self::ConfigSet(run) => Some(run),
+            | Self::ConfigSet(run)
+            | Self::PartlyLogged(run, _) => Some(run),
             _ => None,
         }
     }
@@ -117,6 +120,9 @@ pub type HandlerFn = fn(&mut Session, &mut Context<'_>, &[&[u8]]) -> LocalOutcom
 
 /// Runs a node-local command that needs only its session.
 pub type SessionFn = fn(&mut Session, Access<'_>, &[&[u8]]) -> LocalOutcome;
+
+/// Returns the arguments of the part of a command that is written to the log, if it has one.
+pub type LoggedPartFn = fn(Access<'_>, &[&[u8]]) -> Option<Vec<Vec<u8>>>;
 
 /// Rewrites a client's command into the arguments that are written to the log.
 pub type RewriteFn = fn(&Config, &[&[u8]]) -> Result<Vec<Vec<u8>>, ReplyError>;

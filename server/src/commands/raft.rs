@@ -74,7 +74,11 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "",
             "Starts removing the history and all older snapshots and log entries from this node.",
             purge,
-        ),
+        )
+        // The logged part erases the recorded ONCE replies.
+        .with_handler(LocalHandler::PartlyLogged(purge, |_, _| {
+            Some(vec![b"RAFT".to_vec(), b"PURGE".to_vec()])
+        })),
         command(
             "RAFT|REMOVE",
             Arity::Exactly(3),

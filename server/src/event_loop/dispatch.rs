@@ -8,10 +8,10 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::entry::OnceId;
 use steadfast_core::spec::Flags;
 
+use super::EventLoop;
 use super::rejection::{fail_transaction, is_http};
 use super::request::{CallState, Request, Route, send_reply};
 use super::writes::write;
-use super::{EventLoop, shard};
 use crate::client::{Client, ReadRoute, WaitingRead};
 use crate::commands::{LocalHandler, known_handler, known_name, unwrap_once};
 use crate::errors;
@@ -110,7 +110,9 @@ impl EventLoop {
             Route::Log(spec) => {
                 write(&mut self.front, &mut self.replica, client, call, (spec, request))
             }
-            Route::ConfigurationShard => shard::forward(self, client, call, argv, None),
+            Route::ConfigurationShard => {
+                self.shard_jobs().forward(self.machine(), client, call, argv, None)
+            }
             Route::Local(spec) => {
                 match spec.handler {
                     // WATCH charges its keys in advance, because it may run later.

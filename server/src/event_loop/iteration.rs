@@ -6,9 +6,9 @@ use std::time::Duration;
 use steadfast_replication::api::DriverEvent;
 use steadfast_replication::types::CommittedEntry;
 
+use super::EventLoop;
 use super::busy::NodeParts;
 use super::listeners::current_scope;
-use super::{EventLoop, shard};
 use crate::client::budget::Demand;
 use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
@@ -128,9 +128,7 @@ impl EventLoop {
             self.replica.request_tick(&self.front.env);
         }
         self.replica.begin_freeing();
-        if self.sharding.is_some() {
-            shard::update(self, self.front.env.now());
-        }
+        self.update_shard();
         self.update_budget();
         self.evictor.log_rejections(&self.replica, &self.front);
         if self.replica.proposals().has_waiting() {
@@ -198,10 +196,26 @@ impl EventLoop {
         }
     }
 
-    /// Replies to the deferred commands that have finished. If `query_all` is set, queries the
-    /// leader again for the remaining commands.
-    pub(super) fn poll_deferred_commands(&mut self, query_all: bool) {
-        self.deferred_commands.poll(&mut self.replica, &self.front, &mut self.rdb_saves, query_all);
+    /// On a shard, answers the requests that have waited for a move, and tells the other shards about
+    /// changes. Most calls change nothing.
+    #[inline]
+    pub(super) fn update_shard(&mut self) {
+        let Some(mut sharding) = self.sharding.take() else { return };
+        let (now, refused) = (self.front.env.now(), self.replica.take_refused());
+        if let Some(config) = self.startup.take_shared_changes() {
+            sharding.jobs().configure(config);
+        }
+        let (redirects, node) = self.split_redirects();
+        let (errors, has_new_batch) =
+            (redirects.release(node, refused, now), sharding.update(node, now));
+        self.sharding = Some(sharding);
+        errors.iter().for_each(|error| self.front.stats.activity.commands.record_error(error));
+        if has_new_batch {
+            // A client may have cached that a key is missing, and only the target will see it created.
+            let (tracking, cx) = self.front.split_tracking(self.replica.machine());
+            tracking.invalidate_all(&cx);
+        }
+        self.run_ready_reads();
     }
 
     /// Updates the budget with the memory used by the data and the shared client state, and offers

@@ -6,19 +6,18 @@ use std::rc::Rc;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
-use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{self, OnceId, UnblockMode};
+use steadfast_core::entry::{self, UnblockMode};
 use steadfast_core::machine::control::{Control, Settle};
-use steadfast_core::spec::{CommandSpec, Flags, wrong_arity};
+use steadfast_core::spec::{CommandSpec, Flags};
 
+use super::EventLoop;
 use super::request::{CallState, Request, send_reply, shares_definitions};
 use super::shard::routing;
-use super::{EventLoop, shard};
 use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
-    Closing, LocalHandler, OnceQuery, ResolvedCommand, RewriteFn, check_enabled, config_change,
-    find, killed_user, parse_once_query,
+    Closing, LocalHandler, RewriteFn, check_enabled, config_change, logged_unblock,
+    parse_once_query, parse_unblock,
 };
 use crate::config::Config;
 use crate::errors;
@@ -77,15 +76,8 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Once => {
-                match parse_once_query(argv, request.once.is_some()).and_then(|query| {
-                    routing::admit_settle(self.view(), &self.redirects, call, query.key)
-                        .map(|()| query)
-                }) {
-                    Ok(query) if query.asks_if_blocked => {
-                        self.report_blocked(client, call, query.id)
-                    }
-                    Ok(query) => self.settle_once(client, call, &query),
-                    Err(error) => send_reply(client, call, &Reply::Error(error)),
+                if let Err(error) = self.query_once(client, call, request) {
+                    send_reply(client, call, &Reply::Error(error));
                 }
             }
             LocalHandler::Unblock => {
@@ -95,11 +87,9 @@ impl EventLoop {
                 let command = RunningCommand { name: spec.name, flags: spec.flags };
                 self.front.stats.activity.begin_command(command);
             }
-            _ => match self.replicated_part(&mut None, argv) {
+            handler => match self.replicated_part(&mut None, handler, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
-                Ok(Some(replicated)) => {
-                    self.propose_replicated_part(client, call, argv, replicated)
-                }
+                Ok(Some(logged)) => self.propose_replicated_part(client, call, request, logged),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
         }
@@ -115,7 +105,7 @@ impl EventLoop {
         if request.flags().contains(Flags::CHANGES_DEFINITIONS)
             && shares_definitions(&self.front, &self.replica)
         {
-            return shard::forward(self, client, call, logged, None);
+            return self.shard_jobs().forward(self.machine(), client, call, logged, None);
         }
         let args: Vec<&[u8]> = logged.iter().map(Vec::as_slice).collect();
         let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
@@ -196,15 +186,21 @@ impl EventLoop {
 
     /// Returns the command to log in place of a queued node-local command, or `None` if this node
     /// answers it locally.
-    pub(super) fn logged_argv(&self, argv: &[&[u8]]) -> Option<OwnedArgv> {
-        let Ok(ResolvedCommand::Local(spec)) = find(argv) else { return None };
-        let LocalHandler::Logged(rewrite) = spec.handler else { return None };
-        self.rewrite_for_log(rewrite, argv).ok()
+    pub(super) fn logged_argv(&self, handler: LocalHandler, argv: &[&[u8]]) -> Option<OwnedArgv> {
+        match handler {
+            LocalHandler::Logged(rewrite) => self.rewrite_for_log(rewrite, argv).ok(),
+            // Only a target that is connected to this node, and not in WAIT, can be blocked on keys.
+            LocalHandler::Unblock => {
+                let (target, mode) = parse_unblock(argv).ok()?;
+                self.front.clients.get(target).filter(|it| !it.block_state.is_deferred())?;
+                Some(logged_unblock(target, mode))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the part of a node-local command that must go through the log, if any. For a valid
-    /// CONFIG SET, this is its replicated settings. For CLIENT KILL of a user in a cluster, it is
-    /// the kill itself. For RAFT PURGE, it erases the recorded ONCE replies.
+    /// CONFIG SET, this is its replicated settings.
     ///
     /// If earlier commands in the same transaction change settings, `config` holds the resulting
     /// configuration.
@@ -214,25 +210,19 @@ impl EventLoop {
     pub(super) fn replicated_part(
         &self,
         config: &mut Option<Config>,
+        handler: LocalHandler,
         argv: &[&[u8]],
     ) -> Result<Option<OwnedArgv>, ReplyError> {
-        let is = |command: &[u8], subcommand: &[u8]| {
-            matches!(argv, [name, sub, ..]
-                if name.eq_ignore_ascii_case(command) && sub.eq_ignore_ascii_case(subcommand))
-        };
-        let kill = killed_user(self.machine().users(), argv)
-            .filter(|_| !self.replica.is_sole_voter())
-            .map(|user| vec![b"CLIENT".to_vec(), b"KILL".to_vec(), user]);
-        let purge = is(b"RAFT", b"PURGE").then(|| vec![b"RAFT".to_vec(), b"PURGE".to_vec()]);
-        if let Some(logged) = kill.or(purge) {
+        if let LocalHandler::PartlyLogged(_, logged_part) = handler
+            && let Some(logged) = logged_part(self.access(), argv)
+        {
             self.replica.check_health()?;
             self.replica.admit_write(Flags::empty())?;
             return Ok(Some(logged));
         }
-        let is_set = is(b"CONFIG", b"SET");
+        let LocalHandler::ConfigSet(_) = handler else { return Ok(None) };
         let before = config.as_ref().unwrap_or_else(|| self.config());
-        let set = if is_set { config_change(before, argv).ok() } else { None };
-        let Some((after, replicated)) = set else { return Ok(None) };
+        let Ok((after, replicated)) = config_change(before, argv) else { return Ok(None) };
         let needs_log = replicated.is_some() || after.announced() != before.announced();
         if needs_log && self.listeners.check(before, &after).is_err() {
             return Ok(None); // the command is rejected locally, without a proposal
@@ -250,19 +240,20 @@ impl EventLoop {
         &mut self,
         client: &Rc<Client>,
         call: &CallState,
-        argv: &[&[u8]],
+        request: &Request<'_>,
         replicated: OwnedArgv,
     ) {
-        let full_argv = argv.iter().map(|arg| arg.to_vec()).collect();
+        let full_argv = request.argv.iter().map(|arg| arg.to_vec()).collect();
         let exec = ExecPlan {
             calls: vec![PlannedCall::LoggedThenLocal(full_argv)],
             only_last_reply: true,
         };
         let exec = Some(Box::new(exec));
-        if shares_definitions(&self.front, &self.replica)
-            && find(argv).is_ok_and(|found| found.flags().contains(Flags::CHANGES_DEFINITIONS))
+        if request.flags().contains(Flags::CHANGES_DEFINITIONS)
+            && shares_definitions(&self.front, &self.replica)
         {
-            return shard::forward(self, client, call, &replicated, exec);
+            self.front.stats.activity.leave_untimed(); // the command is timed when its plan runs
+            return self.shard_jobs().forward(self.machine(), client, call, &replicated, exec);
         }
         let (id, slot) = (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec });
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
@@ -271,20 +262,24 @@ impl EventLoop {
         client.replies.borrow_mut().stall(); // later commands must see this change
     }
 
-    /// Implements `ONCE … BLOCKED` from the applied state. A node without a leader replies 0, because
-    /// it cannot tell whether the request has ended.
-    fn report_blocked(&self, client: &Client, call: &CallState, once: OnceId<'_>) {
-        let is_blocked = self.replica.status().leader_id() != 0
-            && self.machine().is_once_blocked(call.user.as_deref(), once);
-        send_reply(client, call, &Reply::flag(is_blocked));
-    }
-
     /// Implements ONCE without a command. Only the log can order it against a delayed attempt of the
-    /// same request.
-    fn settle_once(&mut self, client: &Rc<Client>, call: &CallState, query: &OnceQuery<'_>) {
-        if let Err(error) = self.replica.admit_write(Flags::empty()) {
-            return send_reply(client, call, &Reply::Error(error));
+    /// same request. `BLOCKED` is answered from the applied state instead.
+    fn query_once(
+        &mut self,
+        client: &Rc<Client>,
+        call: &CallState,
+        request: &Request<'_>,
+    ) -> Result<(), ReplyError> {
+        let query = parse_once_query(request.argv, request.once.is_some())?;
+        routing::admit_settle(self.view(), &self.redirects, call, query.key)?;
+        if query.asks_if_blocked {
+            // A node without a leader cannot tell whether the request has ended.
+            let is_blocked = self.replica.status().leader_id() != 0
+                && self.machine().is_once_blocked(call.user.as_deref(), query.id);
+            send_reply(client, call, &Reply::flag(is_blocked));
+            return Ok(());
         }
+        self.replica.admit_write(Flags::empty())?;
         let (id, slot) =
             (client.id, ReplySlot::Pending { protocol: call.settings.protocol, exec: None });
         let key = query.key.filter(|_| self.machine().shard().is_some()).map(<[u8]>::to_vec);
@@ -292,6 +287,7 @@ impl EventLoop {
         self.replica.propose(&mut self.front, client, slot, |batch, latest| {
             entry::push_once(batch, Some(&query.id), |batch| settle.push(batch, id, latest));
         });
+        Ok(())
     }
 
     /// Implements CLIENT UNBLOCK. If the target is blocked on keys, the command goes through the
@@ -315,22 +311,6 @@ impl EventLoop {
         }
     }
 
-    /// Returns the command to log for a queued CLIENT UNBLOCK, or `None` if this node can answer it
-    /// locally. That is the case if the arguments are invalid, the target is not connected to this
-    /// node, or the target is blocked in WAIT or WAITAOF.
-    pub(super) fn logged_unblock_argv(&self, argv: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-        let [name, sub, ..] = argv else { return None };
-        if !name.eq_ignore_ascii_case(b"CLIENT") || !sub.eq_ignore_ascii_case(b"UNBLOCK") {
-            return None;
-        }
-        let (target, mode) = parse_unblock(argv).ok()?;
-        let client =
-            self.front.clients.get(target).filter(|client| !client.block_state.is_deferred())?;
-        let mode_name = if mode == UnblockMode::Error { "ERROR" } else { "TIMEOUT" };
-        let args = ["CLIENT", "UNBLOCK", &client.id.to_string(), mode_name];
-        Some(args.iter().map(|arg| arg.as_bytes().to_vec()).collect())
-    }
-
     /// Unblocks a client that is in WAIT or WAITAOF. Returns true if the client was waiting.
     fn unblock_wait(&mut self, target: u64, mode: UnblockMode) -> bool {
         let was_waiting = self.deferred_commands.unblock(target, mode);
@@ -339,22 +319,4 @@ impl EventLoop {
         }
         was_waiting
     }
-}
-
-/// Parses CLIENT UNBLOCK into the target's client ID and the kind of reply that the target gets.
-fn parse_unblock(argv: &[&[u8]]) -> Result<(u64, UnblockMode), ReplyError> {
-    let mode = match argv.get(3) {
-        None => UnblockMode::Timeout,
-        Some(arg) if arg.eq_ignore_ascii_case(b"TIMEOUT") => UnblockMode::Timeout,
-        Some(option) if option.eq_ignore_ascii_case(b"ERROR") => UnblockMode::Error,
-        Some(_) => {
-            let text = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
-            return Err(ReplyError::from_static(text));
-        }
-    };
-    if argv.len() > 4 {
-        return Err(wrong_arity("client|unblock"));
-    }
-    let id = argv.get(2).and_then(|arg| parse_int(arg)).ok_or(ReplyError::NOT_AN_INTEGER)?;
-    Ok((u64::try_from(id).unwrap_or(0), mode))
 }

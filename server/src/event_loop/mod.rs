@@ -1,9 +1,8 @@
 //! The event loop: one thread that owns all parts of a node, and calls them in the right order.
 //!
-//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`. That
-//! module answers a command immediately, queues it as a read (`reads.rs`), proposes it to the log,
-//! or runs it on this node (`local.rs`). `iteration.rs` handles the Raft driver's events and the
-//! flush that ends each iteration. `timers.rs` handles deadlines.
+//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`, which is the
+//! place to start reading. `iteration.rs` handles the Raft driver's events and the flush that ends each
+//! iteration. `timers.rs` handles deadlines.
 //!
 //! No method of [`EventLoop`] waits. The tasks (`tasks.rs`, `group_commit.rs`, the listeners and
 //! the connections) borrow it between their await points. The parts never call back into the event
@@ -45,8 +44,9 @@ use busy::Scripts;
 use connection::Buffers;
 use searches::{SearchRunner, Searches};
 use sentinel::Sentinel;
-use shard::Sharding;
+use shard::jobs::Jobs;
 use shard::redirects::Redirects;
+use shard::status::Sharding;
 use timers::Timers;
 
 use crate::client::Client;
@@ -147,6 +147,17 @@ impl EventLoop {
             redirects,
             NodeView { front, replica, deferred_commands, rdb_saves, sandbox: scripts.sandbox() },
         )
+    }
+
+    /// Replies to the deferred commands that have finished. If `query_all` is set, queries the
+    /// leader again for the remaining commands.
+    fn poll_deferred_commands(&mut self, query_all: bool) {
+        self.deferred_commands.poll(&mut self.replica, &self.front, &mut self.rdb_saves, query_all);
+    }
+
+    /// Returns the queue for requests that involve other shards.
+    const fn shard_jobs(&self) -> &Jobs {
+        self.sharding.as_ref().expect("only a shard involves other shards").jobs()
     }
 
     /// Called before a connection runs a batch of commands.

@@ -78,8 +78,8 @@ impl EventLoop {
                 Some(Code::OutOfMemory | Code::NoReplicas) => errors::exec_aborted_by(&error),
                 _ => error,
             })?;
-            if spec.is_none() {
-                self.replicated_part(&mut None, &argv)?;
+            if let Some(handler) = queued.local_handler() {
+                self.replicated_part(&mut None, handler, &argv)?;
             }
         }
         match request.once.filter(|_| watched.is_empty()) {
@@ -215,16 +215,15 @@ impl EventLoop {
                 continue;
             }
             let local_argv = || planned_select(&argv, self.machine().settings().databases());
-            let (planned, replacement) =
-                if let Ok(Some(replicated)) = self.replicated_part(&mut config, &argv) {
-                    (PlannedCall::LoggedThenLocal(local_argv()), Some(replicated))
-                } else if let Some(logged) =
-                    self.logged_unblock_argv(&argv).or_else(|| self.logged_argv(&argv))
-                {
-                    (PlannedCall::Logged, Some(logged))
-                } else {
-                    (PlannedCall::Local(local_argv()), None)
-                };
+            let (planned, replacement) = if let Ok(Some(replicated)) =
+                self.replicated_part(&mut config, local.handler, &argv)
+            {
+                (PlannedCall::LoggedThenLocal(local_argv()), Some(replicated))
+            } else if let Some(logged) = self.logged_argv(local.handler, &argv) {
+                (PlannedCall::Logged, Some(logged))
+            } else {
+                (PlannedCall::Local(local_argv()), None)
+            };
             plan.calls.push(planned);
             replacements.push(replacement);
         }

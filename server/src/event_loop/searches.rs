@@ -16,12 +16,9 @@ use steadfast_core::machine::{
     SearchOrigin, SearchOutcome, SearchResults, SearchScope, StepLimits, SteppedSearch,
 };
 use tokio::sync::Notify;
-use tokio::task::yield_now;
-use tokio::time::sleep;
 
 use super::reads::{Read, authorize_again};
-use super::shard::Charge;
-use super::{EventLoop, SharedEventLoop};
+use super::shard::jobs::Charge;
 use crate::client::{Client, ReplyTo, WaitingRead};
 use crate::frontend::{Cursor, Frontend};
 use crate::replica::Replica;
@@ -36,7 +33,7 @@ const LONG_RUNNING_MAX: usize = 4;
 /// of the machine.
 const LONG_WORK: u64 = 100_000_000;
 /// Searches run for half as long as the other work since their last turn, but at most this long.
-const TURN_MAX: Duration = Duration::from_millis(1);
+pub(super) const TURN_MAX: Duration = Duration::from_millis(1);
 
 const NO_CURSOR: ReplyError = ReplyError::from_static(
     "OOM this node has too many cursors, or no memory for the rows of another one. Close cursors \
@@ -170,6 +167,15 @@ impl Searches {
         SearchRunner { front, replica, searches: self }
     }
 
+    /// Returns a handle that is notified when a search needs more steps.
+    pub(super) fn added(&self) -> Rc<Notify> {
+        Rc::clone(&self.added)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     fn has_room_for(&self, size: SearchSize) -> bool {
         let weight: usize = self.running.iter().map(|it| it.size.weight()).sum();
         self.running.len() < RUNNING_MAX && weight + size.weight() <= LONG_RUNNING_MAX
@@ -212,64 +218,6 @@ impl Searches {
     }
 }
 
-/// Continues searches for as long as the node runs.
-pub(super) async fn run(event_loop: SharedEventLoop) {
-    let added = Rc::clone(&event_loop.borrow().searches.added);
-    let now = || event_loop.borrow().front.env.now();
-    loop {
-        added.notified().await;
-        while !event_loop.borrow().searches.running.is_empty() {
-            let (paused_at, pause) = (now(), event_loop.borrow().config().search_pause);
-            if pause.is_zero() {
-                yield_now().await;
-            } else {
-                sleep(pause).await;
-            }
-            let others =
-                if pause.is_zero() { now().saturating_sub(paused_at) } else { Duration::ZERO };
-            let until = now() + TURN_MAX.min(others / 2);
-            while continue_search(&mut event_loop.borrow_mut()) && now() < until {}
-        }
-    }
-}
-
-/// Runs one step of the next search. Returns false if there is none.
-fn continue_search(event_loop: &mut EventLoop) -> bool {
-    let Some(mut search) = event_loop.searches.running.pop_front() else { return false };
-    let (client, size) = (Rc::clone(&search.to.client), search.size);
-    let progress = event_loop.search_runner().step_search(&mut search);
-    match progress {
-        Progress::Paused if search.size == size => event_loop.searches.running.push_back(search),
-        Progress::Paused => event_loop.searches.admit(search),
-        _ => drop(search),
-    }
-    event_loop.searches.start_waiting();
-    if progress == Progress::Answered {
-        event_loop.run_reads(&client);
-    }
-    event_loop.search_runner().charge_searches();
-    true
-}
-
-/// Continues a search across shards, whose parts were requested at the monotonic time `began`. `read`
-/// is its reply slot and the read index that was taken from it.
-pub(super) fn merge(
-    event_loop: &mut EventLoop,
-    read: (ReplyTo, Option<u64>),
-    began: Duration,
-    gathered: Result<GatheredParts, ReplyError>,
-) {
-    let now = event_loop.front.env.now();
-    let (clock, took) = (event_loop.replica.log_time_at(now), now.saturating_sub(began));
-    let (scope, charges, failure) = match gathered {
-        Ok(it) => (SearchScope::Merge(it.parts.into()), it.charges, None),
-        Err(error) => (SearchScope::Whole, Vec::new(), Some(error)),
-    };
-    let search = Search { took, failure, _charges: charges, ..Search::new(read, clock, scope) };
-    event_loop.searches.admit(search);
-    event_loop.searches.added.notify_one();
-}
-
 /// The parts of a node that a search uses.
 pub(super) struct SearchRunner<'a> {
     front: &'a mut Frontend,
@@ -278,21 +226,55 @@ pub(super) struct SearchRunner<'a> {
 }
 
 impl SearchRunner<'_> {
-    /// Starts the search at the head of a client's reply queue at log time `clock`. Returns true if
-    /// it was answered.
+    /// Runs one step of the next search, and marks its client as ready if it was answered. Returns false
+    /// if there is no search.
+    pub(super) fn continue_next(&mut self) -> bool {
+        let Some(mut search) = self.searches.running.pop_front() else { return false };
+        let size = search.size;
+        match self.step_search(&mut search) {
+            Progress::Paused if search.size == size => self.searches.running.push_back(search),
+            Progress::Paused => self.searches.admit(search),
+            Progress::Answered => self.front.clients.mark_ready(&search.to.client),
+            Progress::Abandoned => {}
+        }
+        self.searches.start_waiting();
+        self.charge_searches();
+        true
+    }
+
+    /// Continues a search across shards, whose parts were requested at the monotonic time `began`. `read`
+    /// is its reply slot and the read index that was taken from it.
+    pub(super) fn merge(
+        &mut self,
+        read: (ReplyTo, Option<u64>),
+        began: Duration,
+        gathered: Result<GatheredParts, ReplyError>,
+    ) {
+        let now = self.front.env.now();
+        let (clock, took) = (self.replica.log_time_at(now), now.saturating_sub(began));
+        let (scope, charges, failure) = match gathered {
+            Ok(it) => (SearchScope::Merge(it.parts.into()), it.charges, None),
+            Err(error) => (SearchScope::Whole, Vec::new(), Some(error)),
+        };
+        self.searches.admit(Search {
+            took,
+            failure,
+            _charges: charges,
+            ..Search::new(read, clock, scope)
+        });
+        self.searches.added.notify_one();
+    }
+
+    /// Starts the search `read` at log time `clock`. Its reply goes `to` the head of a reply queue.
+    /// Returns true if it was answered.
     pub(super) fn begin_search(
         &mut self,
-        client: &Rc<Client>,
+        to: ReplyTo,
+        read: &WaitingRead,
         clock: UnixMillis,
         scope: SearchScope,
     ) -> bool {
-        let replies = client.replies.borrow();
-        let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else {
-            return false;
-        };
-        let (to, read_index) = (ReplyTo::new(client, ticket), read.index.take());
-        drop(replies);
-        let mut search = Search::new((to, read_index), clock, scope);
+        let mut search = Search::new((to, read.index.take()), clock, scope);
         if self.searches.may_run_now(self.front.env.now()) {
             let outcome = self.step_search(&mut search);
             self.searches.busy_until += 2 * search.took;

@@ -35,7 +35,7 @@ pub(crate) fn spawn(
     tasks.spawn_local(timers::run(Rc::clone(event_loop)));
     tasks.spawn_local(save_snapshots(Rc::clone(event_loop), snapshot_stepped));
     tasks.spawn_local(free_deleted(Rc::clone(event_loop)));
-    tasks.spawn_local(searches::run(Rc::clone(event_loop)));
+    tasks.spawn_local(continue_searches(Rc::clone(event_loop)));
 }
 
 /// Handles the Raft driver's events. All events that have arrived are handled in one iteration, up
@@ -170,6 +170,32 @@ async fn free_deleted(event_loop: SharedEventLoop) {
         has_garbage.notified().await;
         while !event_loop.borrow_mut().replica.free_step() {
             sleep(FREE_PAUSE).await;
+        }
+    }
+}
+
+/// Runs the steps of long searches between other work.
+async fn continue_searches(event_loop: SharedEventLoop) {
+    let added = event_loop.borrow().searches.added();
+    let now = || event_loop.borrow().front.env.now();
+    loop {
+        added.notified().await;
+        while !event_loop.borrow().searches.is_empty() {
+            let (paused_at, pause) = (now(), event_loop.borrow().config().search_pause);
+            if pause.is_zero() {
+                yield_now().await;
+            } else {
+                sleep(pause).await;
+            }
+            let others =
+                if pause.is_zero() { now().saturating_sub(paused_at) } else { Duration::ZERO };
+            let until = now() + searches::TURN_MAX.min(others / 2);
+            while event_loop.borrow_mut().search_runner().continue_next() {
+                event_loop.borrow_mut().run_ready_reads();
+                if now() >= until {
+                    break;
+                }
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use steadfast_replication::histogram::LatencyHistogram;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::{EventLoop, SharedEventLoop, shard};
+use super::{EventLoop, SharedEventLoop};
 use crate::info::{health, status};
 use crate::stats::Counter;
 use crate::stats::timeline::Sample;
@@ -76,9 +76,7 @@ impl EventLoop {
         self.budget().check_uploads(waited, self.config().request_timeout() / 10);
         self.budget().limit_unauthenticated();
         self.budget().resume_unauthenticated(TICK_EVERY);
-        if self.sharding.is_some() {
-            shard::update(self, now);
-        }
+        self.update_shard();
         self.update_budget();
         self.budget().measure_demand();
         self.replica.update_room(&self.front);

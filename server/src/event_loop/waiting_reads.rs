@@ -13,9 +13,9 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{SearchScope, WatchOutcome};
 use steadfast_core::txn::ReadHandler;
 
+use super::EventLoop;
 use super::reads::{Read, ReadStatus, authorize_again};
 use super::request::CallState;
-use super::{EventLoop, shard};
 use crate::client::session::Consistency;
 use crate::client::{
     CallSettings, Client, CoreSpec, ReadRoute, ReplySlot, ReplyTo, SearchTarget, WaitingRead,
@@ -148,7 +148,9 @@ impl EventLoop {
                 read(spec).run(&mut self.front, &self.replica, handler, send)
             }
             ReadRoute::Script(spec) => self.run_script_read(client, &read(spec), &waiting),
-            ReadRoute::Search(_, target) => return self.begin_search(client, target, clock),
+            ReadRoute::Search(_, target) => {
+                return self.begin_search(ReplyTo::new(client, ticket), &waiting, target, clock);
+            }
             ReadRoute::Watch => self.watch_keys(client, settings.db, argv, clock),
             ReadRoute::Dump => {
                 self.await_dump(client);
@@ -181,10 +183,12 @@ impl EventLoop {
         redirects.check_read(node, (client, ticket), read, argv)
     }
 
-    /// Starts the search at the head of a client's reply queue. Returns true if it was answered.
+    /// Starts the search `read`, whose reply goes `to` the head of a reply queue. Returns true if it was
+    /// answered.
     fn begin_search(
         &mut self,
-        client: &Rc<Client>,
+        to: ReplyTo,
+        read: &WaitingRead,
         target: SearchTarget,
         clock: UnixMillis,
     ) -> bool {
@@ -192,11 +196,11 @@ impl EventLoop {
             SearchTarget::Cluster => SearchScope::Whole,
             SearchTarget::ThisShard => SearchScope::Part,
             SearchTarget::AllShards => {
-                shard::search::begin(self, client);
+                self.shard_jobs().search(to, read);
                 return false;
             }
         };
-        self.search_runner().begin_search(client, clock, scope)
+        self.search_runner().begin_search(to, read, clock, scope)
     }
 
     /// Implements WATCH by storing the precondition for each key in the session.

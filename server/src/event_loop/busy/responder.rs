@@ -254,11 +254,7 @@ impl<'a> Responder<'a> {
     }
 
     fn count_error(&mut self, command: Option<&'static str>, error: &ReplyError) {
-        let code = error
-            .text()
-            .split(|byte| *byte == b' ')
-            .next()
-            .expect("split yields at least one part");
+        let code = error.text().split(|byte| *byte == b' ').next().unwrap_or_default();
         *self.counts.errors.entry((command, code.to_vec())).or_default() += 1;
     }
 }

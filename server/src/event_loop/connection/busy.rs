@@ -19,7 +19,7 @@ use super::{
 use crate::client::Client;
 use crate::client::session::Endpoints;
 use crate::event_loop::busy::{Responder, Sockets};
-use crate::event_loop::listeners::DirectListener;
+use crate::event_loop::listeners::kind::DirectListener;
 use crate::event_loop::{EventLoop, SharedEventLoop};
 use crate::ports::Listeners;
 use crate::resp::{Decoded, command_name};

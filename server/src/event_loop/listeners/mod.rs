@@ -4,10 +4,11 @@
 //! A client tries the next address of a host name only if its connection is refused. With
 //! `refuse-when-unavailable`, a member that cannot serve therefore listens only on loopback.
 
+pub(super) mod kind;
 mod set;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,21 +18,18 @@ use tokio::time::sleep;
 
 pub(crate) use self::set::spawn;
 
+use self::kind::{DirectListener, ListenerKind};
 use super::SharedEventLoop;
 use super::connection::ConnectionSet;
-use crate::client::session::{Address, Endpoints};
 use crate::config::{Config, address, is_loopback};
 use crate::errors::RunError;
 use crate::frontend::Frontend;
-use crate::ports::{Acceptor, ListenScope, Listeners};
+use crate::ports::{ListenScope, Listeners};
 use crate::replica::Replica;
 
 /// The pause after a failed `accept` (for example, when the process is out of file descriptors), so
 /// that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// A handle for accepting from a listener while a script blocks the event loop.
-pub(crate) type DirectListener<S> = (ListenerKind, Acceptor<S>);
 
 /// A socket that listens for clients.
 pub(crate) struct BoundListener<L> {
@@ -91,38 +89,6 @@ impl Endpoint {
 
     fn with_listener<L>(&self, listener: L) -> BoundListener<L> {
         BoundListener { listener, kind: self.kind.clone(), endpoint: Some(self.clone()) }
-    }
-}
-
-/// The properties shared by all connections of one listener.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct ListenerKind {
-    at_sentinel: bool,
-    is_tls: bool,
-    /// The path, for a Unix socket.
-    path: Option<Rc<str>>,
-}
-
-impl ListenerKind {
-    /// Sets the socket options of an accepted stream, and returns its endpoints.
-    pub(crate) fn prepare<N: Listeners>(
-        &self,
-        net: &N,
-        stream: &N::Stream,
-        address: SocketAddr,
-        config: &Config,
-    ) -> Endpoints {
-        if let Err(error) = net.keep_alive(stream, config.tcp_keepalive) {
-            tracing::warn!("failed to set tcp-keepalive on a connection: {error}");
-        }
-        let (client, local) = match &self.path {
-            Some(path) => {
-                let socket = Address::Unix(Rc::clone(path));
-                (socket.clone(), Some(socket))
-            }
-            None => (address.into(), net.local_address(stream).map(Address::from)),
-        };
-        Endpoints { client, local, is_sentinel_port: self.at_sentinel, is_tls: self.is_tls }
     }
 }
 

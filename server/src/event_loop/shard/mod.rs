@@ -1,30 +1,30 @@
-//! Runs a node as part of a shard: redirects the commands for other shards, keeps the users,
-//! settings, queue rules and indexes equal on all shards, searches all shards (`search.rs`), and
-//! moves slots (`moves.rs`, `redirects.rs`).
-//! `crate::shard` has the links that this uses.
+//! Runs a node as part of a shard. The request path uses `routing.rs`, `redirects.rs` and `jobs.rs`.
+//! This module has the tasks behind them, which keep the users, settings, queue rules and indexes equal
+//! on all shards, search all shards (`search.rs`), and move slots (`moves.rs`). `crate::shard` has the
+//! links that they use.
 //!
 //! A change to those definitions takes three steps. The gateway sends it to the configuration
 //! shard, whose log gives it a version. The leader of each other shard sees that version in a
 //! status, fetches a copy and logs it. The gateway replies once every shard reports the version.
 
+pub(super) mod jobs;
 mod moves;
 pub(super) mod redirects;
 pub(super) mod routing;
-pub(super) mod search;
+mod search;
+pub(super) mod status;
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal, SHARD_CLIENT};
 use steadfast_core::machine::Outcome;
-use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes, StartConfig};
+use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes};
 use steadfast_core::shard::steps::MoveFailure;
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, Rejection, UNCONFIRMED_VERSION};
 use steadfast_replication::types::Role;
@@ -33,16 +33,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::request::{CallState, send_reply};
+use self::jobs::{Charge, Charged, Job, Jobs};
+use self::status::Sharding;
 use super::{EventLoop, SharedEventLoop};
-use crate::client::{Client, ExecPlan, ReplySlot, ReplyTo};
-use crate::frontend::Frontend;
-use crate::info::topology;
+use crate::client::ReplyTo;
 use crate::lifecycle::FatalError;
 use crate::replica::AppliedTransaction;
-use crate::shard::{
-    Command, FRAME_BYTES_MAX, Links, Receiver, Request, RequestError, Response, encode_nodes,
-};
+use crate::shard::{Command, Links, Receiver, Request, RequestError, Response, encode_nodes};
 
 /// The configuration shard logs a change only within this time after it has accepted the
 /// connection. A change whose outcome is unknown can then not overtake the client's next one.
@@ -59,13 +56,7 @@ const STARTUP_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_LINK_WAIT: Duration = Duration::from_secs(10);
 /// How many changes a node sends to the configuration shard at once.
 const FORWARDED_MAX: usize = 4;
-/// How often the members' addresses and health are checked for changes.
-const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
-const CHANGE_TOO_LARGE: ReplyError = ReplyError::from_static(
-    "ERR with shards, a change to users, settings, queue rules or indexes may have at most 1 MiB; it \
-     was not applied. Split it into several commands",
-);
 const CONFIGURATION_SHARD_UNAVAILABLE: ReplyError = ReplyError::from_static(
     "TRYAGAIN the configuration shard is not available; the command was not applied. See `steadfast \
      shard status`",
@@ -76,154 +67,11 @@ const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
     "UNKNOWN the configuration shard did not answer; the command may have been applied. Repeat it",
 );
 
-/// Work that involves other shards.
-enum Job {
-    /// Change the definitions for a client.
-    Change(Command, ReplyTo),
-    /// Change the definitions for the flags and config files of this node.
-    Startup(StartConfig),
-    /// Search all shards. `read_index` was taken from the client's read.
-    Search { command: Command, to: ReplyTo, read_index: Option<u64> },
-}
-
-/// Bytes of commands or search results that are charged to the memory for clients, until it is dropped.
-pub(super) struct Charge {
-    total: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Charge {
-    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Self {
-        total.update(|total| total + bytes);
-        Self { total: Rc::clone(total), bytes }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.update(|total| total - self.bytes);
-    }
-}
-
-/// The sums of all [`Charge`]s, in bytes.
-#[derive(Clone, Default)]
-struct Charged {
-    commands: Rc<Cell<usize>>,
-    parts: Rc<Cell<usize>>,
-}
-
-impl Charged {
-    /// Charges these bytes and those of the links to the memory for clients.
-    fn update(&self, front: &Frontend, links: &Links) {
-        let bytes = links.memory_bytes() + self.commands.get() + self.parts.get();
-        front.clients.budget().set_link_bytes(bytes);
-    }
-}
-
-/// The event loop's own state as part of a shard.
-pub(super) struct Sharding {
-    /// A connection has at most one job.
-    jobs: mpsc::UnboundedSender<(Job, Charge)>,
-    charged: Charged,
-    /// The leader, the term, the digest of the slot map and the version in the last status.
-    announced: (u64, u64, u64, u64),
-    next_status_at: Duration,
-    /// The number of the last batch that this shard is known to have frozen.
-    last_batch: u64,
-}
-
-/// Sends a client's command to the configuration shard. `exec` runs on this node once all shards
-/// have the change.
-pub(super) fn forward(
-    node: &mut EventLoop,
-    client: &Rc<Client>,
-    call: &CallState,
-    logged: &[impl AsRef<[u8]>],
-    exec: Option<Box<ExecPlan>>,
-) {
-    let login = client.session.borrow().login.clone();
-    let password = login.provisional(node.machine().last_stamp().time);
-    let change = Command {
-        user: login.name().to_vec(),
-        password: password.map(|hash| hash.to_vec()).unwrap_or_default(),
-        db: call.settings.db as u32,
-        argv: logged.iter().map(|argument| Bytes::copy_from_slice(argument.as_ref())).collect(),
-    };
-    if change.argument_bytes() > FRAME_BYTES_MAX / 2 {
-        return send_reply(client, call, &Reply::Error(CHANGE_TOO_LARGE));
-    }
-    if exec.is_some() {
-        node.front.stats.activity.leave_untimed(); // the command is timed when its plan runs
-    }
-    let mut replies = client.replies.borrow_mut();
-    let ticket = replies.reserve(ReplySlot::Pending { protocol: call.settings.protocol, exec });
-    replies.stall(); // later commands must see this change
-    submit(node, change.argument_bytes(), Job::Change(change, ReplyTo::new(client, ticket)));
-}
-
-/// Starts a job, and charges `bytes` to the memory for clients until it has ended.
-fn submit(node: &EventLoop, bytes: usize, job: Job) {
-    let sharding = node.sharding.as_ref().expect("only a shard involves other shards");
-    let charge = Charge::new(&sharding.charged.commands, bytes);
-    drop(sharding.jobs.send((job, charge))); // fails only while the node stops
-}
-
-/// Answers the requests that have waited for a move, and passes the applied layout and this node's
-/// status to the links. Most calls change nothing.
-#[inline(never)]
-pub(super) fn update(node: &mut EventLoop, now: Duration) {
-    let refused = node.replica.take_refused();
-    let (redirects, view) = node.split_redirects();
-    for error in redirects.release(view, refused, now) {
-        node.front.stats.activity.commands.record_error(&error);
-    }
-    node.run_ready_reads();
-    if let Some(config) = node.startup.take_shared_changes() {
-        submit(node, prost::Message::encoded_len(&config), Job::Startup(config));
-    }
-    let EventLoop { sharding: Some(sharding), front, replica, .. } = node else { return };
-    let Some(links) = &front.links else { return };
-    sharding.charged.update(front, links);
-    // Until the node has registered, the log can still cancel requests that it has applied.
-    let Some(layout) = replica.machine().shard().filter(|_| replica.is_registered()) else {
-        return;
-    };
-    let last_batch = layout.local_index().map_or(0, |at| layout.last_batch_of(at));
-    let has_new_batch = std::mem::replace(&mut sharding.last_batch, last_batch) != last_batch;
-    let status = replica.status();
-    let summary = (status.leader_id(), status.term(), layout.map_digest(), layout.version());
-    let is_moving =
-        layout.plan().is_some_and(|plan| plan.is_running) || layout.outgoing().is_some();
-    if (is_moving || layout.needs_repair()) && status.role() == Role::Leader {
-        links.notify_changed();
-    }
-    if std::mem::replace(&mut sharding.announced, summary) != summary
-        || now >= sharding.next_status_at
-    {
-        sharding.next_status_at = now + STATUS_INTERVAL;
-        if layout.is_removed() {
-            // They would wait for messages that no longer come.
-            let subscribers = front.clients.iter().filter(|it| it.is_replicated_subscriber());
-            subscribers.for_each(|client| client.replies.borrow_mut().mute_and_close());
-        }
-        let (view, layout) = (node.view(), node.machine().shard());
-        if let Some((links, layout)) = view.front.links.as_ref().zip(layout) {
-            links.update(layout, topology::shard_status(view));
-        }
-    }
-    if has_new_batch {
-        // A client may have cached that a key is missing, and only the target will see it created.
-        let (tracking, cx) = node.front.split_tracking(node.replica.machine());
-        tracking.invalidate_all(&cx);
-    }
-}
-
 /// Makes the node part of a shard, and starts the tasks that this needs.
 pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links: Links) {
-    let (links, (jobs, pending)) = (Rc::new(links), mpsc::unbounded_channel());
-    let (announced, next_status_at, charged): (_, _, Charged) = Default::default();
-    event_loop.borrow_mut().sharding =
-        Some(Sharding { jobs, charged: charged.clone(), announced, next_status_at, last_batch: 0 });
+    let (links, (jobs, pending)) = (Rc::new(links), Jobs::new());
+    let charged = jobs.charged.clone();
+    event_loop.borrow_mut().sharding = Some(Sharding::new(jobs));
     event_loop.borrow_mut().front.links = Some(Rc::clone(&links));
     let node = ShardNode {
         event_loop: Rc::clone(event_loop),
@@ -305,7 +153,7 @@ impl ShardNode {
         self.charged.update(&node.front, &self.links);
         let fits = bytes <= node.budget().available();
         if fits {
-            *charge = Charge::new(&charge.total, charge.bytes + bytes);
+            charge.grow(bytes);
             self.charged.update(&node.front, &self.links);
         }
         fits
@@ -606,7 +454,7 @@ fn reply_of(outcome: Outcome<'static>) -> Reply<'static> {
 
 /// Returns whether an error means that the change was not applied, and may succeed later.
 fn is_temporary(error: &ReplyError) -> bool {
-    error.text().starts_with(b"TRYAGAIN")
+    error.code() == Some(Code::TryAgain)
 }
 
 /// Returns the error for a change that `shards` lack. If the configuration shard has rejected it, the

@@ -233,7 +233,8 @@ impl ShardNode {
             match is_known {
                 Some(own) => drop(compared.insert(shard, (other.map_digest(), own))),
                 None => {
-                    self.log(Control::MergeLayout(other.encode().into())).await.unwrap_or_default();
+                    // A failure leaves the layouts different, so the merge is tried again.
+                    let _ = self.log(Control::MergeLayout(other.encode().into())).await;
                 }
             }
             sleep(RETRY_PAUSE).await;

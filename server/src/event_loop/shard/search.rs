@@ -8,8 +8,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::commands::resolve;
 use steadfast_core::machine::covers_all_slots;
 use steadfast_core::shard::Layout;
@@ -18,12 +17,12 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Charge, Job, RETRY_PAUSE, ShardNode, submit};
+use super::jobs::Charge;
+use super::{RETRY_PAUSE, ShardNode};
 use crate::client::login::Login;
-use crate::client::{CallSettings, Client, ReadRoute, ReplyTo, SearchTarget};
+use crate::client::{CallSettings, ReadRoute, ReplyTo, SearchTarget};
 use crate::event_loop::connection::serve_client;
 use crate::event_loop::searches::GatheredParts;
-use crate::event_loop::{EventLoop, searches};
 use crate::shard::{CHUNK_BYTES, Command, FRAME_BYTES_MAX, LINK_BYTES};
 
 /// How many searches take turns at once. Each has a connection to every other shard.
@@ -53,19 +52,6 @@ const QUERY_TOO_LARGE: ReplyError = ReplyError::from_static(
     "ERR with shards, a search and its parameters may have at most 1 MiB; it was not run",
 );
 
-/// Starts to collect the parts of the search at the head of a client's reply queue.
-pub(in crate::event_loop) fn begin(node: &EventLoop, client: &Rc<Client>) {
-    let replies = client.replies.borrow();
-    let Some((ticket, read)) = replies.head_read_ticket().zip(replies.head_read()) else { return };
-    let to = ReplyTo::new(client, ticket);
-    let argv = read.command.first().into_iter().map(Bytes::copy_from_slice).collect();
-    let command = Command { user: read.login.name().to_vec(), argv, ..Command::default() };
-    // As for a search in steps, nothing else runs a read that has no index.
-    let read_index = read.index.take();
-    drop(replies);
-    submit(node, command.argument_bytes(), Job::Search { command, to, read_index });
-}
-
 impl ShardNode {
     /// Collects all parts, and then has the event loop merge them or send the error.
     pub(super) async fn search_all_shards(
@@ -85,7 +71,7 @@ impl ShardNode {
             () = is_closed => return,
             parts = self.collect_with_retry(&command) => parts,
         };
-        searches::merge(&mut self.event_loop.borrow_mut(), (to, read_index), began, parts);
+        self.event_loop.borrow_mut().search_runner().merge((to, read_index), began, parts);
     }
 
     /// Collects the parts, and does so again if a change of the definitions or other searches may have
@@ -102,7 +88,7 @@ impl ShardNode {
             let _ = timeout(DEFINITIONS_WAIT, self.links.wait_for(are_equal)).await;
             parts = self.collect_in_turn(command, deadline).await;
         }
-        if !parts.as_ref().is_err_and(|error| error.text().starts_with(b"OOM ")) {
+        if !parts.as_ref().is_err_and(|error| error.code() == Some(Code::OutOfMemory)) {
             return parts;
         }
         let _all_permits = self.searches.acquire_many(SEARCHES_MAX).await;
