@@ -55,6 +55,7 @@ mod queues_and_feeds;
 mod rdb_saves;
 mod rdb_starts;
 mod rdb_versions;
+mod read_paths;
 mod recover;
 mod redis_settings;
 mod reference;
