@@ -41,6 +41,9 @@ pub struct MovePlan {
     /// How many batches in a row the target has not accepted in time.
     #[prost(uint32, tag = "10")]
     pub(crate) timeouts: u32,
+    /// Whether the move has ended because the keys do not fit into the target.
+    #[prost(bool, tag = "11")]
+    pub is_target_full: bool,
 }
 
 impl MovePlan {

@@ -556,7 +556,10 @@ fn record_failure(plan: &mut MovePlan, slots: Range<u16>, failure: MoveFailure) 
                 plan.stop(TOO_SLOW);
             }
         }
-        _ => plan.stop(failure.text()),
+        _ => {
+            plan.is_target_full = failure == MoveFailure::TargetFull;
+            plan.stop(failure.text());
+        }
     }
 }
 

@@ -152,9 +152,9 @@ pub(crate) enum ShardError {
     #[error(
         "shard {name}: {state}. The other slots have stayed. Fix that, and run the same command \
          again{}",
-        if *.may_evict { "" } else { ". If the target lacks memory, --evict allows eviction" }
+        if *.suggests_eviction { ". --evict allows eviction" } else { "" }
     )]
-    MoveFailed { name: String, state: String, may_evict: bool },
+    MoveFailed { name: String, state: String, suggests_eviction: bool },
     #[error(
         "the move from shard {name} to shard {target} has made no progress for {seconds} s, and was \
          stopped. {}Check with `steadfast shard status` that shard {target} has a leader and links, \

@@ -121,7 +121,7 @@ impl Mover {
                 Err(ShardError::MoveFailed {
                     name: source.name().to_owned(),
                     state: state.to_string(),
-                    may_evict,
+                    suggests_eviction: !may_evict && state.plan.is_target_full,
                 })
             }
             _ => Ok(()),
