@@ -214,7 +214,11 @@ impl Client {
         }
         self.trace_outcomes(requests, &outcomes);
         let is_known = !outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_)));
-        if is_known && !outcomes.iter().any(Outcome::is_stopped_script) {
+        let is_closed_by_node = |(request, outcome): (&Request, &Outcome)| {
+            outcome.is_stopped_script()
+                || request.name() == b"WATCH" && outcome.reply().is_none_or(|it| it.is_error("OOM"))
+        };
+        if is_known && !requests.iter().zip(&outcomes).any(is_closed_by_node) {
             self.connection = Some(connection);
         }
         outcomes

@@ -396,17 +396,15 @@ impl Operation {
         )
     }
 
-    /// Whether a running script, which is not a fault, caused a rejection: of this request, or of
-    /// an earlier `WATCH` on its connection. A node also runs no further request of a connection
-    /// whose script it has stopped. `all` has all operations of the run.
+    /// Whether a running script, which is not a fault, caused the rejection of this request. A node
+    /// also runs no further request of a connection whose script it has stopped. `all` has all
+    /// operations of the run.
     pub fn was_rejected_for_script(&self, all: &[Self]) -> bool {
-        let has = |it: &Self, part| matches!(&it.outcome, Outcome::NotApplied(text) if text.contains(part));
         let is_earlier =
             |it: &&Self| it.connection == self.connection && it.invoked <= self.invoked;
         let is_closed = matches!(&self.outcome, Outcome::Unknown(text) if text == CLOSED);
-        has(self, "BUSY ")
+        matches!(&self.outcome, Outcome::NotApplied(text) if text.contains("BUSY "))
             || is_closed && all.iter().filter(is_earlier).any(|it| it.outcome.is_stopped_script())
-            || has(self, "WATCH failed") && all.iter().filter(is_earlier).any(|it| has(it, "BUSY "))
     }
 }
 

@@ -101,7 +101,7 @@ async fn increment_if_unchanged(client: &mut WorkloadClient, watched: &[u8], cou
     if client.call(Request::command([b"WATCH", watched])).await.reply().is_some() {
         call_once(client, Request::Transaction(vec![argv([b"INCR", counter])]), false).await;
     }
-    // If EXEC was not sent or WATCH was rejected, the next transaction would be affected.
+    // If EXEC was not sent, the next transaction would be affected.
     client.move_to_random_node();
 }
 

@@ -284,15 +284,12 @@ pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> b
 }
 
 /// Returns whether an operation has met a batch that faults have delayed. Such a batch also delays
-/// the later requests of a connection, and fails the transaction of a `WATCH` that it has refused.
-/// A follower sees its end a little later.
+/// the later requests of a connection. A follower sees its end a little later.
 pub fn has_met_delayed_batch(operation: &Operation, shards: &[ShardObserver]) -> bool {
-    let follows_watch =
-        matches!(&operation.outcome, Outcome::NotApplied(error) if error.contains("WATCH failed"));
     shard_of(operation, shards).into_iter().flat_map(|shard| &shard.pauses).any(|pause| {
         pause.end.saturating_sub(pause.start) > PAUSE_MAX
             && Some(pause.start) <= operation.returned
-            && (follows_watch || operation.invoked <= pause.end.saturating_add(PAUSE_MAX))
+            && operation.invoked <= pause.end.saturating_add(PAUSE_MAX)
     })
 }
 

@@ -2,8 +2,8 @@
 //!
 //! * `one-owner`: a shard serves exactly the slots that the steps in its log give it. A target gets
 //!   slots only after the source has committed them.
-//! * `conservation`: after `ACTIVATE` or `ABORT`, the slots have the keys, values and deadlines that
-//!   the model had at `FREEZE`, apart from the shift of log time.
+//! * `conservation`: after `Activate` or `Abort`, the slots have the keys, values and deadlines that
+//!   the model had at `Freeze`, apart from the shift of log time.
 //! * `capacity`: without `EVICT`, a target accepts no batch that exceeds its memory limit. It
 //!   reserves the memory that the keys and their index entries need.
 //! * `moves-end`: a move stops only for a reason that the run has caused, and no late step brings
@@ -28,7 +28,7 @@ use crate::trace::readable;
 const EXPECTED_ERRORS: [&str; 4] =
     ["it was stopped", "not accepted a batch in time", "has no room", "has been removed"];
 
-/// Other keys change between `STAGE` and `ACTIVATE`, and with them the cost of shared structures.
+/// Other keys change between `Stage` and `Activate`, and with them the cost of shared structures.
 const RESERVATION_MARGIN_BYTES: u64 = 1024;
 
 /// What the observers of all shards share.
