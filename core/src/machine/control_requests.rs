@@ -11,8 +11,7 @@ use crate::shard::{Layout, Rejection};
 use crate::state::State;
 
 impl Executor<'_> {
-    /// Runs a control request from `node`. `evicts_for` is as for
-    /// [`Self::atomically`].
+    /// Runs a control request from `node`. `evicts_for` is as for [`Self::atomically`].
     ///
     /// # Errors
     /// The request was rolled back.

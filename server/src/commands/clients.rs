@@ -4,13 +4,11 @@ use steadfast_core::acl::Users;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::entry::UnblockMode;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, wrong_arity,
 };
 use steadfast_core::state::pubsub::SubscriptionCounts;
-
-use steadfast_core::entry::UnblockMode;
-use steadfast_core::spec::wrong_arity;
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;

@@ -14,7 +14,7 @@ use steadfast_core::spec::{Flags, Keys};
 use steadfast_core::txn::Handler;
 
 use super::EventLoop;
-use super::request::{CallState, Request, Route};
+use super::request::{CallState, Request, Route, fenced_command};
 use super::shard::routing;
 use crate::client::session::Consistency;
 use crate::client::{Client, CoreSpec, PauseMode};
@@ -91,6 +91,9 @@ impl EventLoop {
             routing::admit(self.view(), &self.redirects, call, request)?;
         }
         let ResolvedCommand::Core(spec) = request.command else { return Ok(()) };
+        if request.fenced.is_none() {
+            fenced_command(self.config(), spec, request.argv)?; // for its error
+        }
         // The state machine repeats the next two checks. It exempts imports, and a retry must get its
         // recorded reply.
         if spec.handler.is_write() && !self.front.lifecycle.is_importing() && request.once.is_none()
@@ -116,9 +119,9 @@ impl EventLoop {
     /// tick.
     #[cold]
     pub(super) fn needs_cluster(&self, client: &Client, request: &Request<'_>) -> bool {
-        let is_logged_in =
-            client.session.borrow().login.is_authenticated() || self.access().is_open();
-        request.needs_log() && is_logged_in
+        // A Sentinel subscriber would not learn of a new leader here.
+        let needs_leader = request.needs_log() || matches!(request.route, Route::Sentinel);
+        needs_leader && self.access().is_logged_in(&client.session.borrow())
             || match request.command {
                 // A node that is too small never starts, so its reads would get LOADING forever.
                 ResolvedCommand::Core(spec) if self.replica.is_too_small() => {

@@ -49,8 +49,9 @@ impl Backpressure {
     #[cold]
     fn park(&mut self, front: &Frontend, replica: &Replica, client: &Rc<Client>) -> bool {
         // A client that has not logged in is rejected, so that its commands are never buffered.
-        let is_logged_in = client.session.borrow().login.is_authenticated()
-            || front.access(replica.status(), replica.machine()).is_open();
+        let is_logged_in = front
+            .access(replica.status(), replica.machine())
+            .is_logged_in(&client.session.borrow());
         if !is_logged_in
             || client.has_quota(replica.proposals().waiting_bytes())
             || replica.is_unavailable()

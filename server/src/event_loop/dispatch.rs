@@ -86,7 +86,7 @@ impl EventLoop {
         if !matches!(request.route, Route::Log(_) | Route::Queue) {
             activity.restart_timer_if_stale(&self.front.env);
         }
-        if !matches!(request.route, Route::Read(ReadRoute::Command(..)) | Route::ReadNow(..)) {
+        if !matches!(request.route, Route::Read(ReadRoute::Command(..)) | Route::KeylessRead(..)) {
             activity.begin_command(RunningCommand { name, flags });
         }
         match request.route {
@@ -106,12 +106,14 @@ impl EventLoop {
                 );
             }
             Route::Read(route) => self.enqueue_read(client, call.settings, route, argv),
-            Route::ReadNow(spec, handler) => self.read_now(client, call, (spec, handler), argv),
+            Route::KeylessRead(spec, handler) => {
+                self.read_without_key(client, call, (spec, handler), argv)
+            }
             Route::Log(spec) => {
-                write(&mut self.front, &mut self.replica, client, call, (spec, request))
+                write(&mut self.front, &mut self.replica, client, call, (spec, request));
             }
             Route::ConfigurationShard => {
-                self.shard_jobs().forward(self.machine(), client, call, argv, None)
+                self.shard_jobs().forward(self.machine(), client, call, argv, None);
             }
             Route::Local(spec) => {
                 match spec.handler {

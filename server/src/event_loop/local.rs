@@ -87,6 +87,7 @@ impl EventLoop {
                 let command = RunningCommand { name: spec.name, flags: spec.flags };
                 self.front.stats.activity.begin_command(command);
             }
+            LocalHandler::Watch | LocalHandler::Exec => unreachable!("`multi.rs` runs these"),
             handler => match self.replicated_part(&mut None, handler, argv) {
                 Ok(None) => self.run_plain(client, spec, argv),
                 Ok(Some(logged)) => self.propose_replicated_part(client, call, request, logged),

@@ -73,7 +73,7 @@ impl EventLoop {
         Exec { calls, watched, .. }: &Exec,
     ) -> Result<(), ReplyError> {
         for (spec, argv) in calls.iter() {
-            let queued = request.queued(self.config(), spec, &argv)?;
+            let queued = request.queued(self.config(), spec, &argv);
             self.check_state(call, &queued).map_err(|error| match error.code() {
                 Some(Code::OutOfMemory | Code::NoReplicas) => errors::exec_aborted_by(&error),
                 _ => error,

@@ -19,7 +19,7 @@ pub(super) fn fail_transaction(
     match handler {
         // The commands after it could otherwise run one by one, once the node serves.
         Some(LocalHandler::Multi) if !is_served => {
-            client.replies.borrow_mut().close_after_replies()
+            client.replies.borrow_mut().close_after_replies();
         }
         Some(LocalHandler::Watch) => client.replies.borrow_mut().close_if_watch_is_lost(&error),
         _ => {}

@@ -25,7 +25,7 @@ pub(super) enum Route {
     /// On the applied state, in the order of its connection (`waiting_reads.rs`).
     Read(ReadRoute),
     /// On the applied state, without waiting for a quorum. The command reads no key.
-    ReadNow(CoreSpec, ReadHandler),
+    KeylessRead(CoreSpec, ReadHandler),
     /// In the log (`writes.rs`).
     Log(CoreSpec),
     /// In the log of the configuration shard.
@@ -48,7 +48,7 @@ pub(super) struct Request<'a> {
     pub(super) route: Route,
     /// The id that the client has sent with the command, using ONCE.
     pub(super) once: Option<&'a OnceId<'a>>,
-    /// The command inside FENCED.
+    /// The command inside FENCED, if that call is valid.
     pub(super) fenced: Option<CoreSpec>,
     /// Whether the reply is recorded under the id. Repeating a read or a node-local command is harmless.
     pub(super) is_recorded: bool,
@@ -62,7 +62,7 @@ impl<'a> Request<'a> {
     /// Looks a command of `client` up, and decides where it runs.
     ///
     /// # Errors
-    /// The command is unknown or has a wrong number of arguments, or FENCED is used wrongly.
+    /// The command is unknown or has a wrong number of arguments.
     #[inline]
     pub(super) fn classify(
         front: &Frontend,
@@ -78,8 +78,8 @@ impl<'a> Request<'a> {
         let mut request =
             Self { command, argv, route, once, fenced, is_recorded, may_write, in_subscriber_mode };
         match command {
-            ResolvedCommand::Core(spec) => request.classify_core(front, replica, &session, spec)?,
-            ResolvedCommand::Local(spec) => request.classify_local(&session, spec),
+            ResolvedCommand::Core(spec) => request.classify_core(front, replica, &session, spec),
+            ResolvedCommand::Local(spec) => request.classify_local(replica, &session, spec),
         }
         Ok(request)
     }
@@ -91,10 +91,10 @@ impl<'a> Request<'a> {
         replica: &Replica,
         session: &Session,
         spec: CoreSpec,
-    ) -> Result<(), ReplyError> {
+    ) {
         let (flags, argv, reader) = (spec.flags, self.argv, spec.handler.reader(self.argv));
         let is_script_read = reader.is_none() && replica.machine().is_read_only_script(spec, argv);
-        self.fenced = fenced_command(front.env.config(), spec, argv)?;
+        self.fenced = fenced_command(front.env.config(), spec, argv).unwrap_or_default();
         self.may_write = spec.handler.is_write() && !flags.is_subscription() && !is_script_read;
         self.is_recorded = self.once.is_some()
             && reader.is_none()
@@ -106,7 +106,7 @@ impl<'a> Request<'a> {
             _ if self.in_subscriber_mode && flags.contains(Flags::HEALTH_CHECK) => {
                 Route::SubscriberHealthCheck
             }
-            Some(handler) if flags.contains(Flags::STALE) => Route::ReadNow(spec, handler),
+            Some(handler) if flags.contains(Flags::STALE) => Route::KeylessRead(spec, handler),
             Some(_) if flags.contains(Flags::ALL_SHARDS) => {
                 let is_sharded = has_other_shards(front, replica);
                 let target =
@@ -127,18 +127,23 @@ impl<'a> Request<'a> {
             }
             _ => Route::Log(spec),
         };
-        Ok(())
     }
 
-    fn classify_local(&mut self, session: &Session, spec: &'static CommandSpec<LocalHandler>) {
+    fn classify_local(
+        &mut self,
+        replica: &Replica,
+        session: &Session,
+        spec: &'static CommandSpec<LocalHandler>,
+    ) {
         use LocalHandler::{Discard, Exec, Logged, Multi, Watch};
         let is_queued = session.transaction.is_open()
             && !matches!(spec.handler, Multi | Exec | Discard | Watch)
             && !spec.flags.contains(Flags::NO_QUEUE);
         self.route = if is_queued { Route::Queue } else { Route::Local(spec) };
         self.is_recorded = self.once.is_some() && matches!(spec.handler, Exec | Logged(_));
+        let calls = session.transaction.calls().filter(|_| self.is_exec());
         self.may_write =
-            self.is_exec() && session.transaction.calls().is_some_and(QueuedCalls::may_write);
+            calls.is_some_and(|it| it.may_write() || has_writing_function(replica, it));
     }
 
     /// Returns the request for one command of this EXEC, as it was classified when it was queued.
@@ -148,10 +153,10 @@ impl<'a> Request<'a> {
         config: &Config,
         spec: Option<CoreSpec>,
         argv: &'a [&'a [u8]],
-    ) -> Result<Self, ReplyError> {
+    ) -> Self {
         let command = ResolvedCommand::queued(spec, argv);
-        let fenced = spec.map_or(Ok(None), |spec| fenced_command(config, spec, argv))?;
-        Ok(Self { command, argv, route: Route::Queue, fenced, ..*self })
+        let fenced = spec.and_then(|spec| fenced_command(config, spec, argv).ok()?);
+        Self { command, argv, route: Route::Queue, fenced, ..*self }
     }
 
     /// Returns the id under which the reply is recorded, if it is.
@@ -257,6 +262,15 @@ fn has_resp2_subscriptions(front: &Frontend, replica: &Replica, client: &Client)
     session.protocol == Protocol::Resp2 && !has_none
 }
 
+/// Returns whether a queued function may write. It can have been replaced since it was queued.
+fn has_writing_function(replica: &Replica, calls: &QueuedCalls) -> bool {
+    let writes = |spec, argv: &[&[u8]]| {
+        may_become_write(spec) && !replica.machine().is_read_only_script(spec, argv)
+    };
+    calls.flags().contains(Flags::RUNS_LIBRARY)
+        && calls.iter().any(|(spec, argv)| spec.is_some_and(|spec| writes(spec, &argv)))
+}
+
 /// Whether a call that is read-only now may write by the time it runs. That is true of FCALL,
 /// because its function can be replaced.
 fn may_become_write(spec: CoreSpec) -> bool {
@@ -267,7 +281,7 @@ fn may_become_write(spec: CoreSpec) -> bool {
 /// Returns the inner command of FENCED, or `None` for any other command. Rejects a call that can never
 /// run, because its inner command could be one like AUTH, whose arguments must not reach the log.
 #[inline]
-fn fenced_command(
+pub(super) fn fenced_command(
     config: &Config,
     spec: CoreSpec,
     argv: &[&[u8]],

@@ -35,9 +35,7 @@ impl EventLoop {
         argv: &[&[u8]],
     ) {
         let (settings, Self { front, replica, .. }) = (call.settings, &mut *self);
-        let index = replica.read_index(&front.env, settings.consistency);
-        if index.is_some()
-            && index <= replica.readable_index()
+        if replica.has_reached(replica.read_index(&front.env, settings.consistency))
             && (client.replies.borrow().is_empty() || overtakes(settings.consistency))
         {
             let (user, began) =
@@ -55,7 +53,7 @@ impl EventLoop {
 
     /// Runs a read that needs no recent state, such as TIME. It waits neither for a quorum nor for
     /// earlier commands, unless it finds an expired key.
-    pub(super) fn read_now(
+    pub(super) fn read_without_key(
         &mut self,
         client: &Rc<Client>,
         call: &CallState,
@@ -92,7 +90,7 @@ impl EventLoop {
         let index = self.replica.read_index(&self.front.env, read.settings.consistency);
         read.index.set(index);
         let ticket = client.replies.borrow_mut().reserve(ReplySlot::Read(Rc::new(read)));
-        if index.is_some() && index <= self.replica.readable_index() {
+        if self.replica.has_reached(index) {
             self.run_reads(client);
         } else {
             self.replica.await_read_index(&self.front.env, index, ReplyTo::new(client, ticket));
@@ -156,9 +154,7 @@ impl EventLoop {
                 self.await_dump(client);
                 return false;
             }
-            ReadRoute::Publish(_) => {
-                unreachable!("`run_publishes` has run the commands that can run")
-            }
+            ReadRoute::Publish(_) => return self.replica.run_publishes(&mut self.front, client),
         };
         if let ReadStatus::AwaitStamp(stamp) = status {
             self.replica.await_tick(&self.front.env, client, stamp, clock);

@@ -101,7 +101,7 @@ fn answer_no_op(
     let index = replica.read_index(&front.env, Consistency::Linearizable);
     let index = index.map(|index| index.max(replica.status().last_index()));
     let index = if is_injected(Canary::NoOpWithoutIndex) { Some(0) } else { index };
-    if index.is_none() || index > replica.readable_index() {
+    if !replica.has_reached(index) {
         return false;
     }
     front.stats.activity.restart_timer_if_stale(&front.env);

@@ -69,6 +69,11 @@ impl<'a> Access<'a> {
         Login::anonymous(self.lifecycle.is_serving() && self.is_open(), self.log_time())
     }
 
+    /// Whether the client has logged in, or needs no password as far as the node can tell.
+    pub(crate) fn is_logged_in(self, session: &Session) -> bool {
+        session.login.is_authenticated() || self.is_open()
+    }
+
     /// Whether the client has not logged in, and may have to.
     #[inline]
     pub(crate) fn is_unauthenticated(self, session: &Session) -> bool {

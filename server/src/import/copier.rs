@@ -689,9 +689,9 @@ impl Copier {
                     format!("the definition of the index `{name}`, because that name is in use");
                 self.stats.skipped.insert(text);
             }
-            // The alias conflicts with a name or a limit of the target, or its index was omitted.
+            // Only the errors for a name in use and for an omitted index have no code.
             Err(ImportError::Refused { error, .. })
-                if is_alias && matches!(Code::of(error.as_bytes()), None | Some(Code::Generic)) =>
+                if is_alias && Code::of(error.as_bytes()).is_none() =>
             {
                 self.stats.skipped.insert(format!("the alias `{name}`: {error}"));
             }

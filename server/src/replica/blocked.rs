@@ -205,6 +205,9 @@ impl Replica {
     /// the connection closes, because its scripts may be applied later, or as part of a snapshot.
     #[cold]
     pub(crate) fn check_suspended_clients(&mut self, front: &Frontend) {
+        if !front.lifecycle.has_started() {
+            return; // the ids may be those of an earlier process
+        }
         let mut ids = BTreeSet::from_iter(self.machine.suspended_clients(self.node_id()));
         ids.retain(|id| front.clients.get(*id).inspect(|it| it.suspend_scripts()).is_none());
         if ids.is_empty()

@@ -63,8 +63,7 @@ impl<'a> Room<'a> {
     }
 
     /// Returns the argument of the next `Control::MakeRoom`, if the node needs more room than it
-    /// has asked for,
-    /// or much less. `request` is the room of the next waiting request.
+    /// has asked for, or much less. `request` is the room of the next waiting request.
     pub(super) fn change(&self, budget: &Budget, request: u64) -> Option<u64> {
         let (own, bytes) = (self.own, self.needed(budget, request));
         let is_outdated = bytes > own || bytes < own / 2 || bytes < own && !self.can_provide(own);

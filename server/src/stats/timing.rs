@@ -72,13 +72,11 @@ impl Activity {
         error: &ReplyError,
         name: impl FnOnce() -> Option<&'static str>,
     ) {
-        match self.running {
-            Some(_) => self.commands.record_error(error),
-            None => {
-                self.leave_untimed();
-                self.record_rejection(name(), error);
-            }
+        if self.running.is_some() {
+            return self.commands.record_error(error);
         }
+        self.leave_untimed();
+        self.record_rejection(name(), error);
     }
 
     /// Records a node-local command of a transaction.

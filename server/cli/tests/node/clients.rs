@@ -81,6 +81,31 @@ fn pause_delays_commands() {
     assert_eq!(query(&mut admin, "PING"), "PONG");
 }
 
+/// A function that was read-only when it was queued can write by the time of EXEC.
+#[test]
+fn pause_delays_a_transaction_whose_function_was_replaced() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (mut admin, mut other) = (node.client(), node.client());
+    let load = |admin: &mut Client, flags: &str| {
+        let library = format!(
+            "#!lua name=l\nredis.register_function{{function_name = 'f', flags = {{{flags}}}, \
+             callback = function() return redis.call('INCR', 'n') end}}"
+        );
+        admin.send(&["FUNCTION", "LOAD", "REPLACE", &library]).expect("send request");
+        assert_eq!(next_reply(admin), "l");
+    };
+    load(&mut admin, "'no-writes'");
+    assert_eq!([query(&mut other, "MULTI"), query(&mut other, "FCALL f 0")], ["OK", "QUEUED"]);
+    load(&mut admin, "");
+    assert_eq!(query(&mut admin, "CLIENT PAUSE 3600000 WRITE"), "OK");
+    other.send(&["EXEC"]).expect("send request");
+    wait_for("EXEC is paused", || (node.info("blocked_clients")? == "1").then_some(()));
+    assert_eq!(query(&mut admin, "GET n"), "Nil");
+    assert_eq!(query(&mut admin, "CLIENT UNPAUSE"), "OK");
+    assert_eq!(next_reply(&mut other), "[1]");
+}
+
 /// A delayed command does not run if its client has disconnected. A new client can connect during a
 /// pause and lift it.
 #[test]

@@ -19,7 +19,9 @@ fn await_problem(node: &Node, prefix: &str) {
 /// The long `request-timeout` shows that nothing waits for it.
 #[test]
 fn node_without_a_quorum_closes_connections_and_says_why() {
-    let cluster = Cluster::start(&["--request-timeout", "60m"]);
+    let (mut cluster, sentinel) = (Cluster::start(&["--request-timeout", "60m"]), free_port());
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    cluster.nodes[0].kill_and_restart_with(&["--sentinel-port", &sentinel.to_string()]);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let (isolated, others) = cluster.nodes.split_first().expect("there are three nodes");
     let [mut idle, mut waiting] = [isolated.client(), isolated.client()];
@@ -43,6 +45,8 @@ fn node_without_a_quorum_closes_connections_and_says_why() {
     ] {
         connect().assert_closed_by(&line.split(' ').collect::<Vec<_>>());
     }
+    let mut subscriber = Client::connect(sentinel).expect("the node is listening");
+    subscriber.assert_closed_by(&["SUBSCRIBE", "+switch-master"]);
     let mut client = connect();
     assert_eq!(query(&mut client, "PING"), "-LOADING Redis is loading the dataset in memory");
     assert!(query(&mut client, "RAFT NODES").contains("myself"));

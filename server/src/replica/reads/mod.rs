@@ -105,6 +105,12 @@ impl Replica {
         Some(if is_injected(Canary::LeaseReadsApplied) { 0 } else { index })
     }
 
+    /// Returns whether a read with this result of [`Self::read_index`] can run now.
+    #[inline]
+    pub(crate) fn has_reached(&self, index: Option<u64>) -> bool {
+        index.zip(self.readable_index()).is_some_and(|(index, applied)| index <= applied)
+    }
+
     /// Returns the log time at which a read runs. A stale read uses the time of the last applied
     /// entry.
     #[inline]

@@ -102,8 +102,8 @@ enum ShardAction {
     },
 }
 
-/// The exit code of `create` if the shards already have another layout. The Helm chart's
-/// `create-shards.sh` then runs `add`.
+/// The exit code of `create` if the shards already have another layout, or may have had one before a
+/// recovery. The Helm chart's `create-shards.sh` then runs `add`.
 const EXIT_OTHER_LAYOUT: u8 = 3;
 
 /// Runs `steadfast shard` and returns its exit code.
