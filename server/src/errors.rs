@@ -275,6 +275,7 @@ pub(crate) const NO_PASSWORD_CONFIGURED: ReplyError = ReplyError::from_static(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure \
      your configuration is correct?",
 );
+
 /// The client has not authenticated.
 pub(crate) const NO_AUTH: ReplyError = ReplyError::from_static("NOAUTH Authentication required.");
 
@@ -304,7 +305,7 @@ mod tests {
             ("OOM ", NO_MEMORY_FOR_REQUEST),
         ];
         let text = |error: &ReplyError| String::from_utf8_lossy(error.text()).into_owned();
-        let advice = ["Try again", "try again", "starting with WATCH", "Split it into smaller"];
+        let advice = ["Try again", "try again", "Watch fewer keys", "Split it into smaller"];
         for (prefix, error) in definite {
             let text = text(&error);
             assert!(text.starts_with(prefix), "{text}");

@@ -143,34 +143,32 @@ fn busy_aborts_transactions() {
 fn watch_during_a_logged_script_guards_its_transaction() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &FLAGS);
-    let (mut runner, mut other) = (node.client(), connect(&node));
-    let mut watchers = ["changed", "untouched"].map(|key| (key, node.client()));
-    check(&mut runner, &[("MSET changed 1 untouched 1", "OK")]);
-    let script = "redis.call('SET', 'a', 1) while true do end";
-    runner.send(&["EVAL", script, "0"]).expect("send request");
-    wait_for_reply(&mut other, "PING", BUSY);
-    for (key, watcher) in &mut watchers {
-        check(watcher, &[(&format!("WATCH {key}"), "OK")]);
-    }
-    assert!(next_reply(&mut runner).starts_with(STOPPED));
+    let (mut other, mut rounds) = (node.client(), 0);
+    check(&mut other, &[("MSET changed 1 untouched 1", "OK")]);
+    // Repeat the round if the script ends too early.
+    let mut watchers = wait_for("the keys are watched during the script", || {
+        rounds += 1;
+        let mut watchers = ["changed", "untouched"].map(|key| (key, node.client()));
+        let mut runner = node.client();
+        let script = format!("EVAL 'redis.call(\"INCR\", \"a\") {ENDLESS}' 0\r\nINCR rounds\r\n");
+        runner.send_raw(script.as_bytes()).expect("send request");
+        wait_for("the script runs or ends", || {
+            let reply = query(&mut other, "GET rounds");
+            (reply.starts_with("-BUSY ") || reply == rounds.to_string()).then_some(())
+        });
+        for (key, watcher) in &mut watchers {
+            check(watcher, &[(&format!("WATCH {key}"), "OK")]);
+        }
+        let is_busy = query(&mut other, "PING").starts_with("-BUSY ");
+        assert!(next_reply(&mut runner).starts_with(STOPPED));
+        assert_eq!(next_reply(&mut runner), rounds.to_string());
+        is_busy.then_some(watchers)
+    });
     check(&mut other, &[("SET changed 2", "OK")]);
     for ((_, watcher), reply) in watchers.iter_mut().zip(["nil", "[1]"]) {
         check(watcher, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
         assert_eq!(query(watcher, "EXEC"), reply);
     }
-}
-
-/// A pool may pass the connection on, so a rejected `WATCH` must leave nothing behind in it. The
-/// transaction that follows in the same pipeline must not run either.
-#[test]
-fn rejected_watch_closes_its_connection() {
-    let dir = TempDir::new();
-    let node = Node::start(dir.path(), &["--max-request", "1mb"]);
-    let (mut client, key) = (node.client(), "k".repeat(30_000));
-    let reply =
-        (0..100).map(|n| query(&mut client, &format!("WATCH {key}{n}"))).find(|it| it != "OK");
-    assert!(reply.is_some_and(|it| it.starts_with("-ERR the watched keys are larger")));
-    client.assert_closed();
 }
 
 /// Only an authenticated client with the required permission can kill a script or stop the node. A

@@ -52,17 +52,14 @@ fn a_request_that_does_not_fit_is_discarded() {
     });
 }
 
-/// EXEC applies nothing if a queued command or a WATCH exceeded the budget.
+/// EXEC applies nothing if a queued command exceeded the budget. After such a WATCH, the connection
+/// closes.
 #[test]
 fn a_transaction_that_does_not_fit_is_aborted() {
     let dir = TempDir::new();
     let node = start(&dir, &[]);
     let mut client = node.client();
     fill(&mut client);
-    let abort = |client: &mut Client| {
-        assert_eq!(query(client, "SET applied 1"), "QUEUED");
-        assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT"));
-    };
     for bytes in [MIB, 7 * MIB] {
         let send_until_rejected = |client: &mut Client, command: &str| {
             let mut replies =
@@ -71,10 +68,11 @@ fn a_transaction_that_does_not_fit_is_aborted() {
         };
         assert_eq!(query(&mut client, "MULTI"), "OK");
         send_until_rejected(&mut client, "DEL");
-        abort(&mut client);
-        send_until_rejected(&mut client, "WATCH");
-        assert_eq!(query(&mut client, "MULTI"), "OK");
-        abort(&mut client);
+        assert_eq!(query(&mut client, "SET applied 1"), "QUEUED");
+        assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT"));
+        let mut watcher = node.client();
+        send_until_rejected(&mut watcher, "WATCH");
+        watcher.assert_closed();
     }
     assert_eq!(query(&mut client, "EXISTS applied"), "0");
 }

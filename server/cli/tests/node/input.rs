@@ -167,8 +167,8 @@ fn oversized_transactions_are_refused() {
         Reply::Ok
     );
     assert!(client.call_error(&["WATCH", &watched[2]]).contains("--max-request"));
-    assert_eq!(client.call(&["MULTI"]).expect("the node is ready"), Reply::Ok);
-    assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT "));
+    // The transaction must not run without the WATCH, and a pool may pass the connection on.
+    client.assert_closed();
 }
 
 /// A value larger than a log entry is logged in parts, and is intact after a kill.

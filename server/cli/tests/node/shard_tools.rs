@@ -260,7 +260,7 @@ fn a_cluster_with_data_grows_and_shrinks() {
     check(None, &both, 1, "shard a has data");
     check(None, &create(&[("a", &a)]), 0, "shard a owns slots 0-16383");
     let feed = check(Some(&a), "shard feed events EVENTS $", 0, "events:{");
-    check(None, &both, 1, "steadfast shard add"); // the Helm chart looks for this text
+    check(None, &both, 3, "steadfast shard add"); // the Helm chart looks for this exit code
     check(Some(&a), &add, 0, "shard b has joined");
     check(Some(&b), &add, 0, "shard b has joined");
     assert_eq!(query(&mut b.client(), "FCALL one 0"), "1");
