@@ -217,13 +217,11 @@ impl Client {
         self.may_run_load.get()
     }
 
-    /// Rejects the read-only scripts that the client has in flight, and closes the connection once it
-    /// has its outstanding replies.
+    /// Rejects the client's read-only scripts from now on. The connection closes once it has answered
+    /// the commands that have arrived.
     pub(crate) fn suspend_scripts(&self) {
         self.has_suspended_scripts.set(true);
-        let mut replies = self.replies.borrow_mut();
-        replies.close_after_replies();
-        replies.wake();
+        self.replies.borrow_mut().wake();
     }
 
     /// Returns true after [`Self::suspend_scripts`].

@@ -129,6 +129,7 @@ fn busy_aborts_transactions() {
     check(&mut queuer, &[("INCR n", BUSY)]);
     check(&mut executor, &[("EXEC", "-EXECABORT Transaction discarded because of: BUSY ")]);
     check(&mut watcher, &[("WATCH n", "OK"), ("MULTI", "OK")]);
+    check(&mut watcher, &[("WATCH n", "-ERR WATCH inside MULTI")]);
     check(&mut other, &[("MULTI", "OK"), ("DISCARD", "OK"), ("MULTI", "OK"), ("RESET", "RESET")]);
     check(&mut other, &[("SCRIPT KILL", "OK")]);
     assert_killed(&mut runner);
@@ -375,16 +376,31 @@ fn a_pipeline_exhausts_the_script_limit_once_and_its_connection_closes() {
     cluster.assert_equal();
 }
 
-/// The client reads nothing until it has sent more than the socket buffers hold. `BLPOP` keeps the
-/// rest of the pipeline from running.
+/// redis-py would send the whole pipeline again if the connection closed in the middle of it. `BLPOP`
+/// keeps the rest from running before the node knows about the script.
 #[test]
-fn a_client_that_is_still_sending_gets_the_error() {
+fn the_pipeline_of_a_stopped_script_gets_all_its_replies() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
-    let (mut client, rest) = (node.client(), "INCR n\r\n".repeat(2 << 20));
-    let pipeline = format!("EVAL '{ENDLESS}' 0\r\nBLPOP q 0.2\r\n{rest}");
+    for command in ["EVAL", "EVAL_RO"] {
+        let (mut client, endless) = (node.client(), format!("{command} '{ENDLESS}' 0"));
+        let mut steps = vec![(&*endless, STOPPED), ("BLPOP q 0.1", "")];
+        steps.extend(std::iter::repeat_n(("SET k v", "OK"), 3000));
+        check(&mut client, &steps);
+        client.assert_closed();
+    }
+}
+
+/// The client has more to send than the socket buffers hold, and the node has one more reply for it.
+#[test]
+fn a_client_that_goes_on_sending_gets_its_outstanding_replies() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--script-instructions-max", "100000"]);
+    let mut client = node.client();
+    let pipeline = format!("EVAL '{ENDLESS}' 0\r\nBLPOP q 0.2\r\n");
     client.send_raw(pipeline.as_bytes()).expect("send request");
     assert!(next_reply(&mut client).starts_with(STOPPED));
+    client.send_raw("INCR n\r\n".repeat(2 << 20).as_bytes()).expect("send request");
     client.receive().expect("BLPOP gets its reply");
     let end = client.receive().expect_err("the node sends no further reply");
     assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof);

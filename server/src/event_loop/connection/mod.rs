@@ -104,6 +104,8 @@ struct Connection<S> {
     reader: Option<Box<RequestReader>>,
     /// How many times the current output has been held back.
     holds: u32,
+    /// Whether the task has yielded since it last found no input while its scripts were suspended.
+    has_yielded: bool,
     /// When the connection closes, if its output has ended because its scripts are suspended.
     linger: Option<Pin<Box<tokio::time::Sleep>>>,
 }
@@ -121,7 +123,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client: Rc<Client>,
         traffic: Rc<Traffic>,
     ) -> Self {
-        Self { event_loop, client, stream, traffic, reader: None, holds: 0, linger: None }
+        Self {
+            event_loop,
+            client,
+            stream,
+            traffic,
+            reader: None,
+            holds: 0,
+            has_yielded: false,
+            linger: None,
+        }
     }
 
     /// Returns `Break` when the connection ends, and `Continue` when the task should yield to all
@@ -166,8 +177,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 self.report_displacement(context);
                 return Poll::Ready(Break(()));
             }
-            if self.client.has_suspended_scripts() {
-                return self.close_without_reset(context);
+            if self.client.has_suspended_scripts()
+                && let Some(polled) = self.finish_pipeline(context, is_stalled)
+            {
+                return polled;
             }
             if self.hold_output(context, fresh) {
                 self.release_reader();

@@ -1,8 +1,9 @@
 //! Closes a connection whose scripts are suspended (`core/src/machine/script_suspension.rs`).
 //!
-//! The client may still be sending its pipeline. Closing a socket that has unread input resets the
-//! connection, which can discard the replies. The connection therefore sends its outstanding replies,
-//! ends its output, and discards its input until the client closes too.
+//! A client library may send a whole pipeline again if some replies are missing. The connection therefore
+//! first runs the commands that have arrived. The client may still send more, and closing a socket that has
+//! unread input resets it, which can discard the replies. So the connection then sends its outstanding
+//! replies, ends its output, and discards its input until the client closes too.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
@@ -13,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
 use super::Connection;
+use super::input::ReadReason;
 
 /// How long the client has to finish sending and to read its replies, once all of them are sent.
 const LINGER: Duration = Duration::from_secs(2);
@@ -20,13 +22,37 @@ const LINGER: Duration = Duration::from_secs(2);
 const DISCARDED_BYTES_MAX: usize = 16 << 10;
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Takes the next steps to close the connection. Returns the result of [`Self::poll`].
+    /// Reads more of the pipeline, or closes the connection if no input is left. Returns the result of
+    /// [`Self::poll`], or `None` if the connection has to go on as usual.
     #[cold]
     #[inline(never)]
-    pub(super) fn close_without_reset(
+    pub(super) fn finish_pipeline(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Poll<ControlFlow<()>> {
+        is_stalled: bool,
+    ) -> Option<Poll<ControlFlow<()>>> {
+        if self.client.replies.borrow().is_closing() {
+            return Some(self.close_without_reset(context));
+        }
+        let has_yielded = std::mem::take(&mut self.has_yielded);
+        if is_stalled || self.client.has_input_ended() {
+            return None; // the rest of the pipeline may be waiting for the output to be sent
+        }
+        match self.read(context, ReadReason::NextRequest) {
+            Poll::Ready(Ok(true)) => {}
+            Poll::Ready(Ok(false)) => self.client.end_input(),
+            Poll::Ready(Err(_)) => return Some(Poll::Ready(Break(()))),
+            // The runtime has not polled the socket while the script was running.
+            Poll::Pending if !has_yielded => self.has_yielded = true,
+            Poll::Pending if self.unread() > 0 => return None,
+            Poll::Pending => self.client.replies.borrow_mut().close_after_replies(),
+        }
+        self.release_reader();
+        Some(Poll::Ready(Continue(())))
+    }
+
+    /// Takes the next steps to close the connection. Returns the result of [`Self::poll`].
+    fn close_without_reset(&mut self, context: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         self.reader = None; // no further command runs
         self.release_reader();
         if self.write(context).is_err() {
