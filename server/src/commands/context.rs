@@ -1,8 +1,10 @@
 //! The parts of a node that a node-local command may use.
 
+use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
+use crate::client::Client;
 use crate::client::session::Session;
 use crate::config::Config;
 use crate::frontend::Frontend;
@@ -30,6 +32,18 @@ pub struct Context<'a> {
 pub(crate) enum Closing {
     AfterReply,
     WithoutReply,
+}
+
+/// Sends the reply of a node-local command, and closes the connection if the command does that.
+pub(crate) fn send_local_reply(client: &Client, reply: &Reply<'_>, closing: Option<Closing>) {
+    let protocol = client.session.borrow().reply_protocol(); // HELLO replies in the new protocol
+    let mut replies = client.replies.borrow_mut();
+    if closing != Some(Closing::WithoutReply) {
+        replies.reply(protocol, reply);
+    }
+    if closing.is_some() {
+        replies.close_after_replies();
+    }
 }
 
 impl Context<'_> {

@@ -45,8 +45,8 @@ pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
 pub(crate) use connection::{planned_select, selected_database};
-pub(crate) use context::Closing;
 pub use context::Context;
+pub(crate) use context::{Closing, send_local_reply};
 pub(crate) use once::{ONCE, parse_once_query, unwrap_once};
 
 use crate::client::session::Session;

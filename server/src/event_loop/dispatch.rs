@@ -107,7 +107,7 @@ impl EventLoop {
             }
             Route::Read(route) => self.enqueue_read(client, call.settings, route, argv),
             Route::KeylessRead(spec, handler) => {
-                self.read_without_key(client, call, (spec, handler), argv)
+                self.read_without_key(client, call, (spec, handler), argv);
             }
             Route::Log(spec) => {
                 write(&mut self.front, &mut self.replica, client, call, (spec, request));

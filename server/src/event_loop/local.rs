@@ -17,7 +17,7 @@ use super::shard::routing;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
     Closing, LocalHandler, RewriteFn, check_enabled, config_change, logged_unblock,
-    parse_once_query, parse_unblock,
+    parse_once_query, parse_unblock, send_local_reply,
 };
 use crate::config::Config;
 use crate::errors;
@@ -126,14 +126,7 @@ impl EventLoop {
         argv: &[&[u8]],
     ) {
         let (reply, closing) = self.call_local(client, spec, argv);
-        let protocol = client.session.borrow().reply_protocol(); // HELLO replies in the new protocol
-        let mut replies = client.replies.borrow_mut();
-        if closing != Some(Closing::WithoutReply) {
-            replies.reply(protocol, &reply);
-        }
-        if closing.is_some() {
-            replies.close_after_replies();
-        }
+        send_local_reply(client, &reply, closing);
     }
 
     /// Calls a node-local handler. Returns its reply, and whether it closes the connection.

@@ -45,16 +45,11 @@ pub(super) fn reject_for_now(
     is_served: bool,
 ) -> ReplyError {
     let error = fail_transaction(client, argv, error, is_served);
-    send_outside_dispatch(client, &Reply::Error(error.clone()));
-    error
-}
-
-/// Sends a reply, and keeps dispatch from counting an error in it for the next command.
-pub(super) fn send_outside_dispatch(client: &Client, reply: &Reply<'_>) {
     let protocol = client.session.borrow().reply_protocol();
     let mut replies = client.replies.borrow_mut();
-    replies.reply(protocol, reply);
-    replies.take_error();
+    replies.reply(protocol, &Reply::Error(error.clone()));
+    replies.take_error(); // dispatch would count it for the next command
+    error
 }
 
 /// Whether this is a line of an HTTP request. A malicious web page can make a browser send an HTTP

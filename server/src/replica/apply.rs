@@ -15,7 +15,6 @@ use steadfast_core::entry::Request;
 use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
 use steadfast_core::shard::Rejection;
 use steadfast_core::spec::CommandSpec;
-use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_core::state::pubsub::{PublishedMessage, Subscriber};
 use steadfast_core::state::{Replicated, State};
@@ -162,8 +161,9 @@ impl Replica {
             if is_checkpoint(index, before, self.machine.last_stamp().time) {
                 checkpoints.push(Checkpoint { index, digest: self.machine.digest() });
             }
-            check_replay(&self.expected_digests, &self.machine, flushed)?;
-            if let Some(removed) = self.machine.stats().flushed().since(flushed) {
+            let removed = self.machine.stats().flushed().since(flushed);
+            check_replay(&self.expected_digests, &self.machine, removed.map_or(0, |it| it.digest))?;
+            if let Some(removed) = removed {
                 let databases = || self.machine.stats().flushed_databases();
                 flushes.push((Checkpoint { index, digest: removed.digest }, databases().collect()));
                 let Some(first) = databases().next() else { continue };
@@ -224,12 +224,12 @@ impl Replica {
 }
 
 /// Compares the entry that was just applied with the digests that an earlier process has recorded.
+/// `flushed` is the digest of the keys that the entry has flushed.
 fn check_replay(
     expected: &LogDigests,
     machine: &StateMachine,
-    flushed_before: FlushedKeys,
+    flushed: u128,
 ) -> Result<(), FatalError> {
-    let flushed = machine.stats().flushed().since(flushed_before).map_or(0, |it| it.digest);
     match expected.check(machine.applied_index(), flushed, || machine.digest()) {
         Err(error @ DigestError::Mismatch(_)) => return Err(FatalError::ReplayDiffers(error)),
         Err(error @ DigestError::OtherVersion(_)) => tracing::info!("{error}"),

@@ -15,10 +15,10 @@ use steadfast_replication::api::Status;
 use super::{BusyStats, NodeParts};
 use crate::client::session::{Endpoints, Session};
 use crate::client::{Client, ReadRoute, ReplyTo};
-use crate::commands::{Closing, LocalHandler, ResolvedCommand, find, known_name};
+use crate::commands::{Closing, LocalHandler, ResolvedCommand, find, known_name, send_local_reply};
 use crate::config::Config;
 use crate::errors;
-use crate::event_loop::rejection::{is_http, reject_for_now, send_outside_dispatch};
+use crate::event_loop::rejection::{is_http, reject_for_now};
 use crate::frontend::{Access, is_rejected};
 use crate::resp::Protocol;
 
@@ -147,14 +147,10 @@ impl<'a> Responder<'a> {
             Ok(outcome) => outcome,
             Err(error) => return self.reject(client, argv, error),
         };
+        send_local_reply(client, &reply, closing);
+        client.replies.borrow_mut().take_error(); // dispatch would count it for the next command
         if let Reply::Error(error) = &reply {
             self.count_error(None, error);
-        }
-        if closing != Some(Closing::WithoutReply) {
-            send_outside_dispatch(client, &reply);
-        }
-        if closing.is_some() {
-            client.replies.borrow_mut().close_after_replies();
         }
         client.charge_session();
     }
@@ -196,6 +192,9 @@ impl<'a> Responder<'a> {
             _ if is_subscriber && session.protocol == Protocol::Resp2 => return Err(self.busy()),
             Some(LocalHandler::Multi) => Ok(session.transaction.begin()),
             Some(LocalHandler::Discard) => Ok(session.transaction.discard()),
+            Some(LocalHandler::Watch) if session.transaction.is_open() => {
+                Err(errors::WATCH_IN_MULTI)
+            }
             _ if session.transaction.is_open() => return Err(self.busy()),
             Some(LocalHandler::Session(run)) => run(session, self.access, argv),
             Some(LocalHandler::Watch) => {

@@ -61,7 +61,10 @@ impl RequestNumbers {
 /// key. Values are not shown.
 pub(crate) fn summary(request: &Request<'_>) -> String {
     let once = request.once.map(|id| format!(", ONCE {} {}", id.session.escape_ascii(), id.number));
-    format!("{} (user {}{})", commands(request, 1), user(request), once.unwrap_or_default())
+    match (commands(request, 1), user(request)) {
+        (commands, user) if user.is_empty() => commands, // a node's own request
+        (commands, user) => format!("{commands} (user {user}{})", once.unwrap_or_default()),
+    }
 }
 
 /// Returns the ACL user that a request runs as.
