@@ -224,6 +224,15 @@ impl<'a> View<'a> {
         self.locate_value(key).map(|(_, value)| value)
     }
 
+    /// Records an access to `key`, even for a client with `CLIENT NO-TOUCH`. Returns whether it exists.
+    pub(crate) fn touch(&self, key: &[u8]) -> bool {
+        let lru = &self.state.local.lru;
+        let found = self.find(key);
+        found
+            .inspect(|(location, _)| lru.record_read(&self.state.keyspace, *location, key))
+            .is_some()
+    }
+
     #[inline]
     fn locate_value(&self, key: &[u8]) -> Option<(Location, ValueRef<'a>)> {
         let (location, item) = self.find(key)?;

@@ -72,7 +72,10 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
-                Ok(logged) => self.propose_logged(client, call, request, &logged),
+                Ok(logged) => {
+                    self.propose_logged(client, call, request, &logged);
+                    self.record_now(spec);
+                }
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
             LocalHandler::Once => {
@@ -83,9 +86,7 @@ impl EventLoop {
             LocalHandler::Unblock => {
                 let slot = ReplySlot::Pending { protocol: call.settings.protocol, exec: None };
                 self.unblock(client, slot, argv);
-                // The state machine does not report this as an executed command, so record it here.
-                let command = RunningCommand { name: spec.name, flags: spec.flags };
-                self.front.stats.activity.begin_command(command);
+                self.record_now(spec);
             }
             LocalHandler::Watch | LocalHandler::Exec => unreachable!("`multi.rs` runs these"),
             handler => match self.replicated_part(&mut None, handler, argv) {
@@ -94,6 +95,12 @@ impl EventLoop {
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
         }
+    }
+
+    /// Counts a command that has been proposed, because the state machine will not report it.
+    fn record_now(&mut self, spec: &CommandSpec<LocalHandler>) {
+        let command = RunningCommand { name: spec.name, flags: spec.flags };
+        self.front.stats.activity.begin_command(command);
     }
 
     fn propose_logged(

@@ -436,7 +436,7 @@ fn scan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 /// Looking up the value records an access to the key.
 fn touch<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let found = args.rest().iter().filter(|key| view.value(key).is_some()).count();
+    let found = args.rest().iter().filter(|key| view.touch(key)).count();
     Ok(Reply::Int(found as i64))
 }
 

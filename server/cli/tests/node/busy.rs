@@ -166,7 +166,7 @@ fn watch_during_a_logged_script_guards_its_transaction() {
         is_busy.then_some(watchers)
     });
     check(&mut other, &[("SET changed 2", "OK")]);
-    for ((_, watcher), reply) in watchers.iter_mut().zip(["nil", "[1]"]) {
+    for ((_, watcher), reply) in watchers.iter_mut().zip(["NilArray", "[1]"]) {
         check(watcher, &[("MULTI", "OK"), ("INCR n", "QUEUED")]);
         assert_eq!(query(watcher, "EXEC"), reply);
     }

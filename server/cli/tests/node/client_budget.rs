@@ -6,7 +6,7 @@ use std::thread;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
+use crate::harness::{Client, Node, TempDir, format_reply, next_reply, query, wait_for};
 
 const MIB: usize = 1 << 20;
 const NOT_APPLIED: &str =
@@ -61,17 +61,18 @@ fn a_transaction_that_does_not_fit_is_aborted() {
     let mut client = node.client();
     fill(&mut client);
     for bytes in [MIB, 7 * MIB] {
-        let send_until_rejected = |client: &mut Client, command: &str| {
-            let mut replies =
-                (0..8).map(|key| query(client, &format!("{command} {key}{}", "k".repeat(bytes))));
-            assert!(replies.any(|reply| reply.contains(NOT_APPLIED)), "{command} of {bytes} bytes");
-        };
+        let keys = || (0..8).map(|key| format!("{key}{}", "k".repeat(bytes)));
         assert_eq!(query(&mut client, "MULTI"), "OK");
-        send_until_rejected(&mut client, "DEL");
+        let mut replies = keys().map(|key| query(&mut client, &format!("DEL {key}")));
+        assert!(replies.any(|reply| reply.contains(NOT_APPLIED)), "DEL of {bytes} bytes");
         assert_eq!(query(&mut client, "SET applied 1"), "QUEUED");
         assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT"));
         let mut watcher = node.client();
-        send_until_rejected(&mut watcher, "WATCH");
+        // The connection can close before the client has sent the whole key.
+        let mut replies = keys().map(|key| watcher.call(&["WATCH", &key]).ok());
+        assert!(
+            replies.any(|reply| reply.is_none_or(|it| format_reply(&it).contains(NOT_APPLIED)))
+        );
         watcher.assert_closed();
     }
     assert_eq!(query(&mut client, "EXISTS applied"), "0");

@@ -177,6 +177,7 @@ fn commands_are_counted(server: Server) {
             "GET h",
             "GET",
             "NOSUCH",
+            "ACL SETUSER counted",
             "MULTI",
             "INCR k",
             "GET k",
@@ -208,6 +209,7 @@ fn commands_are_counted(server: Server) {
             ("multi", (2, 0, 0)),
             ("exec", (2, 0, 1)),
             ("config|resetstat", (1, 0, 0)),
+            ("acl|setuser", (1, 0, 0)),
         ] {
             assert_eq!(count(name), expected, "{name}");
         }

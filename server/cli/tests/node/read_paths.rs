@@ -29,10 +29,11 @@ const DATA: [&str; 13] = [
     "JSON.SET j# $ {\"a\":[1,2]}",
 ];
 /// Reads that the generator would not make with valid arguments.
-const MORE_READS: [&str; 3] = [
+const MORE_READS: [&str; 4] = [
     "EVAL_RO return(redis.call('GET',KEYS[1])) 1 s0",
     "FT.SEARCH colors red SORTBY a NOCONTENT",
     "SORT l0 ALPHA",
+    "TOUCH s0",
 ];
 /// Rewrites the given keys with an idle time of 10,000 s, which also invalidates them.
 const RESET_KEYS: &str = "for _, key in ipairs(KEYS) do \
@@ -174,10 +175,10 @@ fn compare_ways(nodes: &[&Node], count: usize) {
             seen[0] |= effects.reply.starts_with("-NOPERM");
             seen[1] |= !effects.used.is_empty();
             seen[2] |= !effects.invalidations.is_empty();
-            assert!(
-                number % 3 != 1 || effects.used.is_empty(),
-                "{name} has ignored NO-TOUCH in {way:?}"
-            );
+            if number % 3 == 1 {
+                let touches = name == "TOUCH" && effects.reply != "0";
+                assert_eq!(!effects.used.is_empty(), touches, "{name} with NO-TOUCH in {way:?}");
+            }
             match &first {
                 Some(first) if *first != effects => {
                     let read = argv.join(&b' ').escape_ascii().to_string();

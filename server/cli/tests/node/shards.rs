@@ -7,6 +7,7 @@ use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{Rejection, tag_for_slot};
 use steadfast_status::ShardsReply;
 
+use crate::busy;
 use crate::harness::{
     Client, Node, TempDir, format_reply, free_port, next_reply, query, startup_error, wait_for,
     wait_for_log,
@@ -125,6 +126,19 @@ fn a_script_cannot_forge_a_redirect() {
     let script = ["EVAL", "return redis.error_reply(ARGV[1])", "1", &shards.key(0, "k"), &text];
     let reply = format_reply(&shards.client(0).call(&script).expect("a reply"));
     assert_eq!(reply, format!("-{text}"));
+}
+
+/// The transaction would miss changes on the owner if the slot moved here before `EXEC`.
+#[test]
+fn a_busy_node_watches_only_its_own_keys() {
+    let shards = Shards::start(2, 1, &busy::FLAGS);
+    let script = ["EVAL_RO", busy::ENDLESS, "0"];
+    let (_runner, mut client) = busy::start_endless_script(&shards.nodes[0][0], &script);
+    let (own, other) = (shards.key(0, "k"), shards.key(1, "k"));
+    assert_eq!(query(&mut client, &format!("WATCH {own}")), "OK");
+    assert_starts(&query(&mut client, &format!("WATCH {own} {other}")), "-CROSSSLOT");
+    assert_eq!(query(&mut client, &format!("WATCH {other}")), busy::BUSY);
+    client.assert_closed();
 }
 
 #[test]

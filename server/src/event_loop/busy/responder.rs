@@ -98,17 +98,18 @@ impl<'a> Responder<'a> {
                 return;
             };
             drop(replies);
-            let reply = if let ReadRoute::Watch = read.route {
-                self.watch(
-                    &mut client.session.borrow_mut(),
-                    read.settings.db,
-                    &read.command.first(),
-                )
+            let outcome = if let ReadRoute::Watch = read.route {
+                let (db, argv) = (read.settings.db, read.command.first());
+                let outcome = self.watch(&mut client.session.borrow_mut(), db, &argv);
+                outcome
+                    .inspect_err(|error| client.replies.borrow_mut().close_if_watch_is_lost(error))
             } else {
-                let error = self.busy();
+                Err(self.busy())
+            };
+            let reply = outcome.unwrap_or_else(|error| {
                 self.count_error(None, &error);
                 Reply::Error(error)
-            };
+            });
             ReplyTo::new(client, ticket).fill(&reply);
         }
     }
@@ -199,7 +200,7 @@ impl<'a> Responder<'a> {
             Some(LocalHandler::Session(run)) => run(session, self.access, argv),
             Some(LocalHandler::Watch) => {
                 session.transaction.check_watch(argv, self.config().max_request)?;
-                Ok(self.watch(session, session.db, argv))
+                Ok(self.watch(session, session.db, argv)?)
             }
             Some(LocalHandler::Shutdown(_)) if is_nosave(argv) => {
                 self.node.env.process().request_stop();
@@ -218,9 +219,13 @@ impl<'a> Responder<'a> {
 
     /// Runs WATCH without waiting for a read index. A precondition from an older state is safe, because
     /// it can only make EXEC fail more often.
-    fn watch(&self, session: &mut Session, db: usize, argv: &[&[u8]]) -> Reply<'a> {
+    fn watch(&self, session: &mut Session, db: usize, argv: &[&[u8]]) -> Result<Reply<'a>> {
+        if let Some(layout) = self.access.state.shard() {
+            // A redirect needs the addresses that the event loop owns.
+            layout.check_slot(find(argv)?.slot(argv)?).map_err(|_| self.busy())?;
+        }
         session.transaction.watch(argv[1..].iter().map(|key| self.script.watch(db, key)).collect());
-        Reply::Ok
+        Ok(Reply::Ok)
     }
 
     fn kill(&mut self, is_function_kill: bool) -> Result<Reply<'a>> {
