@@ -85,7 +85,7 @@ const BEFORE_SNAPSHOT: &[&str] = &[
     "ONCE session 1 BSETNX lock holder 4000000000000 0",
     "ONCE session 2 RPUSH tasks a b",
     "QUEUE SET tasks",
-    "BLPOP tasks 0",
+    "ONCE worker 1 BLPOP tasks 0",
     "FEED SET feed CHANNELS alerts",
     "PUBLISH alerts before",
     "SELECT 0",
