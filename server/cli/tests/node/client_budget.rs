@@ -1,6 +1,7 @@
 //! All clients of a node share a memory budget. If a request would exceed the budget, the request
 //! waits or fails with OOM, or a connection is closed.
 
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::sync::Barrier;
 use std::thread;
 
@@ -68,12 +69,15 @@ fn a_transaction_that_does_not_fit_is_aborted() {
         assert_eq!(query(&mut client, "SET applied 1"), "QUEUED");
         assert!(client.call_error(&["EXEC"]).starts_with("EXECABORT"));
         let mut watcher = node.client();
-        // The connection can close before the client has sent the whole key.
-        let mut replies = keys().map(|key| watcher.call(&["WATCH", &key]).ok());
-        assert!(
-            replies.any(|reply| reply.is_none_or(|it| format_reply(&it).contains(NOT_APPLIED)))
-        );
-        watcher.assert_closed();
+        let mut replies = keys().map(|key| watcher.call(&["WATCH", &key]));
+        match replies.find(|it| !matches!(it, Ok(Reply::Ok))).expect("a WATCH is rejected") {
+            Ok(reply) => {
+                assert!(format_reply(&reply).contains(NOT_APPLIED), "WATCH of {bytes} bytes");
+                watcher.assert_closed();
+            }
+            // The connection has closed before the client had sent the whole key.
+            Err(error) => assert!(matches!(error.kind(), BrokenPipe | ConnectionReset), "{error}"),
+        }
     }
     assert_eq!(query(&mut client, "EXISTS applied"), "0");
 }
