@@ -164,13 +164,9 @@ impl Replica {
             let removed = self.machine.stats().flushed().since(flushed);
             check_replay(&self.expected_digests, &self.machine, removed.map_or(0, |it| it.digest))?;
             if let Some(removed) = removed {
-                let databases = || self.machine.stats().flushed_databases();
-                flushes.push((Checkpoint { index, digest: removed.digest }, databases().collect()));
-                let Some(first) = databases().next() else { continue };
-                let is_flushall = self.machine.stats().flushes() != flushall_count;
-                let db = databases().all(|db| db == first).then_some(first as u64);
-                let flush = Event::Flush { index, keys: removed.count, db, is_flushall };
-                sink.cx.activity.events.add(self.machine.last_stamp().wall_ms(), flush);
+                let databases = self.machine.stats().flushed_databases().collect();
+                flushes.push((Checkpoint { index, digest: removed.digest }, databases));
+                log_flush(sink.cx.activity, &self.machine, removed.count, flushall_count);
             }
         }
         let ClientSink { denials, users, .. } = sink;
@@ -221,6 +217,16 @@ impl Replica {
     pub(crate) fn take_refused(&mut self) -> Vec<(ReplyTo, u16)> {
         std::mem::take(&mut self.refused)
     }
+}
+
+/// Records the event for the entry that was just applied, which has flushed `keys` keys.
+/// `flushall_count` is the number of calls of FLUSHALL before that entry.
+fn log_flush(activity: &mut Activity, machine: &StateMachine, keys: u64, flushall_count: u64) {
+    let (index, stats) = (machine.applied_index(), machine.stats());
+    let Some(first) = stats.flushed_databases().next() else { return };
+    let db = stats.flushed_databases().all(|db| db == first).then_some(first as u64);
+    let flush = Event::Flush { index, keys, db, is_flushall: stats.flushes() != flushall_count };
+    activity.events.add(machine.last_stamp().wall_ms(), flush);
 }
 
 /// Compares the entry that was just applied with the digests that an earlier process has recorded.
