@@ -506,7 +506,7 @@ pub const ALL: &[CanarySpec] = &[
         "deletes are rejected like other writes when the disk is full",
         &["rejections"],
     )
-    .found_in("full-disk", 40)
+    .found_in("full-members", 40)
     .alone(),
     CanarySpec::new(
         "stale-read-uses-index",
