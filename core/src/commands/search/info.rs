@@ -36,18 +36,22 @@ pub(super) fn run<'a>(view: &View<'a>, args: Args<'_>) -> Result<Reply<'a>> {
     describe(view, args, |counts| counts)
 }
 
-/// Returns the counts of this shard as a part, or the reply for the counts of all parts.
+/// Returns the reply, or the counts of this shard if `scope` asks for a part.
 pub(super) fn run_in_scope(
     view: &View<'_>,
     args: Args<'_>,
     scope: &SearchScope,
 ) -> Result<SearchResults> {
     let (meter, mut counts) = (&view.meter(), Counts::default());
-    let SearchScope::Merge(parts) = scope else {
-        describe(view, args, |own| core::mem::replace(&mut counts, own))?;
-        let mut part = PartWriter::default();
-        part.push(&Row::new(None, counts.map(Scalar::number).into()), meter)?;
-        return Ok(SearchResults::from_part(part.finish(0)));
+    let parts = match scope {
+        SearchScope::Whole => return Ok(SearchResults::from_reply(run(view, args)?.into_owned())),
+        SearchScope::Part => {
+            describe(view, args, |own| core::mem::replace(&mut counts, own))?;
+            let mut part = PartWriter::default();
+            part.push(&Row::new(None, counts.map(Scalar::number).into()), meter)?;
+            return Ok(SearchResults::from_part(part.finish(0)));
+        }
+        SearchScope::Merge(parts) => parts,
     };
     for part in parts.iter() {
         let cells = Part::new(part)?.next_row(meter)?.ok_or(INVALID_PART)?.cells;

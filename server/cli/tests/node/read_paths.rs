@@ -194,6 +194,19 @@ fn compare_ways(nodes: &[&Node], count: usize) {
     assert_eq!(seen, [true; 3], "the reads must cause denials, uses and invalidations");
 }
 
+/// The memory in this reply changes with the keys, so [`compare_ways`] cannot compare it.
+#[test]
+fn an_index_is_described_in_every_way() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    create_data(&node);
+    let mut clients = Clients::of(&node);
+    for way in WAYS {
+        let reply = clients.observe(0, way, &split("FT.INFO colors"), &["h0".to_owned()]).reply;
+        assert!(reply.starts_with("Map("), "{way:?}: {reply}");
+    }
+}
+
 fn compare_on_a_single_node(count: usize) {
     let dir = TempDir::new();
     compare_ways(&[&Node::start(dir.path(), &[])], count);
