@@ -464,3 +464,20 @@ fn keys_next_to_protected_ones_are_not_singled_out() {
         );
     }
 }
+
+/// A snapshot has no access times. Its oldest keys may be those that are read most.
+#[test]
+fn keys_of_a_snapshot_are_evicted_from_the_older_half() {
+    for policy in ["allkeys-lru", "allkeys-lfu"] {
+        let mut world = configured_world(&format!("maxmemory-policy {policy}"));
+        let writes: Vec<_> = (0..2000).map(|key| split_args(&format!("SET {key} v"))).collect();
+        world.run(0, &writes);
+        let mut decoder = SnapshotDecoder::default();
+        decoder.feed(&world.snapshot()).expect("the snapshot is valid");
+        let restarted = StateMachine::from(decoder.finish().expect("it is complete"));
+        let victims = restarted.choose_victims(u64::MAX, 100, UnixMillis(world.now + 5000), 1);
+        let number = |it: &Victim| String::from_utf8_lossy(&it.key).parse().expect("a number");
+        let newest: Option<u64> = victims.iter().map(number).max();
+        assert!(newest.is_some_and(|it| (700..1300).contains(&it)), "{policy}: {newest:?}");
+    }
+}

@@ -46,6 +46,27 @@ struct Sample {
     taken: usize,
 }
 
+impl Sample {
+    /// If the best keys have the score `unknown`, which says nothing about their use, prefers the half
+    /// of them that was written first. The oldest keys of a full cache have survived because they are
+    /// read, so the exact order of writes would be worse than chance.
+    fn with_older_half_first(self, state: &State, unknown: u64) -> Self {
+        if self.candidates.peek().is_none_or(|best| best.score != unknown) {
+            return self;
+        }
+        let revision = |it: &Candidate| state.keyspace.item(it.location).record.modified_revision;
+        let mut candidates = self.candidates.into_vec();
+        let tied = candidates.iter_mut().filter(|it| it.score == unknown);
+        let mut tied: Vec<_> = tied.map(|it| (revision(it), it)).collect();
+        let middle = (tied.len() - 1) / 2;
+        let median = tied.select_nth_unstable_by_key(middle, |(revision, _)| *revision).1.0;
+        for (revision, candidate) in tied {
+            candidate.score += u64::from(revision <= median);
+        }
+        Self { candidates: candidates.into(), ..self }
+    }
+}
+
 /// The state of one search for eviction victims.
 pub(crate) struct VictimSearch<'a> {
     state: &'a State,
@@ -153,20 +174,13 @@ impl<'a> VictimSearch<'a> {
             (EvictionOrder::Random, _) => self.sample(classes, |location, _| (0, random(location))),
             (_, Chooser::Leader) if !is_injected(Canary::EvictionIgnoresReads) => {
                 let lru = &state.local.lru;
-                self.sample(classes, |location, word| (lru.eviction_score(word), random(location)))
+                let sample = self
+                    .sample(classes, |location, word| (lru.eviction_score(word), random(location)));
+                sample.with_older_half_first(state, lru.snapshot_score())
             }
-            // The oldest keys of a full cache have survived because they are read, so the order of
-            // writes is worse than chance. It only serves to keep the newer half.
-            _ => {
-                let sample = self.sample(classes, |location, _| {
-                    (record(location).modified_revision, random(location))
-                });
-                let mut candidates = sample.candidates.into_sorted_vec();
-                let median =
-                    candidates.get(candidates.len().saturating_sub(1) / 2).map(|it| it.score);
-                candidates.iter_mut().for_each(|it| it.score = (Some(it.score) <= median).into());
-                Sample { candidates: candidates.into(), ..sample }
-            }
+            _ => self
+                .sample(classes, |location, _| (0, random(location)))
+                .with_older_half_first(state, 0),
         }
     }
 

@@ -61,6 +61,8 @@ pub enum KeyUsage {
 pub(crate) struct Lru {
     mode: LruMode,
     now_ms: Cell<u64>,
+    /// The word of the keys that have not been used since they were loaded from a snapshot.
+    snapshot_word: u32,
     /// The random number state for probabilistic LFU increments.
     rng: Cell<u64>,
     /// If set, reads do not count as uses (CLIENT NO-TOUCH).
@@ -80,7 +82,14 @@ pub(crate) struct Lru {
 
 impl Lru {
     pub(crate) fn new(mode: LruMode, now_ms: u64) -> Self {
-        Self { mode, now_ms: Cell::new(now_ms), ..Self::default() }
+        let lru = Self { mode, now_ms: Cell::new(now_ms), ..Self::default() };
+        Self { snapshot_word: lru.initial_word(), ..lru }
+    }
+
+    /// Returns the eviction score of the keys that have not been used since they were loaded from a
+    /// snapshot.
+    pub(crate) fn snapshot_score(&self) -> u64 {
+        self.eviction_score(self.snapshot_word)
     }
 
     /// Sets whether the next read or request leaves the LRU words of the keys that it reads
